@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::predicates::{is_drained, lost_node, replacement};
-use super::slots::{Slots, should_restart};
+use super::predicates::{is_drained, is_up_to_date, lost_node};
+use super::slots::{Slot, Slots, should_restart};
 use crate::alarm::Alarm;
 use crate::objects::node::NodeState;
 use crate::objects::task::RestartPolicy;
@@ -35,12 +35,20 @@ pub(super) fn replace_ended(
             let again = slot
                 .newest()
                 .is_some_and(|newest| should_restart(newest, slot));
-            if again && replacement(tx, slot).is_none() {
+            if again && !is_replaced(tx, service, slot, &task) {
                 let not_before = restart_at(tx, &task);
                 slot.create(tx, service, id, Some(not_before));
             }
         }
     }
+}
+
+/// Whether another task of the slot stays and takes the place of one that has `ended`. An older
+/// task with an older spec does not: it only serves until an update that starts first has
+/// succeeded.
+fn is_replaced(state: &State, service: &Service, slot: &Slot, ended: &Task) -> bool {
+    let mut staying = slot.wanted().filter(|task| !is_drained(state, task));
+    staying.any(|task| is_up_to_date(service, task) || task.meta.created_at > ended.meta.created_at)
 }
 
 /// Whether a wanted task has ended, lost its node, or does not run yet on a drained one. A task

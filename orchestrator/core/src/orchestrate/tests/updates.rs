@@ -298,3 +298,21 @@ fn start_first_update_stops_the_old_task_first_where_no_host_has_room() {
     bench.step();
     assert_eq!(bench.wanted(&id).len(), 6);
 }
+
+#[test]
+fn failed_task_of_a_start_first_update_is_replaced_only_after_the_restart_delay() {
+    let config = UpdateConfig {
+        order: UpdateOrder::StartFirst,
+        failure_action: FailureAction::Continue,
+        ..UpdateConfig::default()
+    };
+    let (mut bench, id) = running(1, with_update(1, config));
+    bench
+        .update(&id, |spec| spec.task.force_update += 1)
+        .unwrap();
+    let failed = new_tasks(&bench, &id).remove(0);
+    bench.report(&failed, TaskState::Failed);
+    let next = new_tasks(&bench, &id).remove(0);
+    let wait = next.not_before.unwrap().since(next.meta.created_at);
+    assert_eq!(wait, RestartPolicy::DEFAULT_DELAY);
+}
