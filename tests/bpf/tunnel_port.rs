@@ -28,8 +28,8 @@ fn task_can_send_to_the_tunnels_udp_port_only_of_machines_outside_the_cluster() 
     }
     let own = udp(FROM_CLIENT, (CLIENT, 40_000), (OUTSIDE, PORT), b"a packet");
     assert_eq!(world.run("task_ingress", &own).0, REDIRECT);
-    // When the outside machine joins the cluster, the programs also drop the packets of the open
-    // flow to it.
+    // When the outside machine joins the cluster, the programs drop packets to its tunnel port,
+    // even those of a flow that is already open.
     world.set("PEERS", Address::from(OUTSIDE), 1_u32);
     world.age("OPENING", 1);
     world.assert_drop("task_ingress", &own, DropReason::NoTunnel);
@@ -62,14 +62,16 @@ fn tunnel_packets_are_accepted_only_from_devices_that_lead_to_their_sender() {
     let packet = wrapped(&syn(TUNNEL, (REMOTE, 40_000), (LOCAL, 80)));
     let mut cut = packet.clone();
     cut[20] = 0x20;
-    // This fragment passes to the tunnel's device in both cases: if the programs may unwrap packets
-    // of that host themselves (device 1), and if they may not.
+    // `uplink_ingress` passes this fragment of a tunnel packet on unchanged in both cases: if it
+    // may unwrap packets of that host itself (`TUNNELS` names device 1, on which the frame
+    // arrives), and if it may not (device 77).
     for ifindex in [1, 77] {
         world.set("TUNNELS", Address::from(OTHER_NODE), ifindex);
         assert_eq!(world.run("uplink_ingress", &cut), (PASS, cut.clone()));
     }
-    // The programs would also accept a device by which a route of the host leads to the sender.
-    // With a device that does not exist, they find no such route.
+    // Without an entry in `ENTRANCES`, the programs still accept a device by which a route of the
+    // host leads to the sender. Their route lookup uses `host_ifindex`. With a device that does not
+    // exist there, they find no route, and drop the packets.
     world.change_config(|config| config.host_ifindex = 1001);
     world.delete::<_, u32>("ENTRANCES", entrance(OTHER_NODE));
     for frame in [&packet, &cut] {
@@ -87,7 +89,9 @@ fn tunnel_accepts_no_packets_at_other_addresses_of_its_host() {
     world.set("LOCAL_ADDRESSES", key, 1_u32);
     for to in [SECOND, Ipv4Addr::BROADCAST, Ipv4Addr::new(224, 0, 0, 1)] {
         let forged = udp(FROM_OTHER_NODE, (OTHER_NODE, 40_000), (to, PORT), b"x");
-        world.assert_drop("uplink_ingress", &forged, DropReason::NoTunnel);
+        for program in ["uplink_ingress", "guard_ingress"] {
+            world.assert_drop(program, &forged, DropReason::NoTunnel);
+        }
     }
 }
 
@@ -98,8 +102,9 @@ fn tunnel_packets_may_have_the_tunnels_port_as_source_port() {
     assert_eq!(world.run("uplink_ingress", &packet), (PASS, packet));
 }
 
-/// A container of another host may send from the port of that host's tunnel. The programs drop its
-/// packets, because an answer would reach the tunnel instead of the container.
+/// A container of another host can send packets with that host's address and its tunnel's port as
+/// their source. Unless they go to this host's tunnel port, the programs drop them, because an
+/// answer would reach the other host's tunnel instead of the container.
 #[test]
 fn packets_from_another_hosts_tunnel_port_to_other_ports_are_dropped() {
     let mut world = World::new();
@@ -110,7 +115,8 @@ fn packets_from_another_hosts_tunnel_port_to_other_ports_are_dropped() {
 }
 
 /// With many extension headers, or with a UDP length of zero, an IPv6 packet can hide the tunnel's
-/// port from the programs, but not from the kernel. So the programs drop it, see `may_hide_tunnel`.
+/// port from the programs, but not from the kernel. So if the tunnel uses IPv6, the programs drop
+/// all such packets to hosts of the cluster.
 #[test]
 fn ipv6_tunnel_packet_cannot_hide_behind_unusual_headers() {
     let mut world = World::new();

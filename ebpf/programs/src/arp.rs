@@ -11,8 +11,9 @@ use crate::maps;
 use crate::packet::reflect_to_task;
 use crate::skb::Skb;
 
-/// Answers an ARP request of a task. A task that asks for its own address gets no answer, because
-/// it may be checking whether another machine has that address too.
+/// Turns a task's ARP request into the answer, and returns the verdict that sends it back. A
+/// request for an address outside of the task's network is dropped. So is one for the task's own
+/// address, because the task may be checking whether another machine has that address too.
 ///
 /// Docker Engine 28.0 and later announces the address of each new container by ARP. An announcement
 /// needs no answer, so it is dropped without being counted as a drop.
@@ -25,8 +26,8 @@ pub fn answer(skb: Skb, attachment: &Attachment) -> i32 {
 fn reply(skb: Skb, attachment: &Attachment) -> Outcome {
     let request: ArpMessage = skb.load(EthernetHeader::LEN)?;
     let target = Address::from_v4(Be32::from_bytes(request.target));
-    // Docker stores the address in 16 bytes and reads 4 of them from the wrong end. So it announces
-    // 0.0.0.0 instead of the container's address.
+    // An announcement of 0.0.0.0 is dropped silently too. Docker sends it by mistake: it stores the
+    // container's address in 16 bytes and reads 4 of them from the wrong end.
     if request.is_announcement() && (target == attachment.v4 || request.target == [0; 4]) {
         return Ok(TC_ACT_SHOT);
     }

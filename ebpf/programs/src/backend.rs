@@ -12,13 +12,15 @@ use crate::scratch::Scratch;
 use crate::shared::field;
 use crate::{maps, numbers};
 
-/// Results of [`try_choose`].
+/// The result of [`try_choose`] if it has written a backend to `scratch.backend`. `NOBODY` means
+/// that the frontend has no backend, and `DROPPED` that the choice failed twice.
 const CHOSEN: u32 = 0;
 const NOBODY: u32 = 1;
 const DROPPED: u32 = 2;
 
 /// Chooses a backend of the frontend `scratch.frontend` for the client `scratch.client`, and writes
-/// it to `scratch.backend`. `false` if the frontend has no backend.
+/// it to `scratch.backend`. With session affinity, the choice is also remembered. `false` if the
+/// frontend has no backend. An error if the set of backends is replaced during both of two tries.
 #[inline(always)]
 pub fn choose(
     packet: &Packet,
@@ -46,8 +48,8 @@ fn try_choose(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> u3
         return CHOSEN;
     }
     if !pick(packet, scratch, frontend) {
-        // The loader has replaced the frontend's set of backends while this program was using the
-        // old one. Read the frontend again, and choose from the new set.
+        // The daemon has replaced the frontend's set of backends in the maps while this program was
+        // using the old one. Read the frontend again, and choose from the new set.
         let Some(frontend) = maps::frontend(&scratch.frontend) else {
             return NOBODY;
         };
@@ -61,9 +63,9 @@ fn try_choose(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> u3
     CHOSEN
 }
 
-/// Chooses the backend that the client had last. `false` if no backend is remembered for the
-/// client, if the time for which the client keeps its backend has run out, or if that backend is
-/// not in the frontend's set any more.
+/// Writes the backend that the client had last to `scratch.backend`, for session affinity. `false`
+/// if no backend is remembered for the client, if the time for which the client keeps its backend
+/// has run out, or if that backend is not in the frontend's set any more.
 #[inline(always)]
 fn recall(scratch: &mut Scratch, frontend: &Frontend) -> bool {
     scratch.choice.affinity_key = AffinityKey {
@@ -103,8 +105,9 @@ pub fn is_current(member: &MemberKey, frontend: &Frontend) -> bool {
     maps::member(member).is_some_and(|generation| *generation >= frontend.generation)
 }
 
-/// Chooses a backend by the frontend's Maglev table, or at random if the frontend has no such
-/// table. `false` if the loader has removed the table or the chosen slot in the meantime.
+/// Chooses a backend by the frontend's Maglev table, or at random if the frontend uses no such
+/// table, and writes it to `scratch.backend`. `false` if the daemon has meanwhile removed the table
+/// or the chosen backend's entry from the maps.
 #[inline(always)]
 fn pick(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> bool {
     let generation = frontend.generation;
@@ -147,7 +150,8 @@ fn pick(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> bool {
     }
 }
 
-/// Whether the frontend `scratch.frontend` accepts conversations of the client `scratch.client`.
+/// Whether the frontend's rules for source addresses allow the client `scratch.client`. `true` if
+/// the frontend has no such rules. `scratch.frontend` is the frontend's key.
 #[inline(always)]
 pub fn takes(scratch: &Scratch, frontend: &Frontend) -> bool {
     frontend.flags & Frontend::SOURCES == 0 || names(scratch, frontend)

@@ -14,19 +14,21 @@ use crate::scratch::{Scratch, room};
 use crate::skb::Skb;
 use crate::{family, mtu, numbers};
 
-/// The checksum of a datagram is computed in parts of this size.
+/// The checksum of a datagram is computed in parts of this many bytes.
 const PART: usize = Scratch::PACKET;
-/// The largest datagram that is cut has this number of parts. No task's device takes a larger one,
-/// because hosts with an MTU of more than 9000 bytes are not supported.
+/// A packet is cut only if its IP payload has at most this many blocks of [`PART`] (512) bytes. No
+/// task's device takes a larger packet, because hosts with an MTU above 9000 are not supported.
 const PARTS_MAX: usize = 18;
-/// The largest fragment: the kernel removes fewer than 4096 bytes at once (`bpf_skb_adjust_room`).
+/// The largest size of a fragment in bytes, even if the MTU is larger. Each fragment is removed
+/// from the packet's front, and `bpf_skb_adjust_room` removes fewer than 4096 bytes at once.
 const LARGEST: u32 = 4096;
 /// The most fragments of a packet. Each but the last one has at least [`PART`] bytes of payload,
 /// because an MTU below [`mtu::SMALL`] is treated like [`mtu::SMALL`].
 const FRAGMENTS_MAX: usize = PARTS_MAX;
 
-/// Whether the packet may and can be cut. TCP and SCTP adapt the size of their packets instead, and
-/// fragments cannot be translated between IPv4 and IPv6.
+/// Whether the packet can be cut into fragments. It must be UDP or ICMP echo, in IPv4 without
+/// options and without "don't fragment". Its IP payload must have at most `PART * PARTS_MAX` bytes.
+/// It must not consist of merged packets (GSO), and `flow` must not translate it to IPv6.
 #[inline(always)]
 pub fn is_possible(packet: &Packet, flow: &Flow) -> bool {
     let ip = &packet.ip;
@@ -39,7 +41,8 @@ pub fn is_possible(packet: &Packet, flow: &Flow) -> bool {
         && !family::changes(packet, flow)
 }
 
-/// The decision to cut a packet into fragments that fit `mtu`.
+/// Stores `mtu` in this CPU's working memory, `room().mtu`, and returns the decision [`CUT`]. The
+/// packet is cut into fragments later, by [`into_fragments`].
 #[inline(always)]
 pub fn to_fit(mtu: u32) -> Outcome {
     room()?.mtu = mtu;
@@ -47,7 +50,8 @@ pub fn to_fit(mtu: u32) -> Outcome {
 }
 
 /// Cuts a packet into fragments that fit `room().mtu`, and lets them enter by the VXLAN device. The
-/// packet was already rewritten as its flow `scratch.forward` says.
+/// packet was already rewritten as its flow `scratch.forward` says. The packet itself becomes the
+/// last fragment, and the returned verdict redirects it to that device.
 #[inline(never)]
 pub fn into_fragments(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_cut(packet, scratch))
@@ -68,12 +72,12 @@ fn try_cut(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             break;
         }
         let [first, rest] = header.cut_after(payload as u16);
-        // The copy still contains the rest of the packet, after the end of the fragment. The
-        // function `leave` removes that rest.
+        // A copy of the whole packet is sent, with the header of this fragment. The function
+        // `leave` later removes the bytes after the fragment's end.
         skb.store(L3, &first)?;
         skb.copy_to_stack(device)?;
-        // Removes the header and the fragment's payload, except for the last bytes, which the next
-        // header overwrites.
+        // Removes the fragment that was just sent from the packet's front. Its last 20 bytes stay,
+        // as room for the IP header of the next fragment.
         skb.cut_front(payload)?;
         header = rest;
     }
@@ -81,14 +85,15 @@ fn try_cut(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     Ok(skb.to_stack(device))
 }
 
-/// Whether a packet that came by the VXLAN device, but not through a tunnel, is a fragment of
-/// [`into_fragments`].
+/// Whether a packet that came by the VXLAN device, but not through a tunnel, is a fragment that
+/// [`into_fragments`] has made. Any packet mark other than 0 counts as proof.
 #[inline(always)]
 pub fn is_fragment(skb: Skb) -> bool {
     skb.mark() != 0
 }
 
-/// Sends out a fragment that came by the VXLAN device.
+/// Sends a fragment that [`into_fragments`] has made to the next hop, by the device whose number is
+/// in the packet's mark. First clears the mark, and removes the bytes after the fragment's end.
 #[inline(always)]
 pub fn leave(skb: Skb) -> Outcome {
     let device = skb.mark();
@@ -98,8 +103,8 @@ pub fn leave(skb: Skb) -> Outcome {
     Ok(skb.to_next_hop(device))
 }
 
-/// Writes the checksum of a whole datagram. Its sender may have left that to the device, which
-/// would see only a fragment.
+/// Computes and writes the UDP checksum of a datagram before it is cut. Its sender may have left
+/// that to the device, which would see only a fragment. A checksum of 0, which means "none", stays.
 #[inline(always)]
 fn complete_checksum(
     packet: &Packet,
@@ -117,7 +122,8 @@ fn complete_checksum(
     let mut sum = checksum::pseudo_header(&source, &destination, UDP, udp.len.get())
         + u32::from(!udp.checksum.raw());
     let parts = (ip.end - ip.l4).div_ceil(PART);
-    // Zeros change no sum, so the last part is filled up with them.
+    // The packet is extended with zeros to a whole number of parts while the sum is computed. Zeros
+    // do not change the sum.
     skb.resize(ip.l4 + PART * parts)?;
     for part in 0..PARTS_MAX {
         if part == parts {
@@ -135,8 +141,9 @@ fn complete_checksum(
     keep_checksum(skb, scratch)
 }
 
-/// Makes the kernel forget that the checksum is to be completed. It does if the position of the
-/// checksum is cut off at the front (`skb_postpull_rcsum`).
+/// Keeps the kernel and the device from computing the UDP checksum again. To that end, removes the
+/// IP and UDP headers and puts them back unchanged: the kernel forgets that a checksum is still to
+/// be completed when the checksum's position is removed (`skb_postpull_rcsum`).
 #[inline(always)]
 fn keep_checksum(skb: Skb, scratch: &mut Scratch) -> Result<(), DropReason> {
     const FRONT: usize = Ipv4Header::LEN + 2 * UdpHeader::LEN;

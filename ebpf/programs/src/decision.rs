@@ -57,7 +57,7 @@ decisions! {
     HOST_UNREACHABLE, HostUnreachable = 0x85;
     /// Answer with ICMP "no route".
     NO_ROUTE, NoRoute = 0x86;
-    /// Answer with ICMP "packet too big".
+    /// Answer with ICMP "packet too big", which reports the size `room().mtu`.
     TOO_BIG, TooBig = 0x87;
     /// Cut the packet into fragments, see [`crate::cut`].
     CUT, Cut = 0x88;

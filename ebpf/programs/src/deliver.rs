@@ -12,10 +12,12 @@ use crate::packet::{Headers, Packet};
 use crate::scratch::{anew, room};
 use crate::{cut, family, lost, maps, mss, mtu, recent, wrap};
 
-/// Rewrites a packet as its flow says, and delivers it. If the task to which the flow leads is
-/// unknown, the packet stays unchanged, and [`lacks_task`] is true for the result. `known` is what
-/// [`crate::recent`] remembers from an earlier packet of the connection: that task, or
-/// [`Endpoint::NONE`] if the flow leads elsewhere.
+/// Rewrites a packet as its flow says, and delivers it. Returns a [`verdict`], or a decision that
+/// the caller has to carry out: to refuse the packet, or to cut it. If the task to which the flow
+/// leads is unknown, the packet stays unchanged, and [`lacks_task`] is true for the result.
+///
+/// `known` is what [`crate::recent`] remembers from an earlier packet of the connection: that task,
+/// or [`Endpoint::NONE`] if the flow leads elsewhere.
 #[inline(always)]
 pub fn by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> i32 {
     let (skb, config, headers) = packet.raw();
@@ -23,7 +25,8 @@ pub fn by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> i32 {
     deliver_by_flow(skb, config, headers, flow, known)
 }
 
-/// See [`by_flow`].
+/// Does the work of [`by_flow`]: rewrites a packet as `flow` says, and delivers it. `known` may be
+/// null. Exported, so that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn deliver_by_flow(
@@ -33,9 +36,10 @@ extern "C" fn deliver_by_flow(
     flow: *const Flow,
     known: *const Endpoint,
 ) -> i32 {
-    // SAFETY: `by_flow` passes the parts of the packet that it borrows, and references.
+    // SAFETY: `by_flow` passes null, or a pointer made from a reference that outlives this call.
     let known = unsafe { known.as_ref() };
-    // SAFETY: as above.
+    // SAFETY: `by_flow` passes the result of `Packet::raw` for a packet that stays borrowed during
+    // this call, and `flow` comes from a reference.
     match unsafe { (Packet::from_raw(skb, config, headers), flow.as_ref()) } {
         (Some(packet), Some(flow)) => verdict(try_by_flow(&packet, flow, known)),
         _ => verdict(Err(DropReason::NotConfigured)),
@@ -53,8 +57,7 @@ pub fn to_known(packet: &Packet, flow: &Flow, task: &Endpoint) -> Outcome {
 }
 
 /// Whether `verdict`, a result of [`by_flow`], means that the task to which the flow leads is
-/// unknown. The result is the same if a packet from the tunnel would have to enter the tunnel
-/// again.
+/// unknown. Also `true` if the packet came out of the tunnel and would have to enter it again.
 #[inline(always)]
 pub const fn lacks_task(verdict: i32) -> bool {
     verdict == DROPPED + DropReason::UnknownEndpoint as i32
@@ -91,7 +94,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     {
         return refusal;
     }
-    // The size to which the packet must be cut, or 0.
+    // The MTU in bytes if the packet must be cut into fragments, otherwise 0.
     let mut most = 0;
     if flow.delivery == UPLINK {
         match mtu::exceeded(packet, flow) {
@@ -124,7 +127,8 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     Ok(packet.skb.to_stack(packet.config.host_ifindex))
 }
 
-/// The task to which a flow leads, on this host or another one. Not inlined, to save stack.
+/// Looks up the task to which a flow leads, on this host or another one, and remembers it in
+/// [`recent`] for the next packets. `None` if the task is unknown. Not inlined, to save stack.
 #[inline(never)]
 fn find_endpoint(packet: &Packet, flow: &Flow) -> Option<&'static Endpoint> {
     let endpoint = maps::endpoint(&EndpointKey {
@@ -146,7 +150,9 @@ pub fn again(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
     Ok(deliver_again(skb, config, headers, vni.get(), endpoint))
 }
 
-/// See [`again`].
+/// The part of [`again`] for a task without a device on this host: sends the packet unchanged
+/// through the tunnel, or decides to refuse it as too big. Exported, so that the verifier checks it
+/// only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn deliver_again(
@@ -156,7 +162,8 @@ extern "C" fn deliver_again(
     vni: u32,
     endpoint: *const Endpoint,
 ) -> i32 {
-    // SAFETY: `again` passes the parts of the packet that it borrows, and a reference.
+    // SAFETY: `again` passes the result of `Packet::raw` for a packet that stays borrowed during
+    // this call, and `endpoint` comes from a reference.
     match unsafe { (Packet::from_raw(skb, config, headers), endpoint.as_ref()) } {
         (Some(packet), Some(endpoint)) => verdict(to_endpoint(&packet, Vni::new(vni), endpoint)),
         _ => verdict(Err(DropReason::NotConfigured)),
@@ -164,7 +171,8 @@ extern "C" fn deliver_again(
 }
 
 /// Delivers a packet without rewriting it. `endpoint` is the task that has the packet's destination
-/// address, and may run on any host.
+/// address, and may run on any host. Returns the decision [`TOO_BIG`] instead if the packet must
+/// enter the tunnel, does not fit it, and must not be fragmented.
 #[inline(always)]
 pub fn to_endpoint(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
     if endpoint.ifindex == 0
@@ -203,9 +211,9 @@ fn rewritten(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
     }
 }
 
-/// Decides to refuse a packet that is too big for the tunnel and must not be fragmented. `None` for
-/// all other packets. This is checked before the packet is rewritten, so that the ICMP error quotes
-/// the packet as its sender sent it.
+/// Returns the decision [`TOO_BIG`] for a packet that is too big for the tunnel and must not be
+/// fragmented, and `None` for all other packets. This is checked before the packet is rewritten, so
+/// that the ICMP error quotes the packet as its sender sent it.
 #[inline(always)]
 fn refuse_by_size(packet: &Packet) -> Option<Outcome> {
     mtu::is_too_big(packet).then(|| refuse_larger_than(mtu::limit(packet)))
@@ -235,9 +243,10 @@ fn tunnel(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
     }
 }
 
-/// Sends a packet to another host through the VXLAN device. If the tunnel packet is too big, it is
-/// fragmented. Tasks' packets that must not be fragmented were refused before, see
-/// [`refuse_by_size`]. Not inlined, because a tunnel key takes up much of the stack.
+/// Sends a packet to the host `node` through the VXLAN device, and returns the verdict. `port` is
+/// the published port for direct return, or zero. If the packet does not fit the tunnel, the kernel
+/// may fragment the tunnel packet; [`refuse_by_size`] has already refused the tasks' packets that
+/// must not be fragmented. Not inlined, because a tunnel key takes up much of the stack.
 #[inline(never)]
 pub fn encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> i32 {
     verdict(try_encapsulate(packet, vni, node, port))
@@ -253,8 +262,9 @@ fn try_encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Out
     Ok(sent)
 }
 
-/// Sends an answer through the tunnel to the host that sent the answered packet. That packet must
-/// have arrived by the VXLAN device.
+/// Sends the packet back through the tunnel to the host from which it came, and returns the
+/// verdict. The packet must have arrived by the VXLAN device, and the caller has already turned it
+/// into an answer.
 #[inline(never)]
 pub fn back(packet: &Packet) -> i32 {
     verdict(try_back(packet))

@@ -25,8 +25,8 @@ use crate::scratch::Scratch;
 use crate::{maps, numbers, reply};
 
 /// The largest size of a response without its header, in bytes: the question and the answer
-/// records. The buffer `scratch.packet` has room for one more word after them, which [`body_sum`]
-/// needs.
+/// records. The buffer `scratch.packet` is at least [`WORD`] bytes larger, because [`body_sum`]
+/// writes that many zeros after the records.
 const BODY_MAX: usize = MESSAGE_MAX - DnsHeader::LEN;
 /// A bit mask that leaves the length of every question unchanged. It shows the verifier an upper
 /// bound of the length.
@@ -35,9 +35,10 @@ const _: () = assert!(NAME_BYTES + QuestionTail::LEN <= QUESTION_MASK);
 /// Size in bytes of one word of the sum from which a checksum is computed.
 const WORD: usize = 4;
 
-/// Answers a DNS query if one of the container's networks knows the queried name. `None` if no
-/// network knows the name, or if the name is too long to be answered here. The query then goes on
-/// to the server to which it is addressed.
+/// Turns a DNS query into the response and sends it back, if one of the container's networks knows
+/// the queried name. `None` if no network knows the name, if the name is too long, or if the packet
+/// is not a plain query with one question. The query then goes on to the server to which it is
+/// addressed.
 #[inline(always)]
 pub fn answer(
     packet: &Packet,
@@ -85,8 +86,8 @@ fn try_read_name(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReaso
     Ok(())
 }
 
-/// Finds the end of the name in a DNS query, and writes the name's length to `scratch.name_len`.
-/// `false` if the name is malformed or too long.
+/// Finds the end of the name in a DNS query, and writes the name's length in bytes, with its
+/// closing zero, to `scratch.name_len`. `false` if the name is malformed or too long.
 #[inline(never)]
 fn find_end(packet: &Packet, scratch: &mut Scratch) -> bool {
     let at = packet.ip.l4 + UdpHeader::LEN + DnsHeader::LEN;
@@ -112,7 +113,8 @@ fn find_end(packet: &Packet, scratch: &mut Scratch) -> bool {
 }
 
 /// The networks in which a container's query is looked up, by index. Index 0 is `vni`, the network
-/// of the query's source address. The indexes after it are all networks of the container.
+/// of the query's source address. The indexes after it are all networks of the container. `None`
+/// after the last one.
 #[inline(always)]
 fn network(sandbox: Option<&Sandbox>, vni: Vni, index: usize) -> Option<Vni> {
     if index == 0 {
@@ -125,8 +127,8 @@ fn network(sandbox: Option<&Sandbox>, vni: Vni, index: usize) -> Option<Vni> {
     sandbox.networks.get(index - 1).copied()
 }
 
-/// Looks up the addresses that belong to the name `scratch.name`, in the container's networks one
-/// after the other.
+/// Looks up the addresses that belong to the name `scratch.name`: first in the network `vni`, then
+/// in all networks of the container. Returns the first match, or `None` if there is none.
 #[inline(never)]
 fn look_up(
     scratch: &mut Scratch,
@@ -188,7 +190,9 @@ fn shorten(packet: &Packet, scratch: &mut Scratch, vni: Vni) -> bool {
     shorten_name(skb, config, headers, scratch, vni.get()) != 0
 }
 
-/// See [`shorten`].
+/// Does the work of [`shorten`]: writes the queried name without the name of the network `vni` to
+/// `scratch.name`. Returns 1, or 0 if the queried name does not end with the network's name.
+/// Exported, so that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shorten_name(
@@ -198,7 +202,8 @@ extern "C" fn shorten_name(
     scratch: *mut Scratch,
     vni: u32,
 ) -> i32 {
-    // SAFETY: `shorten` passes the parts of the packet that it borrows, and a reference.
+    // SAFETY: `shorten` passes the result of `Packet::raw` for a packet that stays borrowed during
+    // this call, and `scratch` comes from a mutable reference.
     match unsafe { (Packet::from_raw(skb, config, headers), scratch.as_mut()) } {
         (Some(packet), Some(scratch)) => try_shorten(&packet, scratch, Vni::new(vni)) as i32,
         _ => 0,
@@ -242,7 +247,8 @@ fn differ(a: &[u8; NAME_BYTES], b: &[u8; NAME_BYTES]) -> bool {
     pairs.fold(0, |found, (a, b)| found | (a ^ b)) != 0
 }
 
-/// Turns the packet, a DNS query for the name that belongs to an address, into the response.
+/// Turns the packet, a reverse DNS query, into the response with `name`, and returns the verdict
+/// that sends it back. The response has no record unless the query asks for the type PTR.
 #[inline(never)]
 fn respond_name(packet: &Packet, scratch: &mut Scratch, name: &WireName) -> i32 {
     verdict(try_respond_name(packet, scratch, name))
@@ -265,7 +271,8 @@ fn try_respond_name(packet: &Packet, scratch: &mut Scratch, name: &WireName) -> 
     send(packet, scratch, &query.answer(has_name as u16, false), body)
 }
 
-/// Writes the answer record, which contains `name`, after the question of a DNS response.
+/// Writes the PTR record with `name` to the buffer `scratch.packet`, after the question of the DNS
+/// response that is being built there.
 #[inline(always)]
 fn write_name(
     scratch: &mut Scratch,
@@ -284,7 +291,9 @@ fn write_name(
     Ok(())
 }
 
-/// Turns the packet, a DNS query, into the response with the addresses of the queried name.
+/// Turns the packet, a DNS query, into the response, and returns the verdict that sends it back.
+/// The response has the addresses of the queried family, or no record for types other than A and
+/// AAAA.
 #[inline(never)]
 fn respond(packet: &Packet, scratch: &mut Scratch, addresses: &NameAddresses) -> i32 {
     verdict(try_respond(packet, scratch, addresses))
@@ -315,8 +324,9 @@ fn try_respond(packet: &Packet, scratch: &mut Scratch, addresses: &NameAddresses
     )
 }
 
-/// Reads the header and the question of a DNS query. The question is copied unchanged, including
-/// its upper-case letters, because the response has to repeat it.
+/// Returns the header of a DNS query, and the type and class of its question. Also copies the whole
+/// question to the start of `scratch.packet`, with its upper-case letters, because the response has
+/// to repeat it.
 #[inline(always)]
 fn read_question(
     packet: &Packet,
@@ -344,7 +354,7 @@ fn send(packet: &Packet, scratch: &mut Scratch, header: &DnsHeader, body: usize)
         checksum: Be16::ZERO,
     };
     if !packet.ip.is_v4 {
-        // IPv6 requires a UDP checksum.
+        // Only IPv6 requires a UDP checksum. In IPv4 it stays 0, which means "none".
         let seed = reply::pseudo_header(packet, UDP, len) + udp.sum() + header.sum();
         udp.checksum = match checksum::finish(body_sum(scratch, body, seed)) {
             Be16::ZERO => UdpHeader::ZERO_SUM,
@@ -361,8 +371,8 @@ fn send(packet: &Packet, scratch: &mut Scratch, header: &DnsHeader, body: usize)
     reflect_to_task(packet.skb)
 }
 
-/// Adds the first `body` bytes of `scratch.packet` to a checksum. The sum is made of whole words,
-/// so zeros fill up the last word.
+/// Returns the one's complement sum of `seed` and the first `body` bytes of `scratch.packet`. The
+/// sum is made of whole words, so zeros are written after these bytes to fill up the last word.
 #[inline(always)]
 fn body_sum(scratch: &mut Scratch, body: usize, seed: u32) -> u32 {
     if body > BODY_MAX {
@@ -374,7 +384,8 @@ fn body_sum(scratch: &mut Scratch, body: usize, seed: u32) -> u32 {
     numbers::sum(&mut scratch.packet, body.next_multiple_of(WORD), seed)
 }
 
-/// Length of the question in a DNS query: the name, the record type and the class.
+/// Length in bytes of the question in a DNS query: the name, the record type and the class. An
+/// error if `scratch.name_len` is 0 or too large.
 #[inline(always)]
 fn question_len(scratch: &Scratch) -> Result<usize, DropReason> {
     let name_len = scratch.name_len as usize;
@@ -384,9 +395,9 @@ fn question_len(scratch: &Scratch) -> Result<usize, DropReason> {
     Ok(name_len + QuestionTail::LEN)
 }
 
-/// Writes the address records of one family after the question of a DNS response. The first record
-/// has a randomly chosen address, and the others follow in order. `true` if not all records fit
-/// into the response.
+/// Writes the address records of one family to `scratch.packet`, after the question of the DNS
+/// response, and counts them in `scratch.answers`. The first record has a randomly chosen address,
+/// and the others follow in order. `true` if not all records fit into the response.
 #[inline(never)]
 fn write_records(scratch: &mut Scratch, addresses: &NameAddresses, is_v4: bool) -> bool {
     let count = if is_v4 {
@@ -414,9 +425,10 @@ fn write_records(scratch: &mut Scratch, addresses: &NameAddresses, is_v4: bool) 
     count > fit
 }
 
-/// Writes the record of one address after the records that the response already has. The function
-/// must not be inlined: the compiler would move a pointer from record to record, and the verifier
-/// would not know the bounds of that pointer.
+/// Appends the record for the address at `index` to the response in `scratch.packet`, and counts it
+/// in `scratch.answers`. `false` if there is no room or no such address. The function must not be
+/// inlined: the compiler would move a pointer from record to record, and the verifier would not
+/// know the bounds of that pointer.
 #[inline(never)]
 fn write_record(
     scratch: &mut Scratch,

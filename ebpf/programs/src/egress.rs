@@ -21,7 +21,8 @@ use crate::{frontend, maps};
 
 const AF_INET6: u8 = 10;
 
-/// Whether a network is internal. Tasks must not reach anything outside of an internal network.
+/// Whether a network is internal. Tasks must not reach anything outside of an internal network. An
+/// error if this host does not know the network.
 #[inline(always)]
 pub fn is_internal(vni: Vni) -> Result<bool, DropReason> {
     let network = maps::network(&vni).ok_or(DropReason::UnknownNetwork)?;
@@ -29,14 +30,15 @@ pub fn is_internal(vni: Vni) -> Result<bool, DropReason> {
 }
 
 /// The address of this host that replaces the client's address in a packet to a published port, see
-/// [`ReplyPath::hides_client`]. It has the family of the packet.
+/// [`ReplyPath::hides_client`]. It has the family of the packet. An error if the host has no
+/// address of that family.
 #[inline(always)]
 pub fn source(packet: &Packet) -> Result<Address, DropReason> {
     source_of(packet.config, packet.ip.is_v4)
 }
 
 /// The address of this host, of the given family, that replaces the client's address in packets to
-/// a published port.
+/// a published port. An error if the host has no address of that family.
 #[inline(always)]
 pub fn source_of(config: &Config, is_v4: bool) -> Result<Address, DropReason> {
     match config.outside(is_v4) {
@@ -46,6 +48,9 @@ pub fn source_of(config: &Config, is_v4: bool) -> Result<Address, DropReason> {
 }
 
 /// Decides what happens to a task's packet whose destination is outside of the task's network.
+/// Returns [`PUBLISHED`] for a published port of this host, [`OPEN`] for other destinations, or
+/// [`NO_ROUTE`]. Drops packets from internal networks, packets to a host's tunnel, and all that are
+/// not TCP, UDP, SCTP or a ping.
 #[inline(never)]
 pub fn leave(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_leave(packet, scratch))
@@ -86,8 +91,9 @@ fn try_leave(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     }
 }
 
-/// Opens a conversation between a task and this host itself, for example one of its processes. The
-/// packet's source is replaced by a special address of the host link, which stands for all tasks.
+/// Prepares the flow from a task to this host itself in `scratch.forward`, and returns the decision
+/// [`OPEN`]. The flow replaces the packet's source by a special address of the host link, which
+/// stands for all tasks.
 #[inline(always)]
 fn to_host(packet: &Packet, scratch: &mut Scratch, destination: Address) -> Outcome {
     scratch.forward = Flow {
@@ -138,13 +144,14 @@ fn no_route(reason: DropReason) -> i32 {
 /// Whether a task's conversation with another machine may continue by its flow `scratch.forward`.
 /// The host's routes and addresses may have changed since the conversation began.
 ///
-/// No conversation can continue if the host has lost the source address of the flow. Otherwise, a
-/// TCP or SCTP connection continues by the device that the current route names. If there is no
-/// route, it keeps the old device. A conversation of another protocol is opened again if the route
-/// names another device, or if there is no route.
+/// No conversation can continue if the host has lost the source address of the flow, or if the
+/// destination has become the tunnel of a cluster host. Otherwise, a TCP or SCTP connection
+/// continues by the device that the current route names. If there is no route, it keeps the old
+/// device. For other protocols, the result is `false` if the route names another device, or if
+/// there is no route.
 ///
-/// This function writes the new device to the flow. Until other CPUs see that, their packets leave
-/// by the old device.
+/// This function writes a connection's new device to the flow. Until other CPUs see that, their
+/// packets leave by the old device.
 #[inline(always)]
 pub fn keeps_way(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>) -> bool {
     let (flow, way) = (&mut scratch.forward, &mut scratch.way);
@@ -176,7 +183,9 @@ pub fn find_way(packet: &Packet, destination: &Address, way: &mut Way) -> bool {
     look_up_way(skb, config, destination, packet.ip.protocol.into(), way)
 }
 
-/// See [`find_way`].
+/// Does the work of [`find_way`]: writes the device and the source address for packets to
+/// `destination` to `way`. `false` if there is no route. Exported, so that the verifier checks it
+/// only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn look_up_way(
@@ -186,7 +195,8 @@ extern "C" fn look_up_way(
     protocol: u32,
     way: *mut Way,
 ) -> bool {
-    // SAFETY: `find_way` passes references, and the packet's buffer.
+    // SAFETY: `find_way` makes all three pointers from references that outlive this call, and `way`
+    // from a mutable one.
     let references = unsafe { (config.as_ref(), destination.as_ref(), way.as_mut()) };
     let (Some(config), Some(destination), Some(way)) = references else {
         return false;
@@ -199,7 +209,9 @@ extern "C" fn look_up_way(
 }
 
 /// Asks the routing table by which device packets leave for an address. Returns the device, or 0 if
-/// there is no route, and the source address that the kernel would choose, if it reports one.
+/// there is no route, and the source address that the kernel would choose, if it reports one. If
+/// the kernel refuses the look-up because forwarding is disabled, the device is
+/// `config.uplink_ifindex`.
 #[inline(always)]
 fn route(
     skb: *mut __sk_buff,
@@ -213,8 +225,8 @@ fn route(
     const FOUND_WITHOUT_SOURCE: i64 = BPF_FIB_LKUP_RET_NO_SRC_ADDR as i64;
     const FORWARDING_DISABLED: i64 = BPF_FIB_LKUP_RET_FWD_DISABLED as i64;
     let (is_v4, host) = (destination.is_v4(), config.host_ifindex);
-    // The source is left open, as it is for a socket of the host before it connects.
-    // SAFETY: plain integers, for which all zeros is a value.
+    // The look-up gets no source address, like that for a host's socket before it connects.
+    // SAFETY: the structure has only integers, for which all zeros is a valid value.
     *lookup = unsafe { core::mem::zeroed() };
     lookup.l4_protocol = protocol;
     lookup.ifindex = host;
@@ -225,7 +237,7 @@ fn route(
         lookup.family = AF_INET6;
         lookup.__bindgen_anon_4.ipv6_dst = destination.words().map(Be32::raw);
     }
-    // SAFETY: the program's context.
+    // SAFETY: `skb` is the pointer to the current packet that `find_way` got from `Skb::as_raw`.
     let skb = unsafe { Skb::from_raw(skb) };
     let mut found = skb.look_up_route(lookup, BPF_FIB_LOOKUP_SRC);
     if found < 0 {
@@ -235,7 +247,8 @@ fn route(
     }
     match found {
         FOUND | FOUND_TOO_BIG | FOUND_WITHOUT_SOURCE if lookup.ifindex != host => {
-            // SAFETY: a union of integers; any of them may be read.
+            // SAFETY: the fields of this union are integers, and all its bytes are initialised. So
+            // any field may be read.
             let named = unsafe {
                 if is_v4 {
                     Address::from_v4(Be32::from_raw(lookup.__bindgen_anon_3.ipv4_src))
@@ -256,8 +269,8 @@ fn route(
 /// Chooses the source address for tasks' packets that leave by the device `ifindex`.
 ///
 /// `named` is the source address that the kernel chose. It is used if it is a permanent address of
-/// this host. A temporary address may expire before the conversation ends, so the device's own
-/// address is preferred to it.
+/// this host. A temporary address may expire before the conversation ends, so the order is
+/// otherwise: the device's own address, `named` if it is temporary, the host's address in `config`.
 #[inline(always)]
 fn source_on(config: &Config, is_v4: bool, ifindex: u32, named: Address) -> Address {
     let key = EndpointKey {

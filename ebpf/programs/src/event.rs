@@ -1,4 +1,5 @@
-//! Sends flow events to user space while a reader is attached.
+//! Sends flow events to user space while a reader is attached. An event reports the decision about
+//! one packet, for example that it opens a conversation or is dropped.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
 use orch_ebpf_common::{Config, Decision, FlowEvent};
@@ -9,7 +10,8 @@ use crate::scratch::{Scratch, scratch};
 use crate::skb::Skb;
 
 /// Sends an event about the decision for a packet, if a reader of events is attached. `scratch.key`
-/// is the key of the packet's flow.
+/// is the key of the packet's flow. `service` is the index of the packet's service in `SERVICES`,
+/// or 0.
 #[inline(always)]
 pub fn tell(packet: &Packet, scratch: &Scratch, decision: Decision, service: u32) {
     if packet.config.flags & Config::EVENTS != 0 {
@@ -30,8 +32,9 @@ pub fn tell_drop(skb: Skb, reason: u32) {
     }
 }
 
-/// Writes an event to the ring that the reader reads. The lowest byte of `decision` is a
-/// [`Decision`], and the next byte is a [`DropReason`].
+/// Writes a flow event to the ring buffer for user space; if the ring is full, the event is lost.
+/// The lowest byte of `decision` is a [`Decision`], and the next byte is an
+/// [`orch_ebpf_common::DropReason`].
 #[inline(never)]
 fn record(skb: Skb, scratch: &Scratch, decision: u32, service: u32) {
     // SAFETY: the helper has no arguments.

@@ -11,12 +11,13 @@ pub struct ReplyPath {
     /// [`Delivery::Tunnel`], the replies go back to that host. With direct return, the replies go
     /// straight to the client, and have the address of that host as their source.
     pub node: Address,
-    /// Device of [`Delivery::Uplink`], else 0.
+    /// With [`Delivery::Uplink`], the number of the device by which the replies leave. Otherwise 0.
     pub ifindex: u32,
     /// With direct return, the source port of the replies, which is the published port that the
     /// client addressed. Otherwise 0.
     pub published: Be16,
-    /// A [`Delivery`].
+    /// Where the replies go, as the number of a [`Delivery`]: to a task, into the tunnel, to the
+    /// host's network stack, or out by a device.
     pub delivery: u8,
     /// Whether an address of the host replaces the client's address in packets to a published port.
     /// This is so if the client's address is valid only in its own network or on this host.
@@ -32,7 +33,8 @@ impl ReplyPath {
     /// For a client that is a process of this host: replies go to the host's network stack.
     pub const HOST: Self = Self::new(Delivery::Host, 0);
 
-    /// Replies leave by a device.
+    /// For an outside client: replies leave by the device `ifindex`, and the task sees the client's
+    /// own address.
     #[inline(always)]
     pub const fn uplink(ifindex: u32) -> Self {
         Self::new(Delivery::Uplink, ifindex)

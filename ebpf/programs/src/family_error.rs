@@ -20,7 +20,8 @@ use crate::skb::Wire;
 /// Translates an ICMP error, which [`crate::icmp_error`] has read, between IPv4 and IPv6. The error
 /// goes to the sender of the packet that it quotes. `flow` is the flow for replies to that packet,
 /// and leads to the same sender. The new source is an address of this host, because the router that
-/// sent the error has no address in the other family.
+/// sent the error has no address in the other family. `false` if the error cannot be translated.
+/// The caller delivers the new error.
 #[inline(never)]
 pub fn make(packet: &Packet, flow: &Flow) -> bool {
     try_make(packet, flow).is_ok()

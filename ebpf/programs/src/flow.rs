@@ -14,8 +14,8 @@ pub const REPLY: u8 = Origin::Reply as u8;
 
 /// Looks up the flow with the key `scratch.key`, and copies it to `scratch.forward`. Other CPUs may
 /// change the flow in the table, so all decisions about this packet use the copy. Returns the flow
-/// in the table, and whether its conversation is proven. A proven conversation is in the table
-/// `FLOWS`, and any other in `OPENING`.
+/// in the table, and whether its conversation is proven, which means that both sides are known to
+/// take part in it. A proven conversation is in the table `FLOWS`, and any other in `OPENING`.
 #[inline(always)]
 pub fn look_up(scratch: &mut Scratch) -> Option<(Shared<Flow>, bool)> {
     let (flow, proven) = match Shared::of_table(&FLOWS, &scratch.key) {
@@ -26,7 +26,8 @@ pub fn look_up(scratch: &mut Scratch) -> Option<(Shared<Flow>, bool)> {
     Some((flow, proven))
 }
 
-/// The flow of a key.
+/// Looks up the flow with the given key, first in the table `FLOWS` and then in `OPENING`. Returns
+/// the entry in the table, not a copy; `None` if neither table has the key.
 #[inline(always)]
 pub fn find(key: &FlowKey) -> Option<Shared<Flow>> {
     Shared::of_table(&FLOWS, key).or_else(|| Shared::of_table(&OPENING, key))
@@ -52,9 +53,9 @@ pub fn set_other_key(scratch: &mut Scratch) {
     scratch.reply_key = FlowKey {
         vni: flow.vni,
         source: flow.destination,
-        // With direct return, `flow` gives the replies the address of another host as their source,
-        // because the client addressed that host. But the client's packets arrive here with the
-        // task's address as their destination. That is the source in `key`.
+        // With direct return, the other key's destination is the task's address, `key.source`,
+        // because the client's packets arrive here with that destination. `flow.source` is then the
+        // address of the ingress host, which the client addressed.
         destination: if straight { key.source } else { flow.source },
         source_port: flow.destination_port,
         destination_port: if straight {

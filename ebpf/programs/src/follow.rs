@@ -21,9 +21,9 @@ const TUNNEL: u8 = Delivery::Tunnel as u8;
 const UPLINK: u8 = Delivery::Uplink as u8;
 
 /// Delivers a packet by the flow with the key `scratch.key`. An ICMP error is delivered by the flow
-/// of the packet that it quotes. `None` if there is no flow, or if the packet needs a new decision,
-/// for example because its backend is gone. `way` is the decision about an earlier packet of the
-/// same connection, if [`crate::recent`] remembers one.
+/// for replies to the packet that it quotes. `None` if there is no flow, or if the packet needs a
+/// new decision, for example because its backend is gone. `way` is the decision about an earlier
+/// packet of the same connection, if [`crate::recent`] remembers one.
 #[inline(always)]
 pub fn follow(packet: &Packet, scratch: &mut Scratch, way: Option<&Way>) -> Option<Outcome> {
     follow_from(packet, scratch, &Address::UNSPECIFIED, way)
@@ -81,7 +81,8 @@ fn may_move(packet: &Packet) -> bool {
 }
 
 /// Whether the packet may be delivered as its flow `scratch.forward` says; `false` if it needs a
-/// new decision. `entry` is the same flow in the connection table.
+/// new decision, for example because its backend is gone. Also counts the packet in `entry`, the
+/// same flow in the connection table, and keeps the state of the conversation up to date.
 ///
 /// For most packets of a connection, this needs no other data than the flow, because [`note`] is
 /// called only once a second. If `way` is given, another packet of the connection has passed this
@@ -116,7 +117,8 @@ pub fn goes_on(
 }
 
 /// Records in the flows of both directions that the conversation is active, and in which phase it
-/// is. For a proven conversation, once a second is enough.
+/// is. Once a second is enough if the conversation is `proven`: both sides are known to take part,
+/// and its flows are in the table `FLOWS`.
 ///
 /// `false` if the packet needs a new decision. There are three reasons: the packet must not leave
 /// by the old way any more, see [`egress::keeps_way`]; the flow treats a task as an outside client;
@@ -185,8 +187,8 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
     true
 }
 
-/// Whether the flow treats a task as an outside client. That happens if the task's address was not
-/// known yet when the flow was opened.
+/// Whether the flow treats its client as an outside client, although the client's address is now
+/// known as that of a task. That happens if the address was not known yet when the flow was opened.
 #[inline(always)]
 fn was_unknown_task(flow: &Flow) -> bool {
     let client = match flow.origin {
@@ -227,8 +229,8 @@ fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
     if scratch.reply.phase == Phase::Opening as u8 {
         scratch.reply.phase = Phase::Established as u8;
     }
-    // If only one of the two entries is written, a later packet repeats the copying or gets a new
-    // decision.
+    // Failed inserts are ignored. If an entry is missing in `FLOWS`, a later packet repeats the
+    // copying or gets a new decision.
     _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, BPF_ANY.into());
     _ = FLOWS.insert(&scratch.key, &scratch.forward, BPF_ANY.into());
 }

@@ -13,7 +13,8 @@ use crate::maps;
 use crate::packet::{Kind, Packet};
 
 /// If the packet is the first fragment of a datagram, remembers its ports. If it is a later
-/// fragment, finds the remembered ports. `vni` is the network in which the packet was seen.
+/// fragment, sets the ports and the kind in `packet` to those of the first fragment, if that was
+/// seen. `vni` is the network in which the packet was seen.
 #[inline(always)]
 pub fn follow_first(packet: &mut Packet, vni: Vni) {
     remember(packet, vni);
@@ -28,8 +29,9 @@ pub fn remember(packet: &Packet, vni: Vni) {
     }
 }
 
-/// If the packet is a later fragment of a datagram, finds the ports that were remembered from the
-/// first fragment.
+/// If the packet is a later fragment of a datagram, sets the ports and the kind in `packet` to
+/// those of the first fragment. If that was not seen, the kind stays [`Kind::Fragment`]. The bytes
+/// of the packet do not change.
 #[inline(always)]
 pub fn find(packet: &mut Packet, vni: Vni) {
     if packet.ip.part == Part::Later {

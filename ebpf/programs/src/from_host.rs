@@ -49,7 +49,8 @@ pub fn ingress(skb: Skb) -> Outcome {
 }
 
 /// Decides what happens to a packet of the host that has no flow, and whose destination is in none
-/// of the overlay networks.
+/// of the overlay networks. A packet to the mesh address gets the decision [`PUBLISHED`], or is
+/// refused if its port is not published. Test packets go to [`probe`], and the rest is dropped.
 #[inline(always)]
 fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if let Some(outcome) = probe::ask(packet) {
@@ -68,14 +69,15 @@ fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             scratch.reply_path = ReplyPath::HOST;
             Ok(PUBLISHED)
         }
-        // A socket hook redirected the process to the mesh address, because the port was published
-        // at that time. The port is not published any more.
+        // The packet is refused, because its port is not published any more. The port was still
+        // published when a socket hook redirected the process to the mesh address.
         None => service::refuse(packet, scratch, 0),
     }
 }
 
 /// Decides what happens to a packet of the host that has no flow, and whose destination is in an
-/// overlay network.
+/// overlay network. Only processes of this host may enter. They reach virtual addresses and tasks,
+/// and may ping the gateway. Other packets are refused or dropped.
 #[inline(always)]
 fn enter_network(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     if !is_local(packet) {

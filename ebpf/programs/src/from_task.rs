@@ -1,4 +1,5 @@
-//! Packets that a task sends.
+//! Handles the packets that tasks of this host send: answers ARP, neighbour and DNS queries, checks
+//! the source address, and delivers the other packets or decides what happens to them.
 
 use aya_ebpf::bindings::TC_ACT_SHOT;
 use orch_ebpf_common::headers::ETHERTYPE_ARP;
@@ -76,7 +77,8 @@ fn send(mut packet: Packet) -> Outcome {
 
 /// The network to which the packet's source address belongs. A container with several interfaces
 /// may send a reply by another interface than the one by which the request came. So the addresses
-/// of all its interfaces are accepted as the source, and no others.
+/// of all its interfaces are accepted as the source, and no others. Any other source is an error,
+/// and the packet is dropped.
 #[inline(always)]
 fn source_network(packet: &Packet, attachment: &Attachment) -> Result<Vni, DropReason> {
     let address = packet.ip.source;
@@ -98,7 +100,9 @@ fn other_network(packet: &Packet, attachment: &Attachment) -> Option<&'static Vn
     })
 }
 
-/// Decides what happens to a task's packet that has no flow.
+/// Decides what happens to a task's packet that has no usable flow, by its destination: a virtual
+/// address, a task, another address of the network, or an address outside of it. A packet to a task
+/// is usually delivered at once, without a flow. Returns a decision or a [`verdict`].
 #[inline(never)]
 fn decide(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_decide(packet, scratch))
@@ -131,7 +135,8 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 }
 
 /// Decides what happens to a packet whose destination is in the task's network, but belongs neither
-/// to a service nor to a task.
+/// to a service nor to a task. The gateway answers pings, passes DNS queries to the daemon's name
+/// server, and refuses the rest. Broadcasts are dropped, and all other addresses are unreachable.
 #[inline(always)]
 fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     let destination = packet.ip.destination;
@@ -160,8 +165,9 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     service::refuse(packet, scratch, 0)
 }
 
-/// Sends a DNS query to the daemon's name server. The query's source is replaced by a special
-/// address of the host link, which stands for all tasks.
+/// Prepares the flow for a DNS query to the daemon's name server in `scratch.forward`, and returns
+/// the decision [`OPEN`]. The flow replaces the query's source by a special address of the host
+/// link, which stands for all tasks. While the name server is missing, the query is dropped.
 #[inline(always)]
 fn to_name_server(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let server = EndpointKey {

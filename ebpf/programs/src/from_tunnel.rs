@@ -41,7 +41,9 @@ pub fn ingress(skb: Skb) -> Outcome {
     settle::settle(&packet, outcome)
 }
 
-/// Decides what happens to a packet from the tunnel that has no flow.
+/// Handles a packet from the tunnel that has no flow. It is dropped unless it is for a task of this
+/// host. If its source is no known task and it can have a flow, returns the decision to open a
+/// conversation with an outside client. Otherwise, delivers the packet unchanged.
 #[inline(always)]
 fn decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome {
     let vni = scratch.key.vni;
@@ -54,8 +56,8 @@ fn decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome {
         return Err(DropReason::UnknownEndpoint);
     };
     if endpoint.node != packet.config.node {
-        // The task runs on another host. Packets to it must go through the tunnel directly to that
-        // host, and not by way of this one.
+        // The task runs on another host, so the packet is dropped. The sender must use the tunnel
+        // to that host directly; this host does not pass packets on.
         return Err(DropReason::UnknownEndpoint);
     }
     let from = EndpointKey {

@@ -19,7 +19,8 @@ use crate::{
 };
 
 /// Handles one packet from an uplink without Ethernet, such as WireGuard, a tun device or PPP. Its
-/// packets begin with the IP header.
+/// packets begin with the IP header. A packet to an address of this host gets an Ethernet header
+/// and goes on to [`ingress`]. For other packets, only the tunnel's port is protected.
 #[inline(always)]
 pub fn ingress_without_ethernet(skb: Skb) -> Outcome {
     if !skb.is_ip() {
@@ -63,8 +64,8 @@ pub fn ingress(skb: Skb) -> Outcome {
         return Ok(PASS);
     }
     if packet.kind == Kind::Udp && packet.destination_port.get() == config.tunnel_port {
-        // This comes before the look-up of published ports. So the tunnel still works if a service
-        // publishes the tunnel's port.
+        // Tunnel packets are recognised before published ports are looked up. So the tunnel still
+        // works if a service publishes the tunnel's port.
         return unwrap::receive(&packet);
     }
     let way = recent::way(&packet, Vni::HOST);
@@ -136,9 +137,10 @@ fn reply_path(ifindex: u32) -> ReplyPath {
     }
 }
 
-/// Whether a packet to a published port belongs to another program that listens on the same port of
-/// the host, such as Docker Swarm. This is possible in two cases: the connection may have begun
-/// before the port was published, or the service may have no backend.
+/// Whether a packet to a published port is left to another program that has a socket for it on the
+/// host, such as Docker Swarm. Such a socket counts in two cases only: the packet is from the
+/// middle of a TCP connection, which may be older than the published port, or the service has no
+/// backend.
 #[inline(always)]
 fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
     let is_within = packet.kind == Kind::Tcp && !packet.opens();

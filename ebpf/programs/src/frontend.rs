@@ -13,7 +13,8 @@ const LOOPBACK_V6: Address =
 
 /// Finds the frontend of a published port, for a packet from outside or from a task. `address` is
 /// the address of this host to which the packet was sent, and `local` is the value of
-/// `LOCAL_ADDRESSES` for it. Sets `key` to the frontend's key.
+/// `LOCAL_ADDRESSES` for it. A port that is published at this address comes before one for all
+/// addresses. Sets `key` to the frontend's key. `None` if the port is not published.
 #[inline(always)]
 pub fn at_address(
     key: &mut FrontendKey,

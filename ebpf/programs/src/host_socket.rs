@@ -14,7 +14,7 @@ use crate::packet::Packet;
 /// Argument of the kernel's socket look-up: search the network namespace of the device by which the
 /// packet arrived.
 const CURRENT_NAMESPACE: u64 = u64::MAX;
-/// `BPF_TCP_LISTEN` of `include/uapi/linux/bpf.h`.
+/// The state of a TCP socket that listens: `BPF_TCP_LISTEN` of `include/uapi/linux/bpf.h`.
 const LISTENING: u32 = 10;
 
 /// Whether a process of the host has a socket that receives packets with this key. The socket may
@@ -27,13 +27,14 @@ pub fn has(packet: &Packet, key: &FlowKey, tuple: &mut SocketTuple) -> bool {
 
 /// Whether a process of the host has a socket that receives packets with this key, and is not a
 /// listening TCP socket. A listening socket has no part in the connections that it has not
-/// accepted.
+/// accepted. A UDP socket counts even if it is not connected.
 #[inline(always)]
 pub fn has_connected(packet: &Packet, key: &FlowKey, tuple: &mut SocketTuple) -> bool {
     has_socket(packet.skb.as_raw(), key, tuple, false)
 }
 
-/// See [`has`] and [`has_connected`].
+/// Whether the host has a TCP or UDP socket that receives packets with `key`. A listening TCP
+/// socket counts only if `may_listen` is set. Exported, so that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn has_socket(
@@ -42,7 +43,8 @@ extern "C" fn has_socket(
     tuple: *mut SocketTuple,
     may_listen: bool,
 ) -> bool {
-    // SAFETY: the callers pass references.
+    // SAFETY: `has` and `has_connected` make both pointers from references that outlive this call,
+    // and `tuple` from a mutable one.
     let (Some(key), Some(tuple)) = (unsafe { (key.as_ref(), tuple.as_mut()) }) else {
         return false;
     };
@@ -65,14 +67,15 @@ extern "C" fn has_socket(
         size_of::<V6>()
     };
     let size = size as u32;
-    // SAFETY: the context is the kernel's. The tuple is at least `size` bytes long, and the kernel
-    // takes the family from that size. A socket that was found is released.
+    // SAFETY: `skb` is the pointer that the kernel gave to the program. The tuple is at least
+    // `size` bytes long, and the kernel takes the family from that size. A socket is read only if
+    // it is not null, and is released afterwards.
     unsafe {
         let (socket, listens) = match key.protocol {
             TCP => {
                 let socket = bpf_skc_lookup_tcp(skb.cast(), tuple, size, CURRENT_NAMESPACE, 0);
-                // The socket's state is read here, and not after the `match`, because the verifier
-                // accepts only one type of socket at the same instruction.
+                // The state is read only in this arm, for TCP. After the `match`, one instruction
+                // would read two types of socket, which the verifier rejects.
                 (socket, !socket.is_null() && (*socket).state == LISTENING)
             }
             UDP => {

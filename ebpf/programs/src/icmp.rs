@@ -13,7 +13,8 @@ use crate::{deliver, maps, numbers, reply};
 /// Number of bytes that an ICMP error quotes after the IP header of the refused packet.
 const QUOTED_PAYLOAD: usize = 8;
 
-/// Turns a ping (ICMP echo request) into the reply to it.
+/// Turns a ping (ICMP echo request) into the reply to it, and returns the verdict that sends the
+/// reply back by the device by which the ping arrived.
 #[inline(never)]
 pub fn echo_reply(packet: &Packet) -> i32 {
     verdict(try_echo_reply(packet))
@@ -42,27 +43,31 @@ fn try_echo_reply(packet: &Packet) -> Outcome {
     packet.reflect()
 }
 
-/// Answers a packet with ICMP "host unreachable": nothing answers at the destination address, or
-/// the sender must not reach it.
+/// Turns a packet into ICMP "host unreachable", and returns the verdict that sends it back. The
+/// error means that nothing answers at the destination address, or that the sender must not reach
+/// it. Later fragments, and ICMP messages other than pings, are dropped instead.
 #[inline(always)]
 pub fn host_unreachable(packet: &Packet, scratch: &mut Scratch) -> i32 {
     unreachable(packet, scratch, Unreachable::Host)
 }
 
-/// Answers a packet with ICMP "port unreachable": nothing listens on the destination port.
+/// Turns a packet into ICMP "port unreachable", and returns the verdict that sends it back. The
+/// error means that nothing listens on the destination port. Later fragments are dropped instead.
 #[inline(always)]
 pub fn port_unreachable(packet: &Packet, scratch: &mut Scratch) -> i32 {
     unreachable(packet, scratch, Unreachable::Port)
 }
 
-/// Answers a packet with ICMP "network unreachable": no route leads to the destination.
+/// Turns a packet into ICMP "network unreachable", and returns the verdict that sends it back. The
+/// error means that no route leads to the destination. Later fragments are dropped instead.
 #[inline(always)]
 pub fn no_route(packet: &Packet, scratch: &mut Scratch) -> i32 {
     unreachable(packet, scratch, Unreachable::Network)
 }
 
-/// Answers a packet with ICMP "packet too big", which reports that packets of up to `room().mtu`
-/// bytes would fit. Also counts the packet as dropped.
+/// Turns a packet into ICMP "packet too big", and returns the verdict that sends it back. The error
+/// reports that packets of up to `room().mtu` bytes would fit. The packet counts as dropped. Later
+/// fragments, and ICMP messages other than pings, get no error.
 #[inline(never)]
 pub fn too_big(packet: &Packet) -> i32 {
     verdict(try_too_big(packet))
@@ -114,7 +119,7 @@ fn may_be_answered(packet: &Packet) -> bool {
 }
 
 /// Turns the packet into an ICMP error for its sender, which quotes the beginning of the packet.
-/// `room` is a buffer for the quote, of at least [`QUOTED_MAX`] bytes.
+/// `room` is a buffer for the quote, of at least [`QUOTED_MAX`] bytes. The caller sends the error.
 #[inline(always)]
 fn turn_into_error(
     packet: &Packet,

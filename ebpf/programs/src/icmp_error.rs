@@ -25,9 +25,10 @@ struct Quote {
     ip: &'static mut Ip,
     /// Offset of the quoted IP header in the frame that contains the ICMP error.
     l3: usize,
-    /// Source port, as in [`FlowKey`].
+    /// Source port of the quoted packet. For an echo request, its identifier; for an echo reply, 0.
     source_port: Be16,
-    /// Destination port, as in [`FlowKey`].
+    /// Destination port of the quoted packet. For an echo reply, its identifier; for an echo
+    /// request, 0.
     destination_port: Be16,
 }
 
@@ -63,8 +64,9 @@ pub fn follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     Some(Ok(deliver::by_flow(packet, &scratch.forward, None)))
 }
 
-/// Reads the headers of the packet that an ICMP error quotes. `false` if such a packet cannot have
-/// a flow.
+/// Reads the IP header and the ports of the packet that an ICMP error quotes into `quote`. `false`
+/// if they cannot be read, or if the quoted packet is a later fragment or is not TCP, UDP, SCTP or
+/// ICMP echo.
 #[inline(never)]
 fn read(packet: &Packet, quote: &mut Quote) -> bool {
     try_read(packet, quote).is_ok()
@@ -109,9 +111,10 @@ fn may_speak(packet: &Packet, quote: &Quote, vni: Vni) -> bool {
         && (vni == Vni::HOST || packet.ip.source == quote.ip.destination)
 }
 
-/// Changes the quote in an ICMP error back to the packet as it was sent. Also prepares
-/// `scratch.forward` for the delivery of the error: at first, it is the flow for replies to the
-/// quoted packet. `false` if the kernel refused a change.
+/// Changes the quote in an ICMP error back to the packet as it was sent. The caller sets
+/// `scratch.forward` to a copy of the flow for replies to that packet, and this function adapts the
+/// copy to deliver the error. Changes nothing if the flow translates between IPv4 and IPv6. `false`
+/// if the kernel refused a change.
 #[inline(never)]
 fn translate(packet: &Packet, scratch: &mut Scratch, quote: &Quote) -> bool {
     try_translate(packet, scratch, quote).is_ok()

@@ -19,8 +19,9 @@ use crate::scratch::Scratch;
 use crate::shared::{Shared, field};
 use crate::{clock, egress, flow, maps};
 
-/// Opens a conversation between a task of this host and an outside client, whose packets the
-/// ingress host `node` sends through the tunnel.
+/// Prepares a conversation between a task of this host and an outside client, whose packets the
+/// ingress host `node` sends through the tunnel. Sets `scratch.forward` and `scratch.reply_path`,
+/// and returns the decision [`OPEN`]; the flows are written to the table later.
 #[inline(never)]
 pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
     let (published, ifindex) = direct_return(packet, &mut scratch.way);

@@ -25,13 +25,13 @@ pub struct Ip {
     pub end: usize,
     /// Number of the transport protocol.
     pub protocol: u8,
-    /// Hops left.
+    /// The number of routers that the packet may still pass: IPv4's TTL, or IPv6's hop limit.
     pub hops: u8,
     /// The type of service in IPv4, or the traffic class in IPv6.
     pub class: u8,
-    /// Whether it is IPv4.
+    /// `true` for an IPv4 packet, `false` for an IPv6 packet.
     pub is_v4: bool,
-    /// Whether routers may fragment the packet.
+    /// Whether routers may fragment the packet: only in IPv4, and without the bit "don't fragment".
     pub may_be_cut: bool,
     /// Whether the packet is a whole datagram, the first fragment of a datagram, or a later
     /// fragment.
@@ -39,7 +39,7 @@ pub struct Ip {
     /// The identification number that all fragments of a datagram have in common. Only valid for
     /// fragments.
     pub id: Be32,
-    /// Checksum of an IPv4 header.
+    /// The checksum field of an IPv4 header. Not valid for an IPv6 packet.
     pub checksum: Be16,
 }
 
@@ -49,14 +49,16 @@ impl Ip {
     #[inline(always)]
     pub fn quoted() -> Result<&'static mut Self, DropReason> {
         let ip = QUOTED.get_ptr_mut(0).ok_or(DropReason::NotConfigured)?;
-        // SAFETY: as in `Headers::room`.
+        // SAFETY: the memory belongs to this CPU, and programs on one CPU do not interrupt each
+        // other. A program no longer uses the first reference when it asks for the second. The
+        // booleans and the enumeration are only written as such, and zero is a value of them.
         Ok(unsafe { &mut *ip })
     }
 
-    /// Reads the IP header at the offset `l3`. A header that announces a packet of more than
-    /// `available` bytes is rejected. `available` is the number of bytes from the header to the end
-    /// of the frame. For a header that an ICMP error quotes, `available` is unlimited, because the
-    /// error contains only the beginning of the quoted packet.
+    /// Reads the IP header at the offset `l3` into `self`. A header that announces a packet of more
+    /// than `available` bytes is an error. `available` is the number of bytes from the header to
+    /// the end of the frame. For a header that an ICMP error quotes, `available` is unlimited,
+    /// because the error contains only the beginning of the quoted packet.
     #[inline(always)]
     pub fn read(
         &mut self,
@@ -151,19 +153,21 @@ impl Ip {
     }
 }
 
-/// Skips the IPv6 extension header at the offset `ip.l4`. `false` if the frame ends before that
-/// header can be read.
+/// Skips the IPv6 extension header at the offset `ip.l4`: moves `ip.l4` past it, and sets
+/// `ip.protocol` to the next header. A fragment header also sets `ip.part` and `ip.id`. `false` if
+/// the frame ends before the header can be read.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn pass_extension(ip: *mut Ip, skb: *mut __sk_buff) -> bool {
-    // SAFETY: `try_read_v6` passes the header that it has borrowed mutably, and the packet's
-    // buffer.
+    // SAFETY: `try_read_v6` makes `ip` from a mutable reference that outlives this call, and gets
+    // `skb` from `Skb::as_raw`.
     let (ip, skb) = unsafe { (ip.as_mut(), Skb::from_raw(skb)) };
     ip.is_some_and(|ip| ip.try_pass_extension(skb).is_ok())
 }
 
-/// Reads an IPv6 header with its extension headers. Not inlined, because every program would
-/// otherwise contain the loop over the extension headers several times.
+/// Reads an IPv6 header with its extension headers into `ip`. `false` if they are malformed or cut
+/// off. Not inlined, because every program would otherwise contain the loop over the extension
+/// headers several times.
 #[inline(never)]
 fn read_v6(ip: &mut Ip, skb: Skb, l3: usize, available: u32) -> bool {
     ip.try_read_v6(skb, l3, available).is_ok()

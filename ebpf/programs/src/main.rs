@@ -151,8 +151,8 @@ fn raw_uplink_ingress(ctx: TcContext) -> i32 {
     end(skb, from_uplink::ingress_without_ethernet(skb))
 }
 
-/// Protects the tunnel's port against packets that arrive by a device on which the host has no
-/// address.
+/// Drops packets that misuse the tunnel's port, such as forged tunnel packets, and leaves all
+/// others to the kernel. It runs on devices on which the host has no address.
 #[classifier]
 fn guard_ingress(ctx: TcContext) -> i32 {
     let skb = Skb::new(&ctx);
@@ -160,8 +160,9 @@ fn guard_ingress(ctx: TcContext) -> i32 {
     end(skb, tunnel_port::guard(skb, packet::L3))
 }
 
-/// Protects the tunnel's port against packets that arrive by a device on which the host has no
-/// address. This program is for devices without Ethernet headers.
+/// Drops packets that misuse the tunnel's port, such as forged tunnel packets, and leaves all
+/// others to the kernel. It runs on devices on which the host has no address, and that have no
+/// Ethernet headers.
 #[classifier]
 fn raw_guard_ingress(ctx: TcContext) -> i32 {
     let skb = Skb::new(&ctx);
@@ -185,7 +186,10 @@ const PROCEED: i32 = 1;
 /// packet of this host.
 const REFUSE: i32 = 0;
 
-/// Runs when a process connects an IPv4 socket, before the kernel does so.
+/// Runs before a process connects an IPv4 socket. Refuses the call if a process of the host
+/// addresses the tunnel's UDP port on a cluster host. If a process of the host addresses a
+/// published port of this host, replaces the address by the fixed address `Address::MESH`, which is
+/// routed to [`host_ingress`]. Redirects containers from Docker's resolver to their gateway.
 #[cgroup_sock_addr(connect4)]
 fn connect4(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -196,7 +200,11 @@ fn connect4(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs when a process connects an IPv6 socket, before the kernel does so.
+/// Runs before a process connects an IPv6 socket. Refuses the call if a process of the host
+/// addresses the tunnel's UDP port on a cluster host. If a process of the host addresses a
+/// published port of this host, replaces the address by the fixed address `Address::MESH_V6`
+/// (`Address::MESH` for mapped IPv4), which is routed to [`host_ingress`]. Redirects containers
+/// from Docker's resolver to their gateway.
 #[cgroup_sock_addr(connect6)]
 fn connect6(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -207,8 +215,11 @@ fn connect6(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs when a process sends a datagram and gives an IPv4 address for it, before the kernel sends
-/// the datagram. The socket may be one of IPv4 or IPv6.
+/// Runs before a process sends a datagram to an IPv4 address that it gives in the call, by an IPv4
+/// or IPv6 socket. Refuses the call if a process of the host addresses the tunnel's UDP port on a
+/// cluster host. If a process of the host addresses a published port of this host, replaces the
+/// address by the fixed address `Address::MESH`, which is routed to [`host_ingress`]. Redirects
+/// containers from Docker's resolver to their gateway.
 #[cgroup_sock_addr(sendmsg4)]
 fn sendmsg4(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -219,8 +230,11 @@ fn sendmsg4(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs when a process sends a datagram and gives an IPv6 address for it, before the kernel sends
-/// the datagram.
+/// Runs before a process sends a datagram to an IPv6 address that it gives in the call. Refuses the
+/// call if a process of the host addresses the tunnel's UDP port on a cluster host. If a process of
+/// the host addresses a published port of this host, replaces the address by the fixed address
+/// `Address::MESH_V6` (`Address::MESH` for mapped IPv4), which is routed to [`host_ingress`].
+/// Redirects containers from Docker's resolver to their gateway.
 #[cgroup_sock_addr(sendmsg6)]
 fn sendmsg6(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -231,32 +245,32 @@ fn sendmsg6(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs when a process has received a datagram on an IPv4 socket, before the process sees the
-/// sender's address.
+/// Runs when a process receives a datagram on an IPv4 socket. If a socket hook has redirected the
+/// socket, replaces the sender's address by the address that the process originally asked for.
 #[cgroup_sock_addr(recvmsg4)]
 fn recvmsg4(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore4();
     PROCEED
 }
 
-/// Runs when a process has received a datagram on an IPv6 socket, before the process sees the
-/// sender's address.
+/// Runs when a process receives a datagram on an IPv6 socket. If a socket hook has redirected the
+/// socket, replaces the sender's address by the address that the process originally asked for.
 #[cgroup_sock_addr(recvmsg6)]
 fn recvmsg6(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore6();
     PROCEED
 }
 
-/// Runs when a process asks for the peer address of an IPv4 socket, before the process sees the
-/// address.
+/// Runs when a process asks for the peer of an IPv4 socket. If a socket hook has redirected the
+/// socket, replaces the peer's address by the address that the process originally asked for.
 #[cgroup_sock_addr(getpeername4)]
 fn getpeername4(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore4();
     PROCEED
 }
 
-/// Runs when a process asks for the peer address of an IPv6 socket, before the process sees the
-/// address.
+/// Runs when a process asks for the peer of an IPv6 socket. If a socket hook has redirected the
+/// socket, replaces the peer's address by the address that the process originally asked for.
 #[cgroup_sock_addr(getpeername6)]
 fn getpeername6(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore6();

@@ -124,18 +124,21 @@ macro_rules! lookups {
 lookups! {
     /// Has a value if the address belongs to this host.
     local_address(LOCAL_ADDRESSES: EndpointKey) -> u32;
-    /// The source addresses for tasks' packets that leave by the device, unless the kernel names
-    /// others. Has a value if the device leads to the outside.
+    /// Has a value if the device with this index leads to the outside. The value is the device's
+    /// IPv4 and IPv6 address. Tasks' packets that leave by the device get one of these as their
+    /// source if the kernel's route look-up chooses no address of the host. They also do if it
+    /// chooses a temporary or deprecated IPv6 address, because that may expire while it is in use.
     uplink(UPLINKS: u32) -> Uplink;
     /// Has a value if the device is the bridge of one of Docker's own networks.
     bridge(BRIDGES: u32) -> u32;
     /// Has a value if another host of the cluster receives its tunnel packets at the address. The
-    /// value says whether that host is lost.
+    /// value is `PEER_LOST` if that host is lost, and `PEER` otherwise.
     peer(PEERS: Address) -> u32;
-    /// The device that leads to another host. Has no value if tunnel packets to that host must go
-    /// through the VXLAN device.
+    /// The index of the device by which the programs send tunnel packets directly to the host with
+    /// this address. Has no value if these packets must go through the VXLAN device.
     tunnel(TUNNELS: Address) -> u32;
-    /// Has a value if the device in the key leads to the host in the key.
+    /// Has a value if tunnel packets from the host in the key may arrive by the device in the key.
+    /// This helps to detect tunnel packets with a forged source address.
     entrance(ENTRANCES: EntranceKey) -> u32;
     /// The settings of an overlay network, if this host knows the network.
     network(NETWORKS: Vni) -> Network;
@@ -146,13 +149,15 @@ lookups! {
     attachment(ATTACHMENTS: u32) -> Attachment;
     /// The network to which an address of a container belongs.
     sandbox_address(SANDBOX_ADDRESSES: SandboxAddressKey) -> Vni;
-    /// The networks of a container.
+    /// The networks in which a container's DNS queries are looked up. The key is the container's
+    /// number, [`Attachment::sandbox`].
     sandbox(SANDBOXES: u64) -> Sandbox;
     /// The current set of backends of a frontend.
     frontend(FRONTENDS: FrontendKey) -> Frontend;
-    /// One slot of a set.
+    /// The backend at one position in one generation (version) of a frontend's set of backends.
     backend(BACKENDS: BackendKey) -> Backend;
-    /// The newest generation of a frontend's set of backends that contained the given backend.
+    /// The newest generation (version) of a frontend's set of backends that contained the given
+    /// backend. It shows whether the backend is still in the current set.
     member(MEMBERS: MemberKey) -> u32;
     /// The table that assigns a backend of a frontend's current set to each hash of a conversation.
     maglev(MAGLEV: MaglevKey) -> Maglev;
@@ -160,9 +165,10 @@ lookups! {
     name(NAMES: NameKey) -> NameAddresses;
     /// The name that belongs to an address, for reverse DNS queries.
     reverse_name(REVERSE_NAMES: NameKey) -> WireName;
-    /// The name of a network.
+    /// The name of a network in DNS wire format. A query may append it to a name in that network.
     suffix(SUFFIXES: Vni) -> WireName;
-    /// The gateway that answers a container's DNS queries.
+    /// The address of the gateway that answers a container's DNS queries. The key is the cookie of
+    /// the container's network namespace.
     resolver(RESOLVERS: u64) -> Address;
 }
 
@@ -178,8 +184,9 @@ pub fn fragment(key: &FragmentKey) -> Option<FragmentPorts> {
     Shared::of_table(&FRAGMENTS, key).map(Shared::get)
 }
 
-/// The address to which a process sent its packets before a socket hook replaced it by the mesh
-/// address.
+/// The address that a process of the host gave for a published port, before a socket hook replaced
+/// it by the mesh address. That is the fixed address by which such processes reach the BPF
+/// programs, [`Address::MESH`] or [`Address::MESH_V6`].
 #[inline(always)]
 pub fn original_destination(key: &SocketKey) -> Option<OriginalDestination> {
     Shared::of_table(&ORIGINAL_DESTINATIONS, key).map(Shared::get)
@@ -244,24 +251,26 @@ pub fn count_opened(place: u32, now: u32) -> u32 {
         true => count.get() + 1,
         false => 1,
     };
-    // The number is written before the second. In the other order, another CPU might read the new
-    // second together with the old number, and refuse a conversation by mistake.
+    // `count` is written before the time stamp `second`. In the other order, another CPU might read
+    // the new time stamp together with the old count, and refuse a conversation by mistake.
     count.set(number);
     second.set(now);
     number
 }
 
-/// Counts a new conversation on this host. Conversations without a service count too.
+/// Adds one to the total of conversations that this host has opened, with or without a service. The
+/// total is kept at index 0 of `SERVICES`. The counters of the service are not changed.
 #[inline(always)]
 pub fn count_conversation() {
     if let Some(counters) = SERVICES.get_ptr_mut(0) {
-        // SAFETY: as in `service_counters`.
+        // SAFETY: the counters belong to this CPU, and no other program runs on it before this one
+        // ends.
         unsafe { (*counters).flows += 1 };
     }
 }
 
-/// Adds a packet of `len` bytes to the counters of its service. `service` is 0 for a packet that
-/// belongs to no service.
+/// Adds a packet of `len` bytes to the counters of its service. Does nothing if `service` is 0,
+/// which stands for no service.
 #[inline(always)]
 pub fn count_packet(service: u32, len: u64) {
     if let Some(counters) = service_counters(service) {
@@ -322,15 +331,16 @@ pub fn event() -> Option<RingBufEntry<FlowEvent>> {
     EVENTS.reserve(0)
 }
 
-/// Remembers the address to which a process sends its packets, before a socket hook replaces it by
-/// the mesh address. If the map does not accept the entry, the process sees the mesh address as its
-/// peer.
+/// Remembers the address that a process of the host gave for a published port. A socket hook then
+/// replaces it by the mesh address: the fixed address by which such processes reach the BPF
+/// programs. If the map does not accept the entry, the process sees the mesh address as its peer.
 #[inline(always)]
 pub fn remember_destination(key: &SocketKey, destination: &OriginalDestination) {
     _ = ORIGINAL_DESTINATIONS.insert(key, destination, 0);
 }
 
-/// Remembers the ports of a datagram's first fragment for the later fragments.
+/// Remembers the ports of a datagram's first fragment for the later fragments. `false` if the map
+/// does not accept the entry.
 #[inline(always)]
 pub fn remember_fragment(key: &FragmentKey, ports: &FragmentPorts) -> bool {
     FRAGMENTS.insert(key, ports, 0).is_ok()

@@ -23,8 +23,8 @@ pub fn clamp(packet: &Packet, flow: &Flow, is_remote: bool) {
     }
     let is_answer = flow.delivery == Delivery::Uplink as u8 && packet.came_by_tunnel();
     if is_answer || (is_remote && flow.origin == Origin::Published as u8) {
-        // If the packet is translated between IPv4 and IPv6, the IPv6 header counts, because it is
-        // the longer one.
+        // If the packet is translated between IPv4 and IPv6, the segment size must leave room for
+        // an IPv6 header, because that is the longer one.
         let is_v4 = packet.ip.is_v4 && flow.source.is_v4();
         let (skb, config, headers) = packet.raw();
         lower_segment_size(skb, config, headers, is_v4);
@@ -42,7 +42,8 @@ extern "C" fn lower_segment_size(
     headers: *mut Headers,
     is_v4: bool,
 ) -> bool {
-    // SAFETY: `clamp` passes the parts of the packet that it borrows.
+    // SAFETY: `clamp` passes the result of `Packet::raw`, and keeps that packet borrowed during
+    // this call. The packet's `Headers` are only read here.
     let packet = unsafe { Packet::from_raw(skb, config, headers) };
     packet.is_some_and(|packet| try_lower(&packet, is_v4).is_ok())
 }
@@ -90,7 +91,8 @@ fn try_lower(packet: &Packet, is_v4: bool) -> Result<(), DropReason> {
 }
 
 /// Finds the value of the maximum segment size in the options of a TCP header. Returns the value's
-/// offset from the beginning of the options.
+/// offset from the beginning of the options. `None` if the first `len` bytes of `options` have no
+/// such option. `here` only holds the loop's position.
 #[inline(always)]
 fn find(options: &[u8; OPTIONS], len: usize, here: &mut Place) -> Option<usize> {
     here.set(0);

@@ -44,8 +44,8 @@ pub fn limit(packet: &Packet) -> u32 {
     most
 }
 
-/// If a packet is too big for the way by which its flow leaves to the outside, the size of the
-/// largest packet that fits; otherwise 0.
+/// If a packet is too big for the device or the route by which its flow leaves to the outside, the
+/// size in bytes of the largest IP packet that fits; otherwise 0.
 #[inline(always)]
 pub fn exceeded(packet: &Packet, flow: &Flow) -> u32 {
     if packet.skb.len() <= SMALL {
@@ -61,8 +61,8 @@ fn exceeded_by_large(packet: &Packet, flow: &Flow) -> u32 {
         Some(size) if *size != 0 && *size < of_device => *size,
         _ => of_device,
     };
-    // If a task's IPv4 packet goes to an IPv6 client, it becomes larger, because the IPv6 header is
-    // longer.
+    // If a task's IPv4 packet goes to an IPv6 client, it grows, because the IPv6 header is longer.
+    // The packet is not translated yet, so the limit is lowered by that growth.
     let growth = match packet.ip.is_v4 && !flow.destination.is_v4() {
         true => Ipv6Header::LEN - Ipv4Header::LEN,
         false => 0,

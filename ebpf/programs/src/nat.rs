@@ -123,8 +123,9 @@ fn addresses(packet: &Packet, source: &Address, destination: &Address) -> Result
             .skb
             .replace_l4_pseudo_header(checksum_at(packet), difference, is_udp, ip.is_v4)?;
     } else if !ip.is_v4 {
-        // This packet has no checksum that balances the change of the addresses. So the kernel's
-        // sum over the whole packet has to be corrected.
+        // This IPv6 packet has no checksum that balances the change of the addresses. So
+        // `store_summed` also corrects the sum over the whole packet that the kernel may keep
+        // (`skb->csum`).
         let skb = packet.skb;
         skb.store_summed(L3 + Ipv6Header::SOURCE, source)?;
         return skb.store_summed(L3 + Ipv6Header::DESTINATION, destination);

@@ -18,9 +18,9 @@ use crate::{event, host_socket, numbers, recent, share};
 
 /// The number of source ports that are tried for a new conversation before it is refused.
 const PORT_ATTEMPTS: u32 = 16;
-/// After this many attempts, free ports count as short. Then any port may be tried, also one that
-/// the host may give to a new socket. And a conversation that is over keeps its port only for
-/// [`Flow::OVER_IDLE_SECONDS`].
+/// After this many failed attempts to find a source port, free ports count as scarce. Then any port
+/// may be tried, also one that the host may give to a new socket. And a conversation that is over
+/// keeps its port only for [`Flow::OVER_IDLE_SECONDS`].
 const CHOOSY_ATTEMPTS: u32 = 5;
 
 /// For a packet that goes directly from one task to another: whether the connection tables already
@@ -33,8 +33,9 @@ pub fn has_way_back(scratch: &mut Scratch) -> bool {
     flow::find(&scratch.reply_key).is_some()
 }
 
-/// Opens a conversation with the task that has the packet's destination address. The destination is
-/// not translated.
+/// Prepares a conversation with the task that has the packet's destination address, without
+/// translating that address: sets `scratch.forward` and `scratch.reply_path`. Always returns the
+/// decision [`OPEN`]. The flows are written later, by [`open`].
 #[inline(always)]
 pub fn direct(scratch: &mut Scratch, reply_path: ReplyPath) -> Outcome {
     let key = &scratch.key;
@@ -192,12 +193,15 @@ fn port_before(scratch: &Scratch) -> Be16 {
     Be16::new(raw_port_before(scratch) as u16)
 }
 
-/// Does the work of [`port_before`]. It is not inlined, so that the copy of the key is on the stack
-/// only during this call.
+/// Looks up the old flow with the key `scratch.key` in `FLOWS`, and returns the source port that
+/// this flow gives to packets. 0 if there is no such flow, or if its source address is not that of
+/// `scratch.forward`. Not inlined, so that the copy of the key is on the stack only during this
+/// call.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn raw_port_before(scratch: *const Scratch) -> u32 {
-    // SAFETY: `port_before` passes a reference.
+    // SAFETY: the only caller, `port_before`, makes the pointer from a reference that is valid
+    // during this call.
     let Some(scratch) = (unsafe { scratch.as_ref() }) else {
         return 0;
     };
@@ -241,7 +245,8 @@ fn claim(scratch: &mut Scratch, are_short: bool) -> bool {
 }
 
 /// Writes the flow `scratch.reply` with the key `scratch.reply_key` to the table `OPENING`. `false`
-/// if the table does not accept the entry.
+/// if the table does not accept the entry, for example because the key exists and `flags` is
+/// `BPF_NOEXIST`.
 #[inline(always)]
 fn write_reply(scratch: &Scratch, flags: u32) -> bool {
     let (key, reply) = (&scratch.reply_key, &scratch.reply);
@@ -249,8 +254,9 @@ fn write_reply(scratch: &Scratch, flags: u32) -> bool {
 }
 
 /// Whether the flow `scratch.reply` may replace the existing flow `held`. It may if `held` belongs
-/// to the same conversation or has expired. If free ports are short (`are_short`), it is enough
-/// that the conversation of `held` is over.
+/// to the same conversation or has expired. If free ports are scarce (`are_short`), it also may if
+/// `held` belongs to a closed connection or an answered DNS query, and has been idle for more than
+/// [`Flow::OVER_IDLE_SECONDS`]. Overwrites `scratch.held` with a copy of `held`.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn gives_way(
@@ -259,11 +265,13 @@ extern "C" fn gives_way(
     protocol: u8,
     are_short: bool,
 ) -> bool {
-    // SAFETY: `claim` passes a reference.
+    // SAFETY: the only caller, `claim`, makes the pointer `scratch` from a mutable reference that
+    // it does not use during this call.
     let (false, Some(scratch)) = (held.is_null(), unsafe { scratch.as_mut() }) else {
         return false;
     };
-    // SAFETY: `claim` passes an entry of a connection table.
+    // SAFETY: `held` is not null, and `claim` got it from a connection table. So it points to a
+    // `Flow` in a map, which consists of integers.
     unsafe { Shared::new(held) }.copy_to(&mut scratch.held);
     let (held, reply) = (&scratch.held, &scratch.reply);
     let is_same = held.source == reply.source

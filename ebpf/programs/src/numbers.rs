@@ -2,8 +2,8 @@
 
 use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_get_prandom_u32};
 
-/// The one's complement sum of the first `len` bytes and of `seed`. `len` must be a multiple of 4
-/// and at most `bytes.len()`.
+/// The one's complement sum of the first `len` bytes and of `seed`, not folded to 16 bits. `len`
+/// must be a multiple of 4. Returns `seed` if `len` is larger than `bytes.len()`.
 #[inline(always)]
 pub fn sum(bytes: &mut [u8], len: usize, seed: u32) -> u32 {
     if len > bytes.len() {
@@ -14,7 +14,7 @@ pub fn sum(bytes: &mut [u8], len: usize, seed: u32) -> u32 {
     unsafe { bpf_csum_diff(none, 0, all, len as u32, seed) as u32 }
 }
 
-/// A random number.
+/// A pseudo-random number from the kernel. It is not suitable for secrets.
 #[inline(always)]
 pub fn random() -> u32 {
     // SAFETY: the helper has no arguments.

@@ -12,7 +12,8 @@ use crate::clock::tick;
 /// Records which flows have packets in the queue of the VXLAN device.
 #[repr(C)]
 pub struct Queue {
-    /// The clock tick in which the first packet was put into the queue; 0 if the queue is empty.
+    /// The tick of the kernel's clock (jiffy) in which the first packet was put into the queue; 0
+    /// if the queue is empty.
     since: u64,
     /// The number of the current turn. A turn begins when a packet is put into the empty queue, and
     /// lasts until the queue is empty again. The numbers go from 1 to 255 and then begin again with
@@ -30,14 +31,15 @@ impl Queue {
     const LONGEST: u64 = 1;
     const TURNS: usize = 256;
 
-    /// Whether the queue has packets of a flow. The next packet of that flow must then go through
-    /// the queue too.
+    /// Whether the queue may have packets of the flow whose tunnel packets have the UDP source port
+    /// `port`. The next packet of that flow must then go through the queue too.
     #[inline(always)]
     pub fn has(&self, port: Be16) -> bool {
         self.is_fresh() && self.turns[place(port)] == self.turn
     }
 
-    /// Records that a packet goes to the VXLAN device, and so into the queue.
+    /// Records that a tunnel packet with the UDP source port `port` goes to the VXLAN device, and
+    /// so into the queue. The port identifies the packet's flow.
     #[inline(always)]
     pub fn add(&mut self, port: Be16) {
         if !self.is_fresh() {

@@ -13,7 +13,8 @@ use orch_ebpf_common::{Be16, Config, DropReason, FlowKey, Vni, dns, headers};
 use crate::ip::Ip;
 use crate::skb::{Skb, Wire};
 
-/// Where the IP header begins.
+/// The offset of the IP header in a frame that has an Ethernet header and no tunnel headers, in
+/// bytes.
 pub const L3: usize = EthernetHeader::LEN;
 
 /// The kinds of packets that are handled differently.
@@ -49,11 +50,12 @@ pub struct Headers {
     pub ip: Ip,
     /// What the packet carries.
     pub kind: Kind,
-    /// A combination of the flags that are defined as constants of [`Packet`].
+    /// Facts about the packet, one in each bit, such as [`Packet::OPENS`] and [`Packet::OF_TASK`].
     signs: u8,
-    /// Source port, as in [`FlowKey`].
+    /// The source port, or the identifier of an ICMP echo request. Zero if the packet has neither.
     pub source_port: Be16,
-    /// Destination port, as in [`FlowKey`].
+    /// The destination port, or the identifier of an ICMP echo reply. Zero if the packet has
+    /// neither.
     pub destination_port: Be16,
     /// The network in which the packet was seen. [`Packet::note_key`] sets this field.
     pub vni: Vni,
@@ -78,9 +80,10 @@ impl Headers {
     }
 }
 
-/// An IP packet.
+/// The IP packet that a program is handling: the kernel's buffer, the host's settings, and the
+/// parsed [`Headers`], to which it dereferences.
 pub struct Packet {
-    /// Its buffer.
+    /// The kernel's buffer that holds the bytes of the packet.
     pub skb: Skb,
     /// The settings of this host.
     pub config: &'static Config,
@@ -103,7 +106,9 @@ impl Deref for Packet {
 impl DerefMut for Packet {
     #[inline(always)]
     fn deref_mut(&mut self) -> &mut Headers {
-        // SAFETY: as in `deref`.
+        // SAFETY: the memory belongs to this packet until the program ends, and `&mut self`
+        // excludes other references to it. A packet from `from_raw` may be changed only if the
+        // original packet is not used any more.
         unsafe { self.headers.as_mut() }
     }
 }
@@ -155,15 +160,19 @@ impl Packet {
         headers: *mut Headers,
     ) -> Option<Self> {
         Some(Self {
-            // SAFETY: the caller guarantees it.
+            // SAFETY: the caller guarantees that `skb` comes from `Self::raw`, which gets it from
+            // `Skb::as_raw`.
             skb: unsafe { Skb::from_raw(skb) },
-            // SAFETY: the caller guarantees it.
+            // SAFETY: the caller guarantees that `config` comes from `Self::raw`, which makes it
+            // from a `&'static Config`.
             config: unsafe { config.as_ref() }?,
             headers: NonNull::new(headers)?,
         })
     }
 
-    /// Reads the headers of an IP packet. The EtherType says whether it is IPv4 or IPv6.
+    /// Parses the IP and transport headers that follow the Ethernet header, and stores their values
+    /// in this packet. The EtherType says whether it is IPv4 or IPv6. An error if a header is
+    /// malformed.
     #[inline(always)]
     pub fn read(&mut self) -> Result<(), DropReason> {
         self.read_at(L3, self.skb.ether_type() == ETHERTYPE_IPV4)
@@ -243,14 +252,15 @@ impl Packet {
         self.signs & Self::OPENS != 0
     }
 
-    /// Whether the packet ends an SCTP association, a TCP connection, or one direction of a TCP
-    /// connection.
+    /// Whether the packet ends one direction of a connection, or both: a TCP FIN or RST, or an SCTP
+    /// ABORT or SHUTDOWN COMPLETE.
     #[inline(always)]
     pub fn closes(&self) -> bool {
         self.signs & Self::CLOSES != 0
     }
 
-    /// Whether the packet ends both directions of a connection at once.
+    /// Whether the packet ends both directions of a connection at once: a TCP RST, or an SCTP ABORT
+    /// or SHUTDOWN COMPLETE.
     #[inline(always)]
     pub fn aborts(&self) -> bool {
         self.signs & Self::ABORTS != 0
@@ -332,7 +342,8 @@ impl Packet {
         Ok(())
     }
 
-    /// Whether packets of this kind can have a flow.
+    /// Whether packets of this kind can have a flow: TCP, UDP, SCTP, and ICMP echo requests and
+    /// replies. No table is searched.
     #[inline(always)]
     pub fn has_flow(&self) -> bool {
         matches!(
@@ -355,20 +366,22 @@ impl Packet {
         self.skb.ifindex() == self.config.vxlan_ifindex
     }
 
-    /// Whether the protocol has ports.
+    /// Whether the packet is TCP, UDP or SCTP. `false` for a later fragment whose ports are
+    /// unknown.
     #[inline(always)]
     pub fn has_ports(&self) -> bool {
         matches!(self.kind, Kind::Tcp | Kind::Udp | Kind::Sctp)
     }
 
-    /// Whether the packet may be the first one of a conversation between two ports.
+    /// Whether the packet may be the first one of a conversation between two ports: any UDP
+    /// datagram, a TCP SYN without ACK, or an SCTP INIT.
     #[inline(always)]
     pub fn may_open(&self) -> bool {
         self.kind == Kind::Udp || self.opens()
     }
 
-    /// Whether the packet is a DNS query in a whole UDP datagram. Queries that the socket hooks
-    /// redirected to another port count too. Queries over TCP and fragments do not count.
+    /// Whether the packet is an unfragmented UDP datagram to the DNS port, or to [`dns::LED_PORT`],
+    /// to which the socket hooks redirect queries. The payload is not checked.
     #[inline(always)]
     pub fn asks_dns(&self) -> bool {
         let port = self.destination_port;
@@ -391,8 +404,8 @@ impl Packet {
         key.branch = Be16::ZERO;
     }
 
-    /// Sends the packet back by the device by which it arrived, with the link-layer addresses
-    /// swapped.
+    /// Swaps the link-layer addresses, and returns the tc verdict that sends the packet back by the
+    /// device by which it arrived.
     #[inline(always)]
     pub fn reflect(&self) -> Result<i32, DropReason> {
         if self.is_of_task() {
@@ -403,7 +416,8 @@ impl Packet {
     }
 }
 
-/// Sends a frame back to the task that has sent it, with the link-layer addresses swapped.
+/// Swaps the link-layer addresses, and returns the tc verdict that sends the frame back to the task
+/// that has sent it.
 #[inline(always)]
 pub fn reflect_to_task(skb: Skb) -> Result<i32, DropReason> {
     swap_addresses(skb)?;

@@ -17,8 +17,9 @@ use crate::{deliver, maps, wrap};
 
 const ECHO: Be16 = Be16::new(7);
 
-/// If the packet is a probe of this host to another host of the cluster, sends it through the
-/// tunnel. `None` for all other packets.
+/// Sends a probe through the tunnel. A probe is a UDP datagram from this host to the echo port of
+/// another host of the cluster, with which orchd checks that the tunnel works and that the other
+/// host is there. Returns `None` for all other packets.
 #[inline(always)]
 pub fn ask(packet: &Packet) -> Option<Outcome> {
     let destination = &packet.ip.destination;
@@ -27,6 +28,8 @@ pub fn ask(packet: &Packet) -> Option<Outcome> {
 }
 
 /// Sends a probe, or the answer to one, through the tunnel in the same way as packets of tasks.
+/// Returns the tc verdict. To drop the packet, returns [`crate::decision::DROPPED`] plus the number
+/// of the [`DropReason`].
 #[inline(always)]
 fn send(packet: &Packet, node: &Address) -> i32 {
     let (vni, port) = (Vni::HOST, Be16::ZERO);
@@ -44,7 +47,8 @@ pub fn is_question(packet: &Packet) -> bool {
 }
 
 /// Handles a probe, or the answer to one, that the host `node` sent through the tunnel. A probe is
-/// answered. An answer is passed on to the process that sent the probe.
+/// answered. An answer is passed on to the process that sent the probe. Any other packet is
+/// dropped.
 #[inline(always)]
 pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     let (skb, ip) = (packet.skb, &packet.ip);

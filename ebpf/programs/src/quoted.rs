@@ -12,7 +12,8 @@ pub const QUOTED_MAX: usize = 128;
 /// The first 8 bytes after the quoted IP header: the two ports, and 4 more bytes.
 pub type Beginning = [Be16; 4];
 
-/// An error in IPv4.
+/// The layout of a whole IPv4 packet with an ICMP error: the IP and ICMP headers, then the quoted
+/// IP header and the 8 bytes after it.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct ErrorV4 {
@@ -22,7 +23,8 @@ pub struct ErrorV4 {
     pub beginning: Beginning,
 }
 
-/// An error in IPv6.
+/// The layout of a whole IPv6 packet with an ICMPv6 error: the IP and ICMP headers, then the quoted
+/// IP header and the 8 bytes after it.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct ErrorV6 {
@@ -32,7 +34,9 @@ pub struct ErrorV6 {
     pub beginning: Beginning,
 }
 
-// SAFETY: headers, which are made of big-endian integers and have no padding, one after the other.
+// SAFETY: `ErrorV4` consists of big-endian integers without padding, so every pattern of bytes is a
+// valid value.
 unsafe impl Wire for ErrorV4 {}
-// SAFETY: see above.
+// SAFETY: `ErrorV6` consists of big-endian integers without padding, so every pattern of bytes is a
+// valid value.
 unsafe impl Wire for ErrorV6 {}

@@ -22,7 +22,7 @@ use crate::shared::Shared;
 /// they go.
 #[repr(C)]
 pub struct Way {
-    /// The clock tick in which the decision was made.
+    /// The tick of the kernel's clock (jiffy) in which the decision was made.
     tick: u64,
     /// The number of the device by which the packets arrive.
     ifindex: u32,
@@ -77,8 +77,9 @@ static WAYS: PerCpuArray<Way> = PerCpuArray::with_max_entries(PLACES, 0);
 static BEGUN: Array<u64> = Array::with_max_entries(PLACES, 0);
 const PLACES: u32 = 256;
 
-/// The remembered decision about a packet's connection. `None` unless this CPU has handled another
-/// packet of the same connection in the current clock tick.
+/// The remembered decision about a packet's TCP connection. `None` unless this CPU has remembered
+/// one in the current clock tick, and always for SYN segments, fragments and other protocols.
+/// `named` is the network in the packet's tunnel headers, or [`Vni::HOST`] if it has none.
 #[inline(always)]
 pub fn way(packet: &Packet, named: Vni) -> Option<&'static Way> {
     if !is_within_connection(packet) {
@@ -100,26 +101,30 @@ pub fn way(packet: &Packet, named: Vni) -> Option<&'static Way> {
     (is_its && begun != now).then_some(way)
 }
 
-/// Remembers that the packets of a connection are delivered unchanged to the task `endpoint`.
+/// Remembers for this clock tick that the packets of a TCP connection are delivered unchanged to
+/// the task `endpoint`. Does nothing for packets that [`note`] skips, such as SYN segments.
 #[inline(always)]
 pub fn remember(packet: &Packet, named: Vni, endpoint: &Endpoint) {
     note(packet, named, Course::Task, endpoint);
 }
 
-/// Remembers that the packets of a connection have a flow. `endpoint` is the task to which the flow
-/// leads, or [`Endpoint::NONE`] if it leads elsewhere.
+/// Remembers for this clock tick that the packets of a TCP connection have a flow. `endpoint` is
+/// the task to which the flow leads, or [`Endpoint::NONE`] if it leads elsewhere.
 #[inline(always)]
 pub fn remember_flow(packet: &Packet, named: Vni, endpoint: &Endpoint) {
     note(packet, named, Course::Flow, endpoint);
 }
 
-/// Remembers that the packets of a connection are left to the host's network stack.
+/// Remembers for this clock tick that the packets of a TCP connection are left to the host's
+/// network stack.
 #[inline(always)]
 pub fn remember_host(packet: &Packet) {
     note(packet, Vni::HOST, Course::Host, &Endpoint::NONE);
 }
 
-/// Writes a decision to the cache. Not inlined, to save stack.
+/// Writes a decision to this CPU's cache, in place of any other one with the same index. Skips SYN
+/// segments, fragments, other protocols than TCP, and packets from the VXLAN device. Not inlined,
+/// to save stack.
 #[inline(never)]
 fn note(packet: &Packet, named: Vni, course: Course, endpoint: &Endpoint) {
     // Packets from the VXLAN device are never looked up in this cache, so nothing is remembered for
@@ -132,9 +137,10 @@ fn note(packet: &Packet, named: Vni, course: Course, endpoint: &Endpoint) {
     let Some(way) = WAYS.get_ptr_mut(place) else {
         return;
     };
-    // SAFETY: the entry belongs to this CPU, and no other reference to it is in use: a packet gets
-    // here only if it found no way, or no longer uses the one that it found. Any content is valid,
-    // as in `Headers::room`.
+    // SAFETY: the entry belongs to this CPU, and no other reference to it is in use: the program
+    // gets here only if the function `way` returned `None`, or if its result is no longer used.
+    // `course` is zero, which is `Course::Task`, or was written as a `Course`. The other fields are
+    // integers, for which any content is valid.
     let way = unsafe { &mut *way };
     way.tick = tick();
     way.ifindex = packet.skb.ifindex();
@@ -160,8 +166,8 @@ pub fn note_begin(key: &FlowKey) {
     }
 }
 
-/// Whether the packet belongs to a TCP connection that exists already. It must be a TCP segment
-/// without the SYN bit, and not a fragment.
+/// Whether the packet is a TCP segment without the SYN bit, and not a fragment. Such a packet
+/// counts as part of an existing connection; no table is searched.
 #[inline(always)]
 fn is_within_connection(packet: &Packet) -> bool {
     packet.kind == Kind::Tcp && !packet.synchronizes() && packet.ip.part == Part::Whole

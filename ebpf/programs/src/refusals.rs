@@ -28,10 +28,12 @@ struct Sender {
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Had {
-    /// For errors about datagrams.
+    /// The time, in nanoseconds, from which the sender may again get a full burst of ICMP errors
+    /// about other packets than TCP and SCTP. "Packet too big" is not counted here.
     errors: u64,
-    /// For refusals without which a client would wait for long: refusals of connections, and of
-    /// packets that are too big.
+    /// The time, in nanoseconds, from which the sender may again get a full burst of the refusals
+    /// without which a client would wait for long: refusals of TCP and SCTP packets, and of packets
+    /// that are too big.
     answers: u64,
 }
 
@@ -75,8 +77,9 @@ impl Limit {
     }
 }
 
-/// Whether the sender of a refused packet gets an answer. It gets none if it has reached its limit
-/// of refusals.
+/// Whether the sender of a refused packet may get an answer. If so, the answer is counted against
+/// the sender's limit of refusals; the caller sends it. `false` if the limit is reached, or if the
+/// sender cannot be recorded.
 #[inline(never)]
 pub fn may_tell(packet: &Packet, decision: Decision) -> bool {
     let sender = Sender {

@@ -56,8 +56,9 @@ fn try_write_header(packet: &Packet, protocol: u8, payload: usize) -> Result<usi
 /// were before the old transport header (`skb_postpull_rcsum`).
 #[inline(always)]
 fn make_room(packet: &Packet, len: usize) -> Result<(), DropReason> {
-    // The cut is 1 to 4 bytes longer than the part of the frame before the old transport header.
-    // Its length is a multiple of four, so that the headers keep their alignment in memory.
+    // `cut` bytes are removed after the Ethernet header. This must be more than the offset of the
+    // old transport header, so that the kernel does not fill in the old packet's checksum. It is
+    // the next higher multiple of four, so that the headers keep their alignment in memory.
     let cut = (packet.ip.l4 + 4) & !3;
     packet.skb.resize(len + cut)?;
     packet.skb.cut_front(cut)

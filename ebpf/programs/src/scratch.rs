@@ -32,8 +32,10 @@ pub struct Scratch {
     /// The key of the frontend to which the packet is addressed: a virtual address or a published
     /// port.
     pub frontend: FrontendKey,
-    /// The address by which the frontend knows its client. For a task or another container that
-    /// uses a published port, this is an address of its host.
+    /// The client's address for choosing a backend and for the frontend's rules about sources. It
+    /// is the packet's source, or an address of this host if a container of this host uses a
+    /// published port. The backend of a published port sees it as the source, unless their IP
+    /// versions differ.
     pub client: Address,
     /// The index of the client's address in the maps `OPENED` and `HELD`, which count the
     /// conversations of each client, see [`crate::share`].
@@ -55,9 +57,9 @@ pub struct Scratch {
     pub choice: Choice,
     /// The DNS name that a task asks for.
     pub name: NameKey,
-    /// Length of the name in the DNS query, in bytes. This field and the next one are not on the
-    /// stack, because the verifier forgets the range of a number that was in a map's memory. So it
-    /// checks one path for all lengths, and not one path for each length.
+    /// Length of the name in the DNS query, in bytes. This field and `answers` are in a map and not
+    /// on the stack, because the verifier forgets the range of a number that was in a map's memory.
+    /// So it checks one path for all lengths, and not one path for each length.
     pub name_len: u32,
     /// Number of address records that the DNS response has so far.
     pub answers: u32,
@@ -75,7 +77,7 @@ pub struct Choice {
     pub affinity_key: AffinityKey,
     /// Value of `AFFINITY`.
     pub affinity: Affinity,
-    /// Key of `MEMBERS`.
+    /// Key of `MEMBERS`, the map that shows whether a backend is still in a frontend's set.
     pub member: MemberKey,
     /// Key of `MAGLEV`.
     pub maglev: MaglevKey,
@@ -102,17 +104,21 @@ impl Scratch {
 pub struct Place(u32);
 
 impl Place {
-    /// Reads the number.
+    /// Reads the number from memory. The read is volatile, so the compiler cannot use a copy in a
+    /// register.
     #[inline(always)]
     pub fn get(&self) -> usize {
-        // SAFETY: the pointer comes from a reference.
+        // SAFETY: the pointer to the number comes from `&self`, so it is aligned and valid for the
+        // volatile read.
         unsafe { core::ptr::read_volatile(&raw const self.0) as usize }
     }
 
-    /// Writes the number.
+    /// Writes the number to memory. The write is volatile, so the compiler cannot keep the number
+    /// only in a register.
     #[inline(always)]
     pub fn set(&mut self, number: usize) {
-        // SAFETY: the pointer comes from a reference.
+        // SAFETY: the pointer to the number comes from `&mut self`, so it is aligned and valid for
+        // the volatile write.
         unsafe { core::ptr::write_volatile(&raw mut self.0, number as u32) }
     }
 }
@@ -125,7 +131,8 @@ impl Place {
 /// not check.
 #[inline(always)]
 pub fn anew<T: Copy>(value: &T) -> T {
-    // SAFETY: the pointer comes from a reference.
+    // SAFETY: `value` is a reference, so it is aligned and valid for the volatile read. `T` is
+    // `Copy`, so the value may be duplicated.
     unsafe { core::ptr::read_volatile(value) }
 }
 
@@ -133,7 +140,8 @@ pub fn anew<T: Copy>(value: &T) -> T {
 /// because it is already borrowed when they are called.
 #[repr(C)]
 pub struct Room {
-    /// A position in `bytes`.
+    /// The offset in `bytes` of the TCP option that [`crate::mss`] looks at next, while it searches
+    /// for the maximum segment size.
     pub at: Place,
     /// For a packet that is refused as too big: the largest size with which the packet would have
     /// been delivered. For a packet that is cut into fragments: the largest size of a fragment.
@@ -146,9 +154,11 @@ pub struct Room {
     pub bytes: [u8; QUOTED_MAX],
     /// The ICMP header of an error that is being built.
     pub icmp: IcmpHeader,
-    /// The whole error in IPv4.
+    /// Buffer in which the IPv4 packet with an ICMP error is built, when an error is translated
+    /// from IPv6.
     pub error_v4: ErrorV4,
-    /// The whole error in IPv6.
+    /// Buffer in which the IPv6 packet with an ICMPv6 error is built, when an error is translated
+    /// from IPv4.
     pub error_v6: ErrorV6,
 }
 
@@ -160,7 +170,9 @@ static ROOM: PerCpuArray<Room> = PerCpuArray::with_max_entries(1, 0);
 #[inline(always)]
 pub fn room() -> Result<&'static mut Room, DropReason> {
     let room = ROOM.get_ptr_mut(0).ok_or(DropReason::NotConfigured)?;
-    // SAFETY: as in `scratch`; each use is over before the next one begins.
+    // SAFETY: the memory belongs to this CPU, a program never uses two references to it at a time,
+    // and programs on one CPU do not interrupt each other. It holds only integers, for which any
+    // content is valid.
     Ok(unsafe { &mut *room })
 }
 
@@ -176,8 +188,9 @@ pub fn clear() {
     }
 }
 
-/// This CPU's [`Scratch`]. A program may call this function again only when it no longer uses the
-/// reference from the last call. That is so, for example, when the program carries out a decision.
+/// This CPU's [`Scratch`], with the content that its last user has left. A program may call this
+/// function again only when it no longer uses the reference from the last call. For example,
+/// [`crate::settle`] calls it again after the code that made the decision has returned.
 #[inline(always)]
 pub fn scratch() -> Result<&'static mut Scratch, DropReason> {
     let scratch = SCRATCH.get_ptr_mut(0).ok_or(DropReason::NotConfigured)?;

@@ -7,8 +7,8 @@ use crate::decision::{Outcome, verdict};
 use crate::packet::Packet;
 use crate::reply;
 
-/// Gives an SCTP packet the ports of its flow. The checksum of SCTP covers the whole packet. So the
-/// ports of a fragment cannot be changed, because its checksum could not be corrected.
+/// Gives an SCTP packet the ports of its flow, and corrects the checksum. Fails for a fragment
+/// whose ports would change: the checksum covers the whole packet, so it cannot be corrected there.
 #[inline(always)]
 pub fn rewrite_ports(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
     if flow.source_port == packet.source_port && flow.destination_port == packet.destination_port {
@@ -42,8 +42,8 @@ fn try_replace_ports(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
 }
 
 /// Computes the new checksum of an SCTP packet of `len` bytes after its ports have changed. `from`
-/// and `to` are the old and the new ports. The bytes of all numbers are in the same order as in the
-/// packet.
+/// holds both old ports, and `to` both new ones. These two, `checksum` and the result are each four
+/// bytes of the packet, read as a little-endian number.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn sctp_checksum(checksum: u32, from: u32, to: u32, len: u32) -> u32 {
@@ -51,7 +51,9 @@ extern "C" fn sctp_checksum(checksum: u32, from: u32, to: u32, len: u32) -> u32 
     u32::from_le_bytes(sctp::replace_ports(checksum, from, to, len as u16))
 }
 
-/// Answers an SCTP packet with an ABORT, as a host does on which nothing listens.
+/// Turns an SCTP packet into an ABORT for its sender, as a host answers on which nothing listens.
+/// Returns the tc verdict that sends the ABORT back. An ABORT or a SHUTDOWN COMPLETE gets no
+/// answer: the result then says to drop the packet.
 #[inline(never)]
 pub fn refuse(packet: &Packet) -> i32 {
     verdict(try_refuse(packet))

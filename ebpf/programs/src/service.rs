@@ -13,8 +13,14 @@ use crate::{backend, deliver, egress, event, maps};
 /// port gets one from this range.
 const EPHEMERAL: u16 = 32768;
 
-/// Handles a packet to the virtual address of a service. The replies are delivered as
-/// `scratch.reply_path` says.
+/// Decides what happens to a packet without a flow that goes to a service's virtual address.
+/// Usually chooses a backend, prepares `scratch.forward` and returns [`OPEN`]; replies will be
+/// delivered as `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, or if a TCP
+/// or SCTP packet does not open a connection. For a ping, returns [`ECHOED`], or
+/// [`HOST_UNREACHABLE`] if there is no backend.
+///
+/// If a task had the address until recently, packets of its existing conversations are delivered to
+/// that task instead.
 #[inline(never)]
 pub fn virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> i32 {
     verdict(try_virtual_address(packet, scratch, frontend))
@@ -55,9 +61,9 @@ fn try_virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Fronte
     Ok(OPEN)
 }
 
-/// Whether a packet begins a conversation. For UDP, the packet alone does not prove this. A
-/// datagram counts as a reply if it goes from a port below [`EPHEMERAL`] to a port from
-/// [`EPHEMERAL`] on, and otherwise as a beginning.
+/// Whether a packet begins a conversation: it opens a TCP or SCTP connection, or is an echo
+/// request. For UDP, this is a guess. A datagram counts as a reply if it goes from a port below
+/// [`EPHEMERAL`] to a port from [`EPHEMERAL`] on, and otherwise as a beginning.
 #[inline(always)]
 fn begins(packet: &Packet) -> bool {
     match packet.kind {
@@ -69,10 +75,13 @@ fn begins(packet: &Packet) -> bool {
     }
 }
 
-/// Handles a packet to the published port `scratch.frontend` of this host. The replies are
-/// delivered as `scratch.reply_path` says. If the frontend has a Maglev table, the same client
-/// address and port get the same backend again. So a connection can then continue even if its flow
-/// was lost.
+/// Decides what happens to a packet to the published port `scratch.frontend` of this host. Chooses
+/// a backend, prepares `scratch.forward` and returns [`OPEN`]; replies will be delivered as
+/// `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, and a reason to drop the
+/// packet if the port does not accept this client.
+///
+/// If the frontend has a Maglev table, the same client address and port get the same backend again.
+/// So a connection can then continue even if its flow was lost.
 #[inline(never)]
 pub fn published(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_published(packet, scratch))
@@ -81,7 +90,8 @@ pub fn published(packet: &Packet, scratch: &mut Scratch) -> i32 {
 #[inline(always)]
 fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let Some(frontend) = maps::frontend(&scratch.frontend) else {
-        // The port was still published when the decision was made, but is not any more.
+        // The port was still published when the program looked it up for this packet, but has been
+        // removed since. So the packet is refused, without a count for any service.
         return refuse(packet, scratch, 0);
     };
     can_be_served(packet)?;
@@ -122,8 +132,9 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     Ok(OPEN)
 }
 
-/// Refuses a packet, and counts the refusal for the service `service`. If `service` is 0, no
-/// service is involved, and the refusal is not counted.
+/// Returns the decision [`REFUSED`]; the answer to the sender is made later. Also reports the
+/// refusal as a flow event, and counts it for the service `service`. If `service` is 0, no service
+/// is involved, and the refusal is not counted.
 #[inline(always)]
 pub fn refuse(packet: &Packet, scratch: &Scratch, service: u32) -> Outcome {
     count_refused(service);
@@ -138,7 +149,8 @@ fn count_refused(service: u32) {
     }
 }
 
-/// Whether backends can serve packets of this kind. If not, returns the reason to drop the packet.
+/// `Ok` for TCP, UDP and SCTP packets, which backends can serve. For all other kinds, returns the
+/// reason to drop the packet.
 #[inline(always)]
 fn can_be_served(packet: &Packet) -> Result<(), DropReason> {
     match packet.kind {

@@ -1,4 +1,5 @@
-//! Carries out the decisions that other files make about packets.
+//! Carries out the decisions that other files make about packets: opens conversations, forwards
+//! packets by their flows, cuts them into fragments, and answers with refusals or to pings.
 
 use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
 use orch_ebpf_common::headers::Part;
@@ -9,8 +10,9 @@ use crate::packet::{Headers, Kind, Packet};
 use crate::scratch::{Scratch, scratch};
 use crate::{cut, deliver, icmp, new_flow, refusals, sctp, service, tcp_reset};
 
-/// Carries out a decision about a packet. If `outcome` is a tc verdict and not a decision, it is
-/// returned unchanged.
+/// Carries out the decision in `outcome`, and returns the resulting tc verdict, or a reason to drop
+/// the packet as [`verdict`] encodes it. If `outcome` is not a decision, but already a tc verdict
+/// or a reason to drop, it is returned unchanged.
 #[inline(always)]
 pub fn settle(packet: &Packet, outcome: Outcome) -> Outcome {
     let verdict = outcome?;
@@ -21,7 +23,8 @@ pub fn settle(packet: &Packet, outcome: Outcome) -> Outcome {
     Ok(settle_decision(skb, config, headers, verdict))
 }
 
-/// See [`settle`].
+/// Carries out `decision` for [`settle`]. Returns a tc verdict, or a reason to drop the packet as
+/// [`verdict`] encodes it. The function is exported so that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn settle_decision(
@@ -30,7 +33,8 @@ extern "C" fn settle_decision(
     headers: *mut Headers,
     decision: i32,
 ) -> i32 {
-    // SAFETY: `settle` passes the parts of the packet that it borrows.
+    // SAFETY: the only caller, `settle`, passes the pointers of `Packet::raw`, and keeps that
+    // packet borrowed during the call.
     match unsafe { Packet::from_raw(skb, config, headers) } {
         Some(packet) => verdict(carry_out(&packet, decision)),
         None => verdict(Err(DropReason::NotConfigured)),
@@ -40,7 +44,8 @@ extern "C" fn settle_decision(
 #[inline(always)]
 fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
     let scratch = scratch()?;
-    // The result of each of these steps may be the decision for one of the steps after it.
+    // The order of the steps matters, because each can return the decision for a later one:
+    // `PUBLISHED` usually leads to `OPEN`, and `OPEN` to `FORWARD`.
     if decision == PUBLISHED {
         decision = service::published(packet, scratch);
     }
@@ -56,7 +61,8 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
     if decision == Decision::Cut {
         return Ok(cut::into_fragments(packet, scratch));
     }
-    // The limit does not apply to answers to pings, because these are not refusals.
+    // Each sender gets only a limited rate of refusals; beyond it, its packets are dropped without
+    // an answer. Echo replies are not limited, because they are not refusals.
     if decision != Decision::Echoed && !refusals::may_tell(packet, decision) {
         return Err(DropReason::TooManyRefusals);
     }
@@ -66,14 +72,15 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
         Decision::HostUnreachable => Ok(icmp::host_unreachable(packet, scratch)),
         Decision::NoRoute => Ok(icmp::no_route(packet, scratch)),
         Decision::TooBig => Ok(icmp::too_big(packet)),
-        // These decisions were already carried out above, and no later step returns one of them
-        // again. So this case never occurs.
+        // The `if` statements before this `match` have carried out these four decisions, and no
+        // step returns an earlier one. So this case never occurs.
         Decision::Published | Decision::Open | Decision::Forward | Decision::Cut => Ok(TC_ACT_SHOT),
     }
 }
 
-/// Answers that nothing listens at the destination, in the form that the packet's protocol has for
-/// this, such as a TCP reset.
+/// Answers that nothing listens at the destination: with a reset for TCP, an ABORT for SCTP, "port
+/// unreachable" for UDP, and "host unreachable" for a ping. Other packets, and fragments after the
+/// first, are dropped without an answer.
 #[inline(always)]
 fn answer_refused(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     match packet.kind {

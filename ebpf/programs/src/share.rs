@@ -6,10 +6,10 @@ use orch_ebpf_common::share::counts_for_service;
 use crate::maps;
 use crate::scratch::Scratch;
 
-/// Counts a new conversation for its client. If the client uses a published port and is not a task,
-/// also counts the conversation for the port's service. `false` if the client or the service has
-/// used up its share of the connection table. While no daemon runs, nothing is counted, and there
-/// are no shares.
+/// Counts a new conversation for its client in the second `now`. If the client uses a published
+/// port and is not a task, also counts the conversation for the port's service. `false` if the
+/// client or the service has used up its share of the connection table. While no daemon runs to
+/// renew the shares, nothing is counted, and the result is `true`.
 ///
 /// Also sets `scratch.owner` to the client's index in the maps `OPENED` and `HELD`.
 #[inline(always)]
@@ -17,11 +17,13 @@ pub fn take(scratch: &mut Scratch, now: u32) -> bool {
     take_share(scratch, now)
 }
 
-/// See [`take`].
+/// Does the work of [`take`]: counts a new conversation, and returns `false` if its client or its
+/// service has used up its share of the connection table. The function is exported so that the
+/// verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn take_share(scratch: *mut Scratch, now: u32) -> bool {
-    // SAFETY: `take` passes a reference.
+    // SAFETY: the only caller, `take`, makes the pointer from a mutable reference.
     let (Some(scratch), Some(sharing)) = (unsafe { scratch.as_mut() }, maps::sharing()) else {
         return false;
     };

@@ -34,7 +34,8 @@ impl<T> Copy for Shared<T> {}
 /// Gives access to one field of a [`Shared`] value, as in `field!(flow.phase).get()`.
 macro_rules! field {
     ($value:ident.$field:ident) => {
-        // SAFETY: the field of a value that is in a map is in the map too.
+        // SAFETY: a `Shared` points to integers in a map, so a pointer to one of its fields does
+        // too.
         unsafe { $crate::shared::Shared::new(&raw mut (*$value.as_ptr()).$field) }
     };
 }
@@ -51,35 +52,37 @@ impl<T: Copy> Shared<T> {
         Self(value)
     }
 
-    /// The value's address.
+    /// The raw pointer to the value in the map.
     #[inline(always)]
     pub const fn as_ptr(self) -> *mut T {
         self.0
     }
 
-    /// The value of a key.
+    /// Looks up `key` in `table`, and returns a pointer to its value. `None` if the key is missing.
     #[inline(always)]
     pub fn of_table<K>(table: &LruHashMap<K, T>, key: &K) -> Option<Self> {
         table.get_ptr_mut(key).map(Self)
     }
 
-    /// The value of an index.
+    /// A pointer to the element `index` of `array`. `None` if the index is out of range.
     #[inline(always)]
     pub fn of_array(array: &Array<T>, index: u32) -> Option<Self> {
         array.get_ptr_mut(index).map(Self)
     }
 
-    /// Reads the value.
+    /// Reads the value from the map with a volatile access.
     #[inline(always)]
     pub fn get(self) -> T {
-        // SAFETY: see the type.
+        // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the
+        // program ends.
         unsafe { self.0.read_volatile() }
     }
 
-    /// Writes the value.
+    /// Writes the value into the map with a volatile access. No lock is taken.
     #[inline(always)]
     pub fn set(self, value: T) {
-        // SAFETY: see the type.
+        // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the
+        // program ends.
         unsafe { self.0.write_volatile(value) }
     }
 }
@@ -91,7 +94,8 @@ impl Shared<u64> {
     /// the old value needs a newer instruction set (`-C target-cpu=v3`).
     #[inline(always)]
     pub fn add(self, number: u64) {
-        // SAFETY: see the type.
+        // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the
+        // program ends.
         unsafe {
             asm!(
                 "lock *(u64 *)({0} + 0) += {1}",
@@ -111,7 +115,8 @@ impl Shared<Flow> {
         const WORDS: usize = size_of::<Flow>() / size_of::<u64>();
         let (from, to) = (self.0.cast::<u64>(), core::ptr::from_mut(to).cast::<u64>());
         for word in 0..WORDS {
-            // SAFETY: both are whole flows, which are aligned to words.
+            // SAFETY: `from` and `to` each point to a whole `Flow`, which is aligned to 8 bytes and
+            // has `WORDS` words of that size.
             unsafe { to.add(word).write(from.add(word).read_volatile()) };
         }
     }

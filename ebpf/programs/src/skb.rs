@@ -33,8 +33,8 @@ pub unsafe trait Wire: Copy {}
 macro_rules! wire {
     ($($type:ty),* $(,)?) => {
         $(
-            // SAFETY: a `repr(C)` or transparent structure of integers and byte arrays without
-            // padding; `orch-ebpf-common` tests their sizes.
+            // SAFETY: each listed type consists only of integers and has no padding, so all bytes
+            // are valid. `orch-ebpf-common` tests the sizes of the structures.
             unsafe impl Wire for $type {}
         )*
     };
@@ -77,8 +77,6 @@ const BPF_F_IPV6: u64 = 1 << 7;
 #[derive(Clone, Copy)]
 pub struct Skb(*mut __sk_buff);
 
-// SAFETY of all the helper calls below: `self.0` is the context that the kernel gave the program,
-// valid until it ends; the verifier checks every other pointer and length.
 impl Skb {
     /// The buffer of the packet for which the kernel runs the program.
     #[inline(always)]
@@ -106,7 +104,7 @@ impl Skb {
     /// Length of the frame in bytes. It includes the Ethernet header, if the frame has one.
     #[inline(always)]
     pub fn len(self) -> u32 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).len }
     }
 
@@ -115,14 +113,14 @@ impl Skb {
     /// different sizes; 0 if the packet is not merged.
     #[inline(always)]
     pub fn gso_size(self) -> u32 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).gso_size }
     }
 
-    /// The EtherType.
+    /// The packet's EtherType, such as [`ETHERTYPE_IPV4`], in the host's byte order.
     #[inline(always)]
     pub fn ether_type(self) -> u16 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         u16::from_be(unsafe { (*self.0).protocol } as u16)
     }
 
@@ -139,7 +137,7 @@ impl Skb {
     #[inline(always)]
     pub fn is_of_vlan(self) -> bool {
         const VLAN: u32 = 0xfff;
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).vlan_present != 0 && (*self.0).vlan_tci & VLAN != 0 }
     }
 
@@ -148,29 +146,30 @@ impl Skb {
     pub fn is_to_many(self) -> bool {
         const BROADCAST: u32 = 1;
         const MULTICAST: u32 = 2;
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         matches!(unsafe { (*self.0).pkt_type }, BROADCAST | MULTICAST)
     }
 
     /// The number of the device by which the packet arrived.
     #[inline(always)]
     pub fn ifindex(self) -> u32 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).ifindex }
     }
 
-    /// The number that [`Self::set_mark`] or another program of the host gave the packet, or 0.
+    /// The packet's firewall mark, as [`Self::set_mark`] or other software of the host has set it.
+    /// 0 if the packet has none.
     #[inline(always)]
     pub fn mark(self) -> u32 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).mark }
     }
 
-    /// Gives the packet a number, which the packet keeps until it leaves the host's network
-    /// namespace.
+    /// Sets the packet's firewall mark. The packet keeps the mark until it leaves the host's
+    /// network namespace.
     #[inline(always)]
     pub fn set_mark(self, mark: u32) {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { (*self.0).mark = mark };
     }
 
@@ -180,11 +179,12 @@ impl Skb {
     /// other end is on this host.
     #[inline(always)]
     pub fn has_socket(self) -> bool {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { bpf_get_socket_cookie(self.0.cast()) != 0 }
     }
 
-    /// Reads a value of the type `T` from the packet.
+    /// Reads a value that begins `offset` bytes after the start of the frame. Fails with
+    /// `Malformed` if the packet is too short.
     #[inline(always)]
     pub fn load<T: Wire>(self, offset: usize) -> Result<T, DropReason> {
         if let Some(value) = self.peek(offset) {
@@ -192,7 +192,8 @@ impl Skb {
         }
         let mut value = MaybeUninit::<T>::uninit();
         let to = value.as_mut_ptr().cast();
-        // SAFETY: see above; the helper fills all of `value` or fails.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet. The helper fills all of
+        // `value` if it returns 0, and all bytes are valid for a `Wire` type.
         unsafe {
             match bpf_skb_load_bytes(self.0.cast(), offset as u32, to, size_of::<T>() as u32) {
                 0 => Ok(value.assume_init()),
@@ -201,24 +202,24 @@ impl Skb {
         }
     }
 
-    /// Reads a value from the packet's memory directly, without calling a helper. `None` if the
-    /// value is too far behind the packet's beginning, or not in the first piece of the packet's
-    /// memory. Most headers can be read in this way.
+    /// Reads a value from the packet's memory directly, without calling a helper. `None` if
+    /// `offset` is above 255, or if the value is not wholly in the first piece of the packet's
+    /// memory (its linear part). Most headers can be read in this way.
     #[inline(always)]
     fn peek<T: Wire>(self, offset: usize) -> Option<T> {
         let at = self.near::<T>(offset)?;
         let mut value = MaybeUninit::<T>::uninit();
         let to = value.as_mut_ptr().cast();
-        // SAFETY: both the packet's memory and `value` have the size of the type, and every byte
-        // pattern is a value of it.
+        // SAFETY: `near` has checked that the packet has enough bytes at `at`. `value` has room for
+        // them, and all bytes are valid for a `Wire` type.
         unsafe {
             unaligned::load(at, to, size_of::<T>());
             Some(value.assume_init())
         }
     }
 
-    /// The address in memory of a value in the packet. `None` if the value is too far behind the
-    /// packet's beginning, or not in the first piece of the packet's memory.
+    /// The memory address of the value at `offset` in the packet. `None` if `offset` is above 255,
+    /// or if the value is not wholly in the first piece of the packet's memory (its linear part).
     #[inline(always)]
     fn near<T: Wire>(self, offset: usize) -> Option<usize> {
         /// The largest offset at which a value is accessed directly. The verifier requires such a
@@ -230,30 +231,33 @@ impl Skb {
         if offset > FAR {
             return None;
         }
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         let (start, end) = unsafe { ((*self.0).data as usize, (*self.0).data_end as usize) };
         let at = start + offset;
         (at + size_of::<T>() <= end).then_some(at)
     }
 
-    /// Reads `len` bytes from the packet into `to`. `len` must be between 1 and `to.len()`.
+    /// Copies `len` bytes, from `offset` in the packet on, into `to`. Fails with `Malformed` if the
+    /// packet is too short, or if `len` is not between 1 and `to.len()`.
     #[inline(always)]
     pub fn load_bytes(self, offset: usize, to: &mut [u8], len: usize) -> Result<(), DropReason> {
         let len = within(len, to.len()).ok_or(DropReason::Malformed)?;
         let to = to.as_mut_ptr().cast();
-        // SAFETY: see above; `len` is within `to`.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `within` has checked
+        // that `to` has room for `len` bytes.
         match unsafe { bpf_skb_load_bytes(self.0.cast(), offset as u32, to, len as u32) } {
             0 => Ok(()),
             _ => Err(DropReason::Malformed),
         }
     }
 
-    /// Overwrites a part of the packet.
+    /// Writes `value` into the packet, `offset` bytes after the start of the frame. No checksum is
+    /// corrected.
     #[inline(always)]
     pub fn store<T: Wire>(self, offset: usize, value: &T) -> Result<(), DropReason> {
         if let Some(at) = self.near::<T>(offset) {
-            // SAFETY: this is the packet's memory. A program that writes to packets gets them
-            // unshared: the kernel sees to it before the program begins.
+            // SAFETY: `near` has checked that the value fits into the packet at `at`. The packet is
+            // writable: if a program writes to packets, the kernel unshares them before it runs.
             unsafe { unaligned::store(core::ptr::from_ref(value).cast(), at, size_of::<T>()) };
             return Ok(());
         }
@@ -266,7 +270,8 @@ impl Skb {
     #[inline(always)]
     pub fn store_anywhere<T: Wire>(self, offset: usize, value: &T) -> Result<(), DropReason> {
         let (from, len) = (core::ptr::from_ref(value).cast(), size_of::<T>() as u32);
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `from` points to `len`
+        // bytes.
         rewritten(unsafe { bpf_skb_store_bytes(self.0, offset as u32, from, len, 0) })
     }
 
@@ -277,17 +282,19 @@ impl Skb {
     pub fn store_summed<T: Wire>(self, offset: usize, value: &T) -> Result<(), DropReason> {
         let from = core::ptr::from_ref(value).cast();
         let (len, flags) = (size_of::<T>() as u32, u64::from(BPF_F_RECOMPUTE_CSUM));
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `from` points to `len`
+        // bytes.
         rewritten(unsafe { bpf_skb_store_bytes(self.0, offset as u32, from, len, flags) })
     }
 
-    /// Overwrites a part of the packet with the first `len` bytes of `from`. `len` must be between
-    /// 1 and `from.len()`.
+    /// Writes the first `len` bytes of `from` into the packet at `offset`. Fails with
+    /// `RewriteFailed` if the packet is too short, or if `len` is not between 1 and `from.len()`.
     #[inline(always)]
     pub fn store_bytes(self, offset: usize, from: &[u8], len: usize) -> Result<(), DropReason> {
         let len = within(len, from.len()).ok_or(DropReason::RewriteFailed)?;
         let from = from.as_ptr().cast();
-        // SAFETY: see above; `len` is within `from`.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `within` has checked
+        // that `from` has at least `len` bytes.
         rewritten(unsafe { bpf_skb_store_bytes(self.0, offset as u32, from, len as u32, 0) })
     }
 
@@ -307,7 +314,7 @@ impl Skb {
             source: MacAddress::GATEWAY,
             ether_type: Be16::new(self.ether_type()),
         };
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_skb_change_head(self.0, EthernetHeader::LEN as u32, 0) })?;
         self.store(0, &header)
     }
@@ -316,7 +323,7 @@ impl Skb {
     #[inline(always)]
     pub fn cut_front(self, bytes: usize) -> Result<(), DropReason> {
         let difference = -(bytes as i32);
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_skb_adjust_room(self.0, difference, BPF_ADJ_ROOM_MAC, 0) })
     }
 
@@ -324,14 +331,15 @@ impl Skb {
     /// bytes. Tunnel headers need [`Self::make_room_for_tunnel`] instead.
     #[inline(always)]
     pub fn extend_front(self, bytes: usize) -> Result<(), DropReason> {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_skb_adjust_room(self.0, bytes as i32, BPF_ADJ_ROOM_MAC, 0) })
     }
 
-    /// Shortens or extends the packet at its end. New bytes are zero.
+    /// Shortens or extends the frame at its end, so that its whole length is `len` bytes. New bytes
+    /// are zero.
     #[inline(always)]
     pub fn resize(self, len: usize) -> Result<(), DropReason> {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_skb_change_tail(self.0, len as u32, 0) })
     }
 
@@ -340,13 +348,14 @@ impl Skb {
     /// that IP header, and the new type in the Ethernet header.
     #[inline(always)]
     pub fn change_family(self, ether_type: u16) -> Result<(), DropReason> {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_skb_change_proto(self.0, ether_type.to_be(), 0) })
     }
 
-    /// Adapts a TCP, UDP or ICMPv6 checksum after a change of the IP addresses, which the checksum
-    /// covers as a part of the pseudo header. `difference` is the difference that the change makes.
-    /// A UDP checksum of zero means "no checksum" and is kept.
+    /// Adapts the TCP, UDP or ICMPv6 checksum at `offset` after a change of the IP addresses, which
+    /// the checksum covers as a part of the pseudo header. `difference` is the one's complement sum
+    /// of the new addresses minus that of the old ones. A UDP checksum of zero means "no checksum"
+    /// and is kept.
     #[inline(always)]
     pub fn replace_l4_pseudo_header(
         self,
@@ -359,29 +368,29 @@ impl Skb {
         let (offset, difference) = (offset as u32, difference.into());
         if !is_v4 {
             // A network device may have computed a sum over the whole packet, which the kernel
-            // keeps. Without this flag, the kernel corrects that sum after the change of the
+            // keeps. Without `BPF_F_IPV6`, the kernel corrects that sum after the change of the
             // checksum field.
             //
-            // This is right for IPv4: there, the IP header's own checksum balances the change of
-            // the addresses. In IPv6, the checksum field itself balances it, so the sum must stay
-            // as it is.
+            // That correction is right for IPv4: there, the IP header's own checksum balances the
+            // change of the addresses. In IPv6, the checksum field itself balances it, so the sum
+            // must stay as it is.
             //
             // A kernel that does not know the flag rejects the call and changes nothing. The call
             // is then repeated without the flag.
             flags |= BPF_F_IPV6;
-            // SAFETY: see above.
+            // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
             if unsafe { bpf_l4_csum_replace(self.0, offset, 0, difference, flags) } == 0 {
                 return Ok(());
             }
             flags &= !BPF_F_IPV6;
         }
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_l4_csum_replace(self.0, offset, 0, difference, flags) })
     }
 
-    /// Adapts a TCP, UDP or ICMP checksum after a change in the transport header or the payload.
-    /// `difference` is the difference that the change makes. A UDP checksum of zero means "no
-    /// checksum" and is kept.
+    /// Adapts the TCP, UDP or ICMP checksum at `offset` after a change in the transport header or
+    /// the payload. `difference` is the one's complement sum of the new bytes minus that of the old
+    /// ones. A UDP checksum of zero means "no checksum" and is kept.
     #[inline(always)]
     pub fn replace_l4(
         self,
@@ -390,15 +399,15 @@ impl Skb {
         is_udp: bool,
     ) -> Result<(), DropReason> {
         let (offset, difference) = (offset as u32, difference.into());
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_l4_csum_replace(self.0, offset, 0, difference, mangled(is_udp)) })
     }
 
-    /// Makes the kernel compute the hash of the packet's addresses and ports again, because these
-    /// have changed.
+    /// Discards the kernel's stored hash of the packet's addresses and ports, because these have
+    /// changed. The kernel computes a new hash when it next needs one.
     #[inline(always)]
     pub fn forget_hash(self) {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { bpf_set_hash_invalid(self.0) };
     }
 }
@@ -406,8 +415,8 @@ impl Skb {
 /// Returns `len` if it is between 1 and `max`, and otherwise `None`.
 ///
 /// The verifier knows the range only of the number that was compared. `black_box` keeps the
-/// compiler from comparing one number and returning another one. The comparison is made with `len -
-/// 1`, because the verifier learns nothing from `len != 0` before Linux 6.8.
+/// compiler from comparing one number and returning another one. The comparison is made with
+/// `len - 1`, because the verifier learns nothing from `len != 0` before Linux 6.8.
 #[inline(always)]
 fn within(len: usize, max: usize) -> Option<usize> {
     let below = core::hint::black_box(len.wrapping_sub(1));

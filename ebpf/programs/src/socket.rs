@@ -5,9 +5,10 @@
 //! the socket hooks change the address when a process connects a socket or sends a datagram. If the
 //! process later asks for the socket's peer, the hooks show it the original address.
 //!
-//! On the host, this concerns published ports. Processes reach these at the mesh address instead.
-//! In containers, it concerns the address of Docker's resolver. The gateway of a cluster network
-//! answers in its place.
+//! On the host, this concerns published ports. Processes reach these at the mesh address instead:
+//! [`Address::MESH`] or [`Address::MESH_V6`], a fixed address that the host routes into the data
+//! plane. In containers, it concerns the address of Docker's resolver. The gateway of a cluster
+//! network answers in its place.
 
 use aya_ebpf::bindings::bpf_sock_addr;
 use aya_ebpf::helpers::generated::{bpf_get_netns_cookie, bpf_get_socket_cookie};
@@ -27,10 +28,8 @@ const LOOPBACK_V6: Address =
 /// or `getpeername`.
 pub struct Socket(*mut bpf_sock_addr);
 
-// SAFETY of the accesses below: the pointer is the context that the kernel gave the program; the
-// verifier checks each field's use.
 impl Socket {
-    /// The system call for which the kernel runs the program.
+    /// Wraps the context of the system call for which the kernel runs the program.
     #[inline(always)]
     pub fn new(ctx: &SockAddrContext) -> Self {
         Self(ctx.sock_addr)
@@ -57,10 +56,10 @@ impl Socket {
         maps::config().is_ok_and(is_port) && self.protocol() == UDP && self.is_of_this_host()
     }
 
-    /// Changes the IPv4 address that a process gives to a socket, if needed. The address of a
-    /// published port of this host is replaced by the mesh address. The address and port of
-    /// Docker's resolver are replaced by the gateway of the container's network and
-    /// [`dns::LED_PORT`].
+    /// Changes the IPv4 destination that a process gives to a socket, if needed. If a process of
+    /// the host addresses a published port of this host, the address becomes [`Address::MESH`], a
+    /// fixed address that the host routes into the data plane. In a container, the address and port
+    /// of Docker's resolver become the gateway of the container's network and [`dns::LED_PORT`].
     #[inline(always)]
     pub fn translate4(&self) {
         let address = self.address4();
@@ -75,10 +74,11 @@ impl Socket {
         }
     }
 
-    /// Changes the address that a process gives to an IPv6 socket, if needed. The address of a
-    /// published port of this host is replaced by the mesh address. The address and port of
-    /// Docker's resolver are replaced by the gateway of the container's network and
-    /// [`dns::LED_PORT`]. The process may give an IPv4 address in its mapped form.
+    /// Changes the destination that a process gives to an IPv6 socket, if needed. If a process of
+    /// the host addresses a published port of this host, the address becomes [`Address::MESH_V6`],
+    /// a fixed address that the host routes into the data plane. An IPv4 address in its mapped form
+    /// becomes [`Address::MESH`] instead. In a container, the address and port of Docker's resolver
+    /// become the gateway of the container's network and [`dns::LED_PORT`].
     #[inline(always)]
     pub fn translate6(&self) {
         let address = self.address6();
@@ -143,19 +143,24 @@ impl Socket {
     /// `None` if the socket is not in a container on a cluster network.
     #[inline(always)]
     fn gateway(&self) -> Option<Address> {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         let cookie = unsafe { bpf_get_netns_cookie(self.0.cast()) };
         maps::resolver(&cookie).copied()
     }
 
     #[inline(always)]
     fn mark(&self) -> u32 {
-        // SAFETY: see above. The call is always one of a socket.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends. Its field `sk` is
+        // never null, because each of these system calls is made on a socket.
         unsafe { (*(*self.0).__bindgen_anon_1.sk).mark }
     }
 
     /// Whether a service publishes the port to which the process sends, on `address` or on all
-    /// addresses, and the socket can be redirected to the mesh address.
+    /// addresses. Still `false` in two cases, in which the socket must not be redirected:
+    ///
+    /// - The protocol is TCP, and the service has no backend.
+    /// - With any protocol, the same port leads to another frontend, or to none, at
+    ///   [`Address::MESH`], the fixed address to which sockets are redirected.
     #[inline(always)]
     fn is_published(&self, address: &Address) -> bool {
         let Ok(config) = maps::config() else {
@@ -171,10 +176,10 @@ impl Socket {
         // program that listens on the host, or the kernel refuses it. A UDP socket is redirected
         // anyway, because the process may still use it when the service has backends again.
         (frontend.count > 0 || protocol != TCP)
-            // The mesh has only one address for all published ports. If services publish the same
-            // port on different addresses of the host, only one of them can be reached at the mesh
-            // address. The sockets of the others are not redirected, so that none of them reaches
-            // the wrong service.
+            // Sockets are redirected to one fixed address, `Address::MESH`. If services publish the
+            // same port on different addresses of the host, only one of them can be reached there.
+            // Sockets for the other services keep their destination and are left to the kernel, so
+            // that none of them reaches the wrong service.
             && frontend::at_mesh(config, &mut at_mesh, is_v4, protocol, port).is_some()
             && key == at_mesh
     }
@@ -187,13 +192,13 @@ impl Socket {
         let Ok(config) = maps::config() else {
             return false;
         };
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         unsafe { bpf_get_netns_cookie(self.0.cast()) == config.netns_cookie }
     }
 
     #[inline(always)]
     fn key(&self) -> SocketKey {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         let cookie = unsafe { bpf_get_socket_cookie(self.0.cast()) };
         SocketKey {
             cookie,
@@ -218,56 +223,59 @@ impl Socket {
 
     #[inline(always)]
     fn protocol(&self) -> u8 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         unsafe { (*self.0).protocol as u8 }
     }
 
     #[inline(always)]
     fn port(&self) -> Be16 {
-        // SAFETY: see above. The port lies in the first two bytes, in network byte order.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends. The port lies in
+        // the first two bytes of `user_port`, in network byte order.
         let port = unsafe { (*self.0).user_port };
         Be16::from_bytes((port as u16).to_ne_bytes())
     }
 
     #[inline(always)]
     fn set_port(&self, port: Be16) {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         unsafe { (*self.0).user_port = u32::from(u16::from_ne_bytes(port.bytes())) };
     }
 
     #[inline(always)]
     fn address4(&self) -> Address {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         Address::from_v4(Be32::from_raw(unsafe { (*self.0).user_ip4 }))
     }
 
     #[inline(always)]
     fn address6(&self) -> Address {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         let words = unsafe { (*self.0).user_ip6 };
         Address::from_words(words.map(Be32::from_raw))
     }
 
     #[inline(always)]
     fn set_address4(&self, address: Address) {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         unsafe { (*self.0).user_ip4 = address.v4().raw() };
     }
 
     #[inline(always)]
     fn set_address6(&self, address: Address) {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's context, valid until the program ends.
         unsafe { (*self.0).user_ip6 = address.words().map(Be32::raw) };
     }
 }
 
-/// Whether an address belongs to a host of the cluster. This host counts too.
+/// Whether an address is a local one of this host, or the one at which another host of the cluster
+/// receives its tunnel packets.
 #[inline(always)]
 fn is_tunnel_of_host(address: Address) -> bool {
     maps::peer(&address).is_some() || is_local(address)
 }
 
-/// Whether packets to an address arrive on this host itself.
+/// Whether packets to an address arrive on this host itself: it is one of the host's addresses, a
+/// loopback address, `0.0.0.0` or `::`.
 #[inline(always)]
 fn is_local(address: Address) -> bool {
     if address.is_v4() && address.v4().get() >> 24 == LOOPBACK_NET {

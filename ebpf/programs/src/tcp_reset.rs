@@ -7,8 +7,8 @@ use crate::decision::{Outcome, verdict};
 use crate::packet::Packet;
 use crate::reply;
 
-/// Answers a TCP segment with a reset. If the segment is a reset itself, it is dropped without an
-/// answer.
+/// Turns a TCP segment into a reset for its sender, and returns the tc verdict that sends the reset
+/// back. A segment that is a reset itself gets no answer: the result then says to drop it.
 #[inline(never)]
 pub fn refuse(packet: &Packet) -> i32 {
     verdict(try_refuse(packet))

@@ -14,16 +14,17 @@ use orch_ebpf_common::headers::{ETHERTYPE_IPV4, ExtensionHeader, UDP};
 use orch_ebpf_common::{Address, DropReason, EntranceKey};
 
 use crate::decision::{Outcome, PASS, verdict};
-use crate::hosts::{is_for_tunnel, is_host, is_local, is_peer};
+use crate::hosts::{is_host, is_local, is_peer};
 use crate::packet::{Headers, Kind, Packet};
 use crate::scratch::scratch;
 use crate::skb::Skb;
 use crate::{egress, maps};
 
-/// Drops a packet that misuses the tunnel's port, and leaves all others to the kernel. This is for
-/// packets that arrived by a device on which this host has no address, because the kernel would
-/// accept tunnel packets there too. It is also for packets to other machines that arrived by a
-/// device without Ethernet headers. `l3` is the offset of the IP header.
+/// Returns a reason to drop a packet that misuses the tunnel's port, and otherwise [`PASS`], which
+/// leaves the packet to the kernel. This is for packets that arrived by a device on which this host
+/// has no address, because the kernel would accept tunnel packets there too. It is also for packets
+/// to other machines that arrived by a device without Ethernet headers. `l3` is the offset of the
+/// IP header.
 #[inline(always)]
 pub fn guard(skb: Skb, l3: usize) -> Outcome {
     if !skb.is_ip() {
@@ -37,7 +38,9 @@ pub fn guard(skb: Skb, l3: usize) -> Outcome {
     if may_hide_tunnel(&packet) || asks_for_tunnel(&packet) {
         return Err(DropReason::NoTunnel);
     }
-    if is_read.is_err() || !is_for_tunnel(&packet) {
+    // The destination address does not matter here: the VXLAN device also accepts broadcasts.
+    let is_for_port = packet.destination_port.get() == config.tunnel_port;
+    if is_read.is_err() || packet.kind != Kind::Udp || !is_for_port {
         return Ok(PASS);
     }
     let ip = &packet.ip;
@@ -53,10 +56,10 @@ pub fn guard(skb: Skb, l3: usize) -> Outcome {
 
 /// Whether a datagram comes from the tunnel's port of another cluster host, but goes to another
 /// port. It then does not come from that host's tunnel, but from a container that uses the same
-/// port. It must be dropped, because an answer to it would reach the tunnel.
+/// port. The caller must drop it, because an answer to it would reach the tunnel.
 ///
-/// A datagram that goes to the tunnel's port is not meant. It may come from a tunnel, because
-/// tunnels send from any ephemeral port of their host, which may happen to be this one.
+/// `false` if the destination is the tunnel's port too. Such a datagram may come from a tunnel,
+/// because tunnels send from any ephemeral port of their host, which may happen to be this one.
 #[inline(always)]
 pub fn asks_for_tunnel(packet: &Packet) -> bool {
     let is_from_port = packet.source_port.get() == packet.config.tunnel_port;
@@ -64,10 +67,11 @@ pub fn asks_for_tunnel(packet: &Packet) -> bool {
     is_from_port && is_question && packet.kind == Kind::Udp && is_peer(&packet.ip.source)
 }
 
-/// Whether an IPv6 packet may contain a datagram for a host's tunnel that the kernel finds, but
-/// these programs do not. That is possible if the packet has more extension headers than the
-/// programs read. It is also possible with a UDP length of zero, which stands for "up to the end of
-/// the packet" (RFC 2675). No legitimate sender sends such packets.
+/// Whether an IPv6 packet to a cluster host may contain a datagram for the tunnel that the kernel
+/// finds, but these programs do not. That is possible if the packet has more extension headers than
+/// the programs read. It is also possible with a UDP length of zero, which stands for "up to the
+/// end of the packet" (RFC 2675). No legitimate sender sends such packets. Always `false` if the
+/// tunnel uses IPv4.
 #[inline(always)]
 pub fn may_hide_tunnel(packet: &Packet) -> bool {
     let ip = &packet.ip;
@@ -76,8 +80,10 @@ pub fn may_hide_tunnel(packet: &Packet) -> bool {
     is_unread && !ip.is_v4 && !packet.config.node.is_v4() && is_host(&ip.destination)
 }
 
-/// Decides what happens to a datagram that goes to the tunnel's port, but not to the address at
-/// which this host receives its tunnel packets.
+/// Decides whether to drop or to [`PASS`] a datagram that goes to the tunnel's port, but not to the
+/// address at which this host receives its tunnel packets. A datagram from another cluster host is
+/// dropped if it arrived by a wrong device, or if this host's VXLAN device would accept it. A
+/// datagram from any other sender is dropped if it goes to a cluster host.
 #[inline(never)]
 pub fn pass_by(packet: &Packet) -> i32 {
     verdict(try_pass_by(packet))
@@ -95,8 +101,8 @@ fn try_pass_by(packet: &Packet) -> Outcome {
     if !comes_from(packet, &source) {
         return Err(DropReason::WrongDevice);
     }
-    // The VXLAN device would accept the datagram, because it listens on all addresses of the host,
-    // and on broadcast and multicast addresses.
+    // The VXLAN device listens on all addresses of the host, and on broadcast and multicast
+    // addresses. A datagram to one of these is dropped, so that the device does not accept it.
     let is_for_device =
         is_local(&destination) || destination.is_to_many() || packet.skb.is_to_many();
     match is_for_device {
@@ -105,7 +111,8 @@ fn try_pass_by(packet: &Packet) -> Outcome {
     }
 }
 
-/// Whether a packet arrived by a device by which tunnel packets of the host `node` may arrive.
+/// Whether a packet arrived by a device by which tunnel packets of the host `node` may arrive: one
+/// that the map `ENTRANCES` lists for that host, or the device of the current route to that host.
 #[inline(never)]
 pub fn comes_from(packet: &Packet, node: &Address) -> bool {
     let ifindex = packet.skb.ifindex();
@@ -116,8 +123,8 @@ pub fn comes_from(packet: &Packet, node: &Address) -> bool {
     if maps::entrance(&key).is_some() {
         return true;
     }
-    // The routes may have changed since the loader wrote the map. So the kernel is asked for the
-    // current route.
+    // The routes may have changed since the daemon wrote the map `ENTRANCES`. So the kernel is
+    // asked for the current route to the host `node`.
     let Ok(scratch) = scratch() else {
         return false;
     };

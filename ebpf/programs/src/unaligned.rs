@@ -16,7 +16,8 @@ use core::arch::asm;
 #[inline(always)]
 pub unsafe fn load(from: usize, to: *mut u8, len: usize) {
     let mut done = 0;
-    // SAFETY: the caller guarantees it.
+    // SAFETY: the caller guarantees that `from` and `to` have `len` bytes each, and the loops stay
+    // within these.
     unsafe {
         while done + 4 <= len {
             let word: u64;
@@ -46,7 +47,8 @@ pub unsafe fn load(from: usize, to: *mut u8, len: usize) {
 #[inline(always)]
 pub unsafe fn store(from: *const u8, to: usize, len: usize) {
     let mut done = 0;
-    // SAFETY: the caller guarantees it.
+    // SAFETY: the caller guarantees that `from` and `to` have `len` bytes each, and that the packet
+    // is writable. The loops stay within these bytes.
     unsafe {
         while done + 4 <= len {
             let word: u32 = from.add(done).cast::<u32>().read_unaligned();

@@ -27,8 +27,10 @@ use crate::{
 const ENDPOINT: u8 = Delivery::Endpoint as u8;
 const INGRESS: u8 = Origin::Ingress as u8;
 
-/// Handles a packet to the tunnel's port. If the packet cannot be delivered here, it goes on to the
-/// VXLAN device, unless [`tunnel_port`] forbids this.
+/// Handles a UDP packet to the tunnel's port: removes the tunnel headers and delivers the inner
+/// packet to its task, if that is possible here. Otherwise returns [`PASS`], so that the kernel
+/// hands the packet to the VXLAN device, or a reason to drop it if [`tunnel_port`] forbids its
+/// arrival device or its destination.
 #[inline(always)]
 pub fn receive(packet: &Packet) -> Outcome {
     let ip = &packet.ip;
@@ -41,8 +43,10 @@ pub fn receive(packet: &Packet) -> Outcome {
         true => unwrap(packet)?,
         false => PASS,
     };
-    // The check and the record below are only needed for packets from hosts of the cluster.
-    // [`crate::from_tunnel`] drops all other packets, so their order does not matter.
+    // A packet of a cluster host that is left to the VXLAN device must have arrived by an allowed
+    // device. The packet will wait in the VXLAN device's queue, so its flow is recorded: while it
+    // waits, later packets of the flow go to that device too, and cannot overtake it. Packets of
+    // other senders need neither step, because the program on that device drops them.
     if verdict == PASS && maps::peer(&node).is_some() {
         if !tunnel_port::comes_from(packet, &node) {
             return Err(DropReason::WrongDevice);
@@ -74,7 +78,8 @@ extern "C" fn read_carried(
     config: *const Config,
     headers: *mut Headers,
 ) -> bool {
-    // SAFETY: `receive` passes the parts of a packet that is not used elsewhere during the call.
+    // SAFETY: the only caller, `unwrap`, passes the pointers of `Packet::raw`. That packet is not
+    // used elsewhere during the call.
     match unsafe { (Skb::from_raw(skb), config.as_ref(), headers.as_mut()) } {
         (skb, Some(config), Some(headers)) => try_read(skb, config, headers).is_some(),
         _ => false,
@@ -99,9 +104,9 @@ fn try_read(skb: Skb, config: &'static Config, headers: &'static mut Headers) ->
     is_plain(&packet).then_some(())
 }
 
-/// Removes the tunnel headers from the packet that [`read_carried`] has read, and delivers the
-/// packet to its task. Returns [`PASS`] if the packet must go on to the VXLAN device. The packet is
-/// then unchanged.
+/// Removes the tunnel headers from the packet that [`read_carried`] has read, and returns the tc
+/// verdict that delivers the packet to its task, or an encoded reason to drop it. Returns [`PASS`]
+/// if the packet must go on to the VXLAN device. The packet is then unchanged.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn deliver_carried(
@@ -109,7 +114,8 @@ extern "C" fn deliver_carried(
     config: *const Config,
     headers: *mut Headers,
 ) -> i32 {
-    // SAFETY: as in `read_carried`.
+    // SAFETY: the only caller, `unwrap`, passes the pointers of `Packet::raw`. That packet stays
+    // borrowed during the call, and its headers are not used afterwards.
     match unsafe { (Packet::from_raw(skb, config, headers), scratch()) } {
         (Some(packet), Ok(scratch)) => verdict(try_deliver(packet, scratch)),
         _ => PASS,
@@ -142,7 +148,11 @@ fn try_deliver(mut packet: Packet, scratch: &mut Scratch) -> Outcome {
 }
 
 /// The network of the packet inside a tunnel packet, and whether the inner packet is IPv4. `None`
-/// if the packet must go on to the VXLAN device.
+/// if the tunnel packet must go on to the VXLAN device, which is so in these cases:
+///
+/// - The tunnel headers are invalid, or the outer UDP header has a checksum.
+/// - The VNI is 0 ([`Vni::HOST`]). It names no overlay network, and marks the hosts' test packets.
+/// - The inner packet is not IP, or is IPv6 on a kernel before 6.3.
 #[inline(always)]
 fn carried(skb: Skb, config: &Config) -> Option<(Vni, bool)> {
     const UDP: usize = L3 + Ipv4Header::LEN;
@@ -212,10 +222,10 @@ fn endpoint(vni: Vni, address: &Address) -> Option<&'static Endpoint> {
     maps::endpoint(&EndpointKey { vni, address })
 }
 
-/// The task with the given address, if it runs on this host and its container does not forward
-/// packets to other machines. A forwarded packet would leave the host again. If the kernel has
-/// merged it from several packets, it is still marked as a tunnel packet, and some drivers refuse
-/// to send such packets (Intel's `ice_tx_csum` does).
+/// The endpoint of the task with the given address, if the task is attached to this host. `None`
+/// otherwise, and also if its container may forward packets. A forwarded packet would leave the
+/// host again. If the kernel has merged it from several packets, it is still marked as a tunnel
+/// packet, and some drivers refuse to send such packets (Intel's `ice_tx_csum` does).
 #[inline(always)]
 fn attached(vni: Vni, address: &Address) -> Option<&'static Endpoint> {
     endpoint(vni, address).filter(|endpoint| endpoint.ifindex != 0 && endpoint.may_route == 0)

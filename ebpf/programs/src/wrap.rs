@@ -26,8 +26,9 @@ const MOST: u32 = 65_000;
 /// The result of [`put_on`] if it has not changed the packet.
 const LEFT: i32 = 0;
 
-/// Adds the tunnel headers to a packet and sends it to the host `node`. `None` if the VXLAN device
-/// must send the packet instead.
+/// Adds the tunnel headers to a packet, and returns the tc verdict that sends it to the host
+/// `node`, or an encoded reason to drop it. `None` if the VXLAN device must send the packet
+/// instead. The packet is then unchanged.
 #[inline(always)]
 pub fn send(packet: &Packet, header: VxlanHeader, node: &Address) -> Option<i32> {
     if !is_wrappable(packet) {
@@ -64,25 +65,26 @@ fn next_hop(packet: &Packet, node: &Address) -> Option<&'static Hop> {
 /// The next hop on the way to another host of the cluster, as the routing table named it.
 #[repr(C)]
 struct Hop {
-    /// The other host.
+    /// The IPv4 address of the host to which this next hop leads.
     node: Be32,
     /// The number of the device by which packets to the other host leave.
     ifindex: u32,
     /// The IP address of the next hop. This is a router, or the other host itself.
     neighbour: Be32,
-    /// The clock tick in which the routing table was asked. The entry is valid only during that
-    /// tick.
+    /// The tick of the kernel's clock (1 to 10 ms long) in which the route was looked up. The entry
+    /// is valid only during that tick.
     found: u64,
 }
 
-/// The next hops that this CPU has looked up. The index is the address of the other host modulo
-/// [`HOPS_MAX`]. An entry is kept for one clock tick, because looking up a route takes longer than
-/// adding the tunnel headers.
+/// A cache of the next hops that this CPU has looked up. The index is the address of the other host
+/// modulo [`HOPS_MAX`]. An entry is reused for one tick of the kernel's clock (1 to 10 ms), because
+/// looking up a route takes longer than adding the tunnel headers.
 #[map]
 static HOPS: PerCpuArray<Hop> = PerCpuArray::with_max_entries(HOPS_MAX, 0);
 const HOPS_MAX: u32 = 64;
 
-/// The entry of [`HOPS`] for the next hop to the host `node`. It may still belong to another host.
+/// The entry of the cache [`HOPS`] in which the next hop to the host `node` is kept. The entry may
+/// be outdated or belong to another host; [`Hop::leads_to`] checks both.
 #[inline(always)]
 fn hop(node: &Address) -> Option<&'static mut Hop> {
     let hop = HOPS.get_ptr_mut(node.v4().get() % HOPS_MAX)?;
@@ -92,24 +94,26 @@ fn hop(node: &Address) -> Option<&'static mut Hop> {
 }
 
 impl Hop {
-    /// Whether this entry belongs to the host `node`, and was written in the current clock tick.
+    /// Whether this entry belongs to the host `node`, and was written in the current tick of the
+    /// kernel's clock.
     #[inline(always)]
     fn leads_to(&self, node: &Address) -> bool {
         self.node == node.v4() && self.found == tick()
     }
 }
 
-/// Whether the device `ifindex` leads to the host `node`, and tunnel packets between that host and
-/// this one need not go through the VXLAN device.
+/// Whether the device `ifindex` leads to the host `node`, according to the cache [`HOPS`] or the
+/// map `TUNNELS`. Only then may tunnel packets of that host bypass the VXLAN device.
 #[inline(always)]
 pub fn reaches(node: &Address, ifindex: u32) -> bool {
     hop(node).is_some_and(|hop| hop.leads_to(node) && hop.ifindex == ifindex)
         || maps::tunnel(node).is_some_and(|device| *device == ifindex)
 }
 
-/// Whether the tunnel headers can be added to a packet here. The tunnel packet must not need
-/// fragmentation. The kernel may also have merged several packets into this one, and must split it
-/// again before it is sent. Behind tunnel headers, the kernel splits only TCP correctly.
+/// Whether the tunnel headers can be added to a packet here, without the VXLAN device. `false` if
+/// the tunnel packet would need fragmentation, or if the frame has [`MOST`] bytes or more. Also
+/// `false` if the kernel has merged several packets into this one and they are not TCP: behind
+/// tunnel headers, the kernel splits only TCP correctly.
 #[inline(always)]
 fn is_wrappable(packet: &Packet) -> bool {
     let is_whole = packet.kind == Kind::Tcp || packet.skb.gso_size() == 0;
@@ -117,13 +121,15 @@ fn is_wrappable(packet: &Packet) -> bool {
 }
 
 /// Looks up the route to the host `node`, and writes the next hop to [`HOPS`]. `false` if the map
-/// `TUNNELS` does not contain that host, or if the route uses another device than the map names.
-/// Then the VXLAN device sends the packet, because it always follows the current route. So a
-/// changed route takes effect even while no loader is running to correct the map.
+/// `TUNNELS` does not contain that host, if there is no route, or if the route uses another device
+/// than the map names. Then the VXLAN device sends the packet, because it always follows the
+/// current route. So a changed route takes effect even while the daemon, which keeps `TUNNELS` up
+/// to date, is not running.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn find_hop(skb: *mut __sk_buff, config: *const Config, node: *const Address) -> bool {
-    // SAFETY: `send` passes references, and the packet's buffer.
+    // SAFETY: the only caller, `next_hop`, passes the kernel's pointer to the packet, and makes
+    // `config` and `node` from references.
     match unsafe { (Skb::from_raw(skb), config.as_ref(), node.as_ref()) } {
         (skb, Some(config), Some(node)) => try_find(skb, config, node).unwrap_or(false),
         _ => false,
@@ -139,7 +145,7 @@ fn try_find(skb: Skb, config: &Config, node: &Address) -> Result<bool, DropReaso
         return Ok(false);
     };
     let lookup = &mut room()?.lookup;
-    // SAFETY: plain integers, for which all zeros is a value.
+    // SAFETY: `bpf_fib_lookup` consists of integers, so all zeros is a valid value.
     *lookup = unsafe { core::mem::zeroed() };
     lookup.family = AF_INET;
     lookup.l4_protocol = UDP;
@@ -160,8 +166,8 @@ fn try_find(skb: Skb, config: &Config, node: &Address) -> Result<bool, DropReaso
 }
 
 /// Adds to the packet the same tunnel headers as the VXLAN device would. The caller has put the
-/// VXLAN header into [`room`] before. Returns [`LEFT`] if the kernel refuses to make room for the
-/// headers.
+/// VXLAN header into [`room`] before. Returns 1 on success, [`LEFT`] if the kernel refuses to make
+/// room for the headers, and at least [`DROPPED`] if the packet must be dropped.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn put_on(
@@ -170,7 +176,8 @@ extern "C" fn put_on(
     headers: *mut Headers,
     node: *const Address,
 ) -> i32 {
-    // SAFETY: `send` passes the parts of the packet that it borrows, and a reference.
+    // SAFETY: the only caller, `send`, passes the pointers of `Packet::raw` and keeps that packet
+    // borrowed during the call. It makes `node` from a reference.
     match unsafe { (Packet::from_raw(skb, config, headers), node.as_ref()) } {
         (Some(packet), Some(node)) => verdict(try_put_on(&packet, node).map(i32::from)),
         _ => LEFT,

@@ -25,7 +25,6 @@ pub const AF_INET: u8 = 2;
 pub const TUNNEL_TTL: u8 = 64;
 const PACKET_HOST: u32 = 0;
 
-// SAFETY of all the helper calls: as in the module above.
 impl Skb {
     /// Makes room for `bytes` of tunnel headers after the frame's Ethernet header. The tunnel uses
     /// IPv4, and the last of its headers is the inner Ethernet header. `false` if the kernel
@@ -39,7 +38,7 @@ impl Skb {
             | BPF_F_ADJ_ROOM_ENCAP_L4_UDP
             | BPF_F_ADJ_ROOM_ENCAP_L2_ETH;
         let flags = u64::from(flags) | CARRIED;
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { bpf_skb_adjust_room(self.0, bytes as i32, BPF_ADJ_ROOM_MAC, flags) == 0 }
     }
 
@@ -56,13 +55,13 @@ impl Skb {
         let flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET | family;
         let flags = u64::from(flags);
         let difference = -(bytes as i32);
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         if unsafe { bpf_skb_adjust_room(self.0, difference, BPF_ADJ_ROOM_MAC, flags) } != 0 {
             return false;
         }
-        // A device may have verified several checksums. The first was the tunnel's, which is gone
-        // now.
-        // SAFETY: see above.
+        // A network device may have verified several nested checksums, and the kernel keeps their
+        // number. The tunnel's checksum is gone now, so that number is lowered by one.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { bpf_csum_level(self.0, BPF_CSUM_LEVEL_DEC.into()) };
         true
     }
@@ -71,12 +70,13 @@ impl Skb {
     /// a flow.
     #[inline(always)]
     pub fn flow_hash(self) -> u32 {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         unsafe { bpf_get_hash_recalc(self.0) as u32 }
     }
 
-    /// Sends the packet through the VXLAN device `device` to another host. The tunnel packet may be
-    /// fragmented on its way only if `may_be_cut` is set.
+    /// Returns the tc verdict that sends the packet through the VXLAN device `device`, from the
+    /// address `local` to the host `remote`. Notes these addresses and `vni` on the packet for that
+    /// device. The tunnel packet may be fragmented on its way only if `may_be_cut` is set.
     #[inline(always)]
     pub fn to_tunnel(
         self,
@@ -85,7 +85,7 @@ impl Skb {
         (local, remote): (&Address, &Address),
         may_be_cut: bool,
     ) -> Result<i32, DropReason> {
-        // SAFETY: plain integers, for which all zeros is a value.
+        // SAFETY: `bpf_tunnel_key` consists of integers, so all zeros is a valid value.
         let mut key: bpf_tunnel_key = unsafe { core::mem::zeroed() };
         key.tunnel_id = vni.get();
         key.tunnel_ttl = TUNNEL_TTL;
@@ -103,21 +103,23 @@ impl Skb {
         let whole = if may_be_cut { 0 } else { BPF_F_DONT_FRAGMENT };
         let flags = u64::from(flags | whole);
         let size = size_of::<bpf_tunnel_key>() as u32;
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `key` has `size` bytes.
         rewritten(unsafe { bpf_skb_set_tunnel_key(self.0, &raw mut key, size, flags) })?;
         Ok(self.to_device(device))
     }
 
-    /// For a packet that came through the tunnel: the number of its network, and the address of the
-    /// host that sent it. `None` for other packets.
+    /// For a packet that came out of the VXLAN device: the number of its network, and the address
+    /// of the host that sent it. `over_v4` says whether the tunnel uses IPv4. `None` for other
+    /// packets, and for packets of a tunnel of the other IP family.
     #[inline(always)]
     pub fn tunnel_source(self, over_v4: bool) -> Option<(Vni, Address)> {
-        // SAFETY: plain integers, for which all zeros is a value.
+        // SAFETY: `bpf_tunnel_key` consists of integers, so all zeros is a valid value.
         let mut key: bpf_tunnel_key = unsafe { core::mem::zeroed() };
         let size = size_of::<bpf_tunnel_key>() as u32;
         let flags = if over_v4 { 0 } else { BPF_F_TUNINFO_IPV6 };
-        // SAFETY: see above. The helper fails if the tunnel is not of the family of the flags, so
-        // the address that is read is the one that was set.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `key` has `size` bytes.
+        // The helper fails unless the tunnel has the IP family that `flags` names. So the field of
+        // the union that is read is the one that the helper has written.
         unsafe {
             if bpf_skb_get_tunnel_key(self.0, &raw mut key, size, flags.into()) != 0 {
                 return None;
@@ -142,7 +144,8 @@ impl Skb {
     pub fn name_published_port(self, port: Be16) -> Result<(), DropReason> {
         let mut policy = u32::from(port.get());
         let (from, size) = ((&raw mut policy).cast(), size_of::<u32>() as u32);
-        // SAFETY: see above. The structure `vxlan_metadata` is one such integer.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `from` points to `size`
+        // bytes. The kernel reads them as a `vxlan_metadata`, which consists of one `u32`.
         rewritten(unsafe { bpf_skb_set_tunnel_opt(self.0, from, size) })
     }
 
@@ -152,15 +155,17 @@ impl Skb {
     pub fn published_port(self) -> Be16 {
         let mut policy = 0_u32;
         let (to, size) = ((&raw mut policy).cast(), size_of::<u32>() as u32);
-        // SAFETY: see above. The helper writes at most `size` bytes.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `to` has room for the
+        // `size` bytes that the helper writes at most.
         if unsafe { bpf_skb_get_tunnel_opt(self.0, to, size) } <= 0 {
             return Be16::ZERO;
         }
         Be16::new(policy as u16)
     }
 
-    /// Looks up a route in the host's routing table. The result is one of the kernel's codes, or
-    /// negative if the kernel rejects the look-up.
+    /// Looks up a route in the host's routing table, and writes it to `lookup`. Returns one of the
+    /// kernel's codes `BPF_FIB_LKUP_RET_*`, of which 0 means success, or a negative number if the
+    /// kernel rejects the arguments.
     #[inline(always)]
     pub fn look_up_route(self, lookup: &mut FibLookup, flags: u32) -> i64 {
         const FOUND: i64 = BPF_FIB_LKUP_RET_SUCCESS as i64;
@@ -182,7 +187,8 @@ impl Skb {
     #[inline(always)]
     fn ask_routes(self, lookup: &mut FibLookup, flags: u32) -> i64 {
         let size = size_of::<FibLookup>() as i32;
-        // SAFETY: see above. `size` is the size of `lookup`.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `lookup` has `size`
+        // bytes.
         unsafe { bpf_fib_lookup(self.0.cast(), lookup, size, flags) }
     }
 
@@ -192,67 +198,73 @@ impl Skb {
         // The helper reads this variable and then overwrites it with the device's MTU. On input, 0
         // stands for the length of the packet.
         let mut mtu = 0;
-        // SAFETY: see above. The helper writes one integer.
+        // SAFETY: `self.0` is the kernel's valid pointer to the packet, and `mtu` has room for the
+        // one `u32` that the helper writes.
         unsafe { bpf_check_mtu(self.0.cast(), ifindex, &raw mut mtu, 0, 0) };
         (mtu != 0).then_some(mtu)
     }
 
-    /// Sends the frame out of a device without any change to its link-layer addresses.
+    /// Returns the tc verdict that sends the frame out of the device `ifindex`, without any change
+    /// to its link-layer addresses.
     #[inline(always)]
     pub fn to_device(self, ifindex: u32) -> i32 {
-        // SAFETY: takes integers only.
+        // SAFETY: the helper takes no pointer, only integers.
         unsafe { bpf_redirect(ifindex, 0) as i32 }
     }
 
-    /// Sends the packet out of a device, to the next hop that the routing table names for its
-    /// destination.
+    /// Returns the tc verdict that sends the packet out of the device `ifindex`, to the next hop
+    /// that the routing table names for its destination. The kernel fills in the link-layer
+    /// addresses.
     #[inline(always)]
     pub fn to_next_hop(self, ifindex: u32) -> i32 {
-        // SAFETY: takes integers and no parameters.
+        // SAFETY: the helper's only pointer argument may be null if its length is 0, as it is here.
         unsafe { bpf_redirect_neigh(ifindex, core::ptr::null_mut(), 0, 0) as i32 }
     }
 
-    /// Hands the packet to the host's network stack, as if the device `ifindex` had received it.
+    /// Returns the tc verdict that hands the packet to the host's network stack, as if the device
+    /// `ifindex` had received it.
     #[inline(always)]
     pub fn to_stack(self, ifindex: u32) -> i32 {
-        // SAFETY: takes integers only.
+        // SAFETY: the helper takes no pointer, only integers.
         unsafe { bpf_redirect(ifindex, u64::from(BPF_F_INGRESS)) as i32 }
     }
 
-    /// Hands a copy of the packet to the host's stack, as if the device had received it. The stack
-    /// gets the copy before a packet of [`Self::to_stack`].
+    /// Hands a copy of the packet to the host's network stack at once, as if the device `ifindex`
+    /// had received it. If the program then sends the packet itself with [`Self::to_stack`], the
+    /// copy arrives first.
     #[inline(always)]
     pub fn copy_to_stack(self, ifindex: u32) -> Result<(), DropReason> {
-        // SAFETY: see above.
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         rewritten(unsafe { bpf_clone_redirect(self.0, ifindex, u64::from(BPF_F_INGRESS)) })
     }
 
-    /// Sends the packet into a container. `ifindex` is the host's end of the container's veth. The
-    /// packet skips that end, which drops all packets until the kernel has noticed that the
-    /// container's end is up.
+    /// Returns the tc verdict that sends the packet into a container. `ifindex` is the host's end
+    /// of the container's veth. The packet skips that end, which drops all packets until the kernel
+    /// has noticed that the container's end is up.
     #[inline(always)]
     pub fn to_peer(self, ifindex: u32) -> Result<i32, DropReason> {
         // Before Linux 6.15, the packet keeps the type that it got on arrival. If it was not
-        // addressed to the device by which it arrived, the container's stack would ignore it.
-        // SAFETY: see above.
+        // addressed to the device by which it arrived, the container's stack would ignore it. So
+        // the type is set to "for this host".
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
         if unsafe { (*self.0).pkt_type } != PACKET_HOST {
-            // SAFETY: see above.
+            // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
             rewritten(unsafe { bpf_skb_change_type(self.0, PACKET_HOST) })?;
         }
-        // SAFETY: takes integers only.
+        // SAFETY: the helper takes no pointer, only integers.
         Ok(unsafe { bpf_redirect_peer(ifindex, 0) as i32 })
     }
 }
 
-/// Sends the packet that the program is handling out of a device, to the next hop with the address
-/// `next_hop`.
+/// Returns the tc verdict that sends the current packet out of the device `ifindex`, to the next
+/// hop with the IPv4 address `next_hop`. The kernel fills in the link-layer addresses.
 #[inline(always)]
 pub fn to_neighbour(ifindex: u32, next_hop: Be32) -> i32 {
-    // SAFETY: plain integers, for which all zeros is a value.
+    // SAFETY: `bpf_redir_neigh` consists of integers, so all zeros is a valid value.
     let mut to: bpf_redir_neigh = unsafe { core::mem::zeroed() };
     to.nh_family = AF_INET.into();
     to.__bindgen_anon_1.ipv4_nh = next_hop.raw();
     let size = size_of::<bpf_redir_neigh>() as i32;
-    // SAFETY: as above; `size` is the size of the structure.
+    // SAFETY: the pointer leads to the local variable `to`, which has `size` bytes.
     unsafe { bpf_redirect_neigh(ifindex, &raw mut to, size, 0) as i32 }
 }
