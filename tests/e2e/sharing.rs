@@ -49,8 +49,8 @@ fn ask_udp() -> io::Result<Vec<u8>> {
     Ok(reply)
 }
 
-/// Sends a DNS query over TCP. Asks for a name that orchd itself knows, because the test's resolver
-/// on the host supports only UDP.
+/// Sends a DNS query over TCP, and returns the reply. Asks for a name that orchd itself knows,
+/// because the test's resolver on the host supports only UDP.
 fn ask_tcp() -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(RESOLVER)?;
     stream.set_read_timeout(Some(SOON))?;
@@ -90,8 +90,8 @@ fn ask_too_much(heavy: &Namespace) -> Result<Flood> {
         sent && socket.recv(&mut reply).is_ok() && reply[3] & 0xf == FAILED
     });
     ensure!(is_refused, "none of 5,000 queries was refused");
-    // The limit must be the reason of the refusal. A query that waits for the silent name server is
-    // refused, too, but only after 4 s.
+    // The refusal must come from orchd's limit on queries, so it must come within 3 s. A query that
+    // waits for the silent name server is refused, too, but only after 4 s.
     let took = begun.elapsed();
     ensure!(took < Duration::from_secs(3), "refused after {took:?}");
     let connect = || TcpStream::connect(RESOLVER);
@@ -99,7 +99,7 @@ fn ask_too_much(heavy: &Namespace) -> Result<Flood> {
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     thread::spawn(move || {
-        for id in 0.. {
+        for id in (0..=u16::MAX).cycle() {
             if stopped.load(Ordering::Relaxed) {
                 return;
             }

@@ -21,30 +21,32 @@ pub fn keep(address: SocketAddr, over: &AtomicBool) -> Result<u64> {
     let socket = connected(address)?;
     socket.set_read_timeout(Some(GLANCE))?;
     let sent = AtomicU64::new(0);
+    let all_sent = AtomicBool::new(false);
     let received = thread::scope(|scope| {
-        let receiver = scope.spawn(|| receive(&socket, &sent, over));
+        let receiver = scope.spawn(|| receive(&socket, &sent, &all_sent));
         while !over.load(Ordering::Relaxed) {
             // Counted before it is sent, so that `received` never exceeds `sent`.
             sent.fetch_add(1, Ordering::Relaxed);
-            // `send` reports errors of earlier packets. Their answers are missing, which is counted
-            // below.
+            // Ignores the error, which may be that of an earlier datagram. A datagram that is lost
+            // gets no answer, and so fails the final count.
             socket.send(b"?\n").ok();
             thread::sleep(PAUSE);
         }
+        all_sent.store(true, Ordering::Release);
         receiver.join().unwrap_or(Ok(0))
     })?;
     let sent = sent.into_inner();
-    let lost = sent - received;
-    ensure!(lost == 0, "{lost} of {sent} datagrams were not answered");
+    ensure!(received == sent, "{sent} datagrams got {received} answers");
     Ok(received)
 }
 
-/// Counts answers until all have arrived, or until none has arrived for `LIMIT` after the end.
-fn receive(socket: &UdpSocket, sent: &AtomicU64, over: &AtomicBool) -> Result<u64> {
+/// Returns the number of answers received. Returns only after `all_sent` is set: when all datagrams
+/// are answered, or when the last answer is older than `LIMIT`.
+fn receive(socket: &UdpSocket, sent: &AtomicU64, all_sent: &AtomicBool) -> Result<u64> {
     let (mut received, mut last) = (0, Instant::now());
     loop {
-        let is_over = over.load(Ordering::Relaxed);
-        if is_over && (received == sent.load(Ordering::Relaxed) || last.elapsed() > LIMIT) {
+        let is_over = all_sent.load(Ordering::Acquire);
+        if is_over && (received >= sent.load(Ordering::Relaxed) || last.elapsed() > LIMIT) {
             return Ok(received);
         }
         match socket.recv(&mut [0; 256]) {

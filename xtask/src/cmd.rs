@@ -123,7 +123,8 @@ impl Cmd {
         self
     }
 
-    /// Sets the time limit, after which the command is killed.
+    /// Sets the time limit, after which the command is killed. [`patient`] makes the limit longer
+    /// on slow machines. A command in the background has no limit.
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
@@ -182,8 +183,9 @@ impl Cmd {
         Ok(output.stdout)
     }
 
-    /// Runs the command with the standard input and output of this process. Returns the command's
-    /// exit status.
+    /// Runs the command with the standard input and output of this process. Returns the exit
+    /// status, or 128 if a signal ended the command. Fails if the command cannot start, takes too
+    /// long or is interrupted.
     pub fn through(mut self) -> Result<i32> {
         let started = Instant::now();
         let mut child = self
@@ -194,7 +196,9 @@ impl Cmd {
     }
 
     /// Runs the command and calls `on_line` with each line of its standard output as soon as the
-    /// line arrives. Standard error goes where that of this process goes. Returns the exit status.
+    /// line arrives. Standard error goes where that of this process goes. Returns the exit status,
+    /// or 128 if a signal ended the command. The time limit and Ctrl-C kill the command and give
+    /// an error.
     pub fn follow(mut self, mut on_line: impl FnMut(&str)) -> Result<i32> {
         let started = Instant::now();
         self.inner
@@ -208,23 +212,27 @@ impl Cmd {
         let pipe = child.stdout.take().context("standard output is piped")?;
         let (sender, lines) = mpsc::sync_channel(64);
         thread::spawn(move || {
-            let mut lines = BufReader::new(pipe).lines().map_while(Result::ok);
-            lines.all(|line| sender.send(line).is_ok())
+            let mut lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
+            lines.all(|line| {
+                sender
+                    .send(String::from_utf8_lossy(&line).into_owned())
+                    .is_ok()
+            })
         });
         loop {
             match lines.recv_timeout(POLL) {
                 Ok(line) => on_line(&line),
-                Err(RecvTimeoutError::Timeout) => {
-                    self.check_limit(&mut child, started, end_group)?;
-                }
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
+            self.check_limit(&mut child, started, end_group)?;
         }
         Ok(self.wait(&mut child, started, end_group)?.unwrap_or(128))
     }
 
-    /// Starts the command in the background, in its own process group. Dropping the returned value
-    /// kills this group if the command is still running.
+    /// Starts the command in the background, in its own process group, with pipes as standard input
+    /// and output. The time limit does not apply. Dropping the returned value kills the group if
+    /// the command is still running.
     pub fn background(mut self) -> Result<Background> {
         self.inner
             .stdin(Stdio::piped())
@@ -298,14 +306,14 @@ pub struct Background {
 }
 
 impl Background {
-    /// Waits for the next line of the command's standard output. `None` means that the output has
-    /// ended.
+    /// Waits without a time limit for the next line of the command's standard output. `None` means
+    /// that the output has ended.
     pub fn line(&mut self) -> Result<Option<String>> {
         Ok(self.lines.next().transpose()?)
     }
 
-    /// Closes the command's standard input and waits until the command ends because of that.
-    /// Returns the lines of its output that were not read yet.
+    /// Closes the command's standard input and waits, without a time limit, until the command ends.
+    /// Returns the lines of its output that were not read yet. The exit status is ignored.
     pub fn finish(mut self) -> Result<Vec<String>> {
         drop(self.child.stdin.take());
         let rest = self.lines.by_ref().collect::<Result<_, _>>()?;

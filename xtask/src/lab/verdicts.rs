@@ -1,4 +1,4 @@
-//! Keeps the verdict of the kernel's BPF verifier for later labs.
+//! Keeps the verdict of the kernel's BPF verifier on orchd's programs for later labs.
 //!
 //! orchd asks the verifier only once after each boot and remembers its answer in a file. In the
 //! lab, the answer is always the same, because all hosts have the kernel of this machine. So the
@@ -6,7 +6,8 @@
 //! this, asking the verifier would take a tenth of the processor time of all scenarios.
 
 use std::path::PathBuf;
-use std::{fs, io, process};
+use std::time::UNIX_EPOCH;
+use std::{fs, io};
 
 use anyhow::{Context, Result};
 
@@ -20,8 +21,8 @@ fn on_host(host: Host) -> PathBuf {
     host.run().join("orchd/accepted-programs")
 }
 
-/// Copies the verifier's answer to a host before orchd starts there. Does nothing if no answer has
-/// been kept yet.
+/// Copies the kept answer of the BPF verifier to a host before orchd starts there. Does nothing if
+/// the host has an answer already, or if none has been kept yet.
 pub fn give(host: Host) -> Result<()> {
     let file = on_host(host);
     if file.exists() {
@@ -36,8 +37,9 @@ pub fn give(host: Host) -> Result<()> {
     }
 }
 
-/// Keeps the verifier's answer that a host's orchd has got, unless the same one is kept already.
-/// Writes a new file and renames it, because several labs may do this at the same time.
+/// Copies the BPF verifier's answer from a host to this machine's cache, unless the host has none
+/// or the same one is kept already. Writes a new file and renames it, because several labs may do
+/// this at the same time.
 pub fn keep(host: Host) -> Result<()> {
     let Ok(answer) = fs::read(on_host(host)) else {
         return Ok(());
@@ -45,7 +47,9 @@ pub fn keep(host: Host) -> Result<()> {
     if fs::read(KEPT).is_ok_and(|kept| kept == answer) {
         return Ok(());
     }
-    let new = format!("{KEPT}.{}", process::id());
+    // The time makes the name of the temporary file unique. A process number would not: each lab
+    // has its own PID namespace, so processes of two labs can have the same number.
+    let new = format!("{KEPT}.{}", UNIX_EPOCH.elapsed()?.as_nanos());
     fs::write(&new, answer)?;
     Ok(fs::rename(new, KEPT)?)
 }

@@ -39,7 +39,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks the house rules for every Rust file of the workspace.
+/// Checks every Rust file of the workspace, and returns the places that break a house rule. Fails
+/// only if a file or folder cannot be read.
 pub fn check(root: &Path) -> Result<Vec<Finding>> {
     let mut files = Vec::new();
     for folder in FOLDERS {
@@ -133,7 +134,7 @@ fn function_length(lines: &[&str]) -> Option<usize> {
     };
     if !words[..keyword]
         .iter()
-        .all(|word| qualifier(word) || word.starts_with("in "))
+        .all(|word| qualifier(word) || word.ends_with(')'))
     {
         return None;
     }
@@ -144,14 +145,16 @@ fn function_length(lines: &[&str]) -> Option<usize> {
     Some(last + 1)
 }
 
-/// Whether a function without a body, or with an empty one, ends on this line.
+/// Whether a function without a body, or with an empty one, ends on this line. `indent` is the
+/// indent of the function's first line.
 fn declaration_ends(line: &str, indent: &str) -> bool {
     line.strip_prefix(indent)
         .is_some_and(|code| !code.starts_with(' ') && (code.ends_with(';') || code.ends_with("{}")))
 }
 
 /// Whether a line may be longer than the limit, because it would be harder to read if it were
-/// wrapped. This is so for a row of a table, a drawing, or a line with text in quotes.
+/// wrapped. This is so for a row of a table in module documentation, a drawing, a line with a
+/// double quote, and a line of a string that continues on the next line.
 fn may_be_wide(line: &str) -> bool {
     line.starts_with("//! |")
         || line.contains('─')

@@ -51,12 +51,16 @@ pub fn text(arch: Arch) -> Result<String> {
     Ok(parts.collect())
 }
 
-/// The ids of all Rust packages that are linked into orchd and orchctl.
+/// The ids of all Rust packages that are linked into orchd, orchctl or orchd-standin.
 fn used(metadata: &Value) -> BTreeSet<&str> {
     let nodes = items(&metadata["resolve"]["nodes"]).map(|node| (word(&node["id"]), node));
     let nodes: BTreeMap<&str, &Value> = nodes.collect();
-    let programs = items(&metadata["packages"])
-        .filter(|package| matches!(word(&package["name"]), "orchd" | "orchctl"));
+    let programs = items(&metadata["packages"]).filter(|package| {
+        matches!(
+            word(&package["name"]),
+            "orchd" | "orchctl" | "orchd-standin"
+        )
+    });
     let mut found = BTreeSet::new();
     let mut next: Vec<&str> = programs.map(|package| word(&package["id"])).collect();
     while let Some(id) = next.pop() {

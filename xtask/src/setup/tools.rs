@@ -52,7 +52,8 @@ pub fn bpf_linker() -> Result<()> {
             .args(["--no-default-features", "--features", "llvm-22"])
             .env("LLVM_PREFIX", LLVM_PREFIX)
     } else {
-        // Without the options above, bpf-linker is built with the LLVM that comes with rustc.
+        // Debian's LLVM is not installed. With its default features, bpf-linker uses the LLVM that
+        // comes with rustc.
         install
     };
     install
@@ -76,9 +77,9 @@ pub fn nightly_with_source() -> Result<()> {
     if present {
         return Ok(());
     }
-    println!("setup: rustup toolchain install nightly --component rust-src");
+    println!("setup: rustup toolchain install nightly --component rust-src,clippy");
     Cmd::new("rustup")
-        .words("toolchain install nightly --profile minimal --component rust-src")
+        .words("toolchain install nightly --profile minimal --component rust-src,clippy")
         .limit(secs(1800))
         .through_ok()
         .context("building BPF programs here needs nightly Rust with rust-src")

@@ -81,7 +81,7 @@ impl Cluster {
         Ok(ours.map(|task| parse_task(service, task)).collect())
     }
 
-    /// The tasks of a service that are running and are also meant to run.
+    /// The tasks of a service that are running and are also meant to run, sorted by slot.
     pub fn running(&self, service: &str) -> Result<Vec<Task>> {
         let mut tasks = self.tasks(service)?;
         tasks.retain(|task| task.state == "running" && task.desired == "running");
@@ -125,20 +125,20 @@ impl Cluster {
             .to_owned())
     }
 
-    /// The virtual IPv4 address (VIP) of a service on a network.
+    /// The virtual IPv4 address (VIP) of a service on a network, without a prefix length.
     pub fn vip(&self, service: &str, network: &str) -> Result<String> {
         self.vip_of(service, network, |address| !address.contains(':'))
     }
 
-    /// The virtual IPv6 address (VIP) of a service on a network.
+    /// The virtual IPv6 address (VIP) of a service on a network, without a prefix length.
     pub fn vip6(&self, service: &str, network: &str) -> Result<String> {
         self.vip_of(service, network, |address| address.contains(':'))
     }
 
     fn vip_of(&self, service: &str, network: &str, wanted: fn(&str) -> bool) -> Result<String> {
         let id = self.network(network)?;
-        let service = self.service(service)?;
-        let vips = service["Endpoint"]["VirtualIPs"]
+        let shown = self.service(service)?;
+        let vips = shown["Endpoint"]["VirtualIPs"]
             .as_array()
             .into_iter()
             .flatten();
@@ -178,8 +178,9 @@ impl Cluster {
             .with_context(|| format!("no host is called {name}"))
     }
 
-    /// Everything in the cluster's state that must be the same after a crash of orchd: services,
-    /// tasks, networks, nodes and join tokens. Each object has a readable name as its key.
+    /// A snapshot of everything in the cluster's state that must be the same after a crash of
+    /// orchd: services, running tasks, networks of the swarm, nodes and join tokens. The key of an
+    /// object is its kind and its name, such as `task web.1`. A node's key has its id instead.
     pub fn memory(&self) -> Result<BTreeMap<String, Value>> {
         let api = self.api()?;
         let mut memory = BTreeMap::new();
