@@ -204,6 +204,10 @@ impl<T: Listed> Differ for Vec<Arc<T>> {
         if planted::is(Fault::LoseChange) && self.len() == next.len() {
             return None;
         }
+        let is_shared = |(old, new)| Arc::ptr_eq(old, new);
+        if self.len() == next.len() && self.iter().zip(next).all(is_shared) {
+            return None;
+        }
         let mut before: BTreeMap<&T::Id, &Arc<T>> = self.iter().map(|o| (o.id(), o)).collect();
         let mut put = Vec::new();
         for object in next {

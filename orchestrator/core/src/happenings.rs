@@ -1,4 +1,5 @@
-//! Random events in a cluster, for property tests: requests of users, reports and failures of nodes.
+//! Random events in a cluster, for property tests: requests of users, reports and failures of
+//! nodes.
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use crate::control::{self, AttachRequest, AttachmentNames};
 use crate::dispatch::{Finding, TaskReport};
 use crate::fixture::{Bench, dual_stack_spec, network_spec, on_network, service_spec};
 use crate::network::Family;
+use crate::objects::ServiceSpec;
 use crate::objects::net::Protocol;
 use crate::objects::node::{Availability, NodeDescription};
 use crate::objects::options::node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
@@ -61,6 +63,8 @@ pub(crate) enum Happening {
         is_shared: bool,
         /// A port that it publishes.
         port: Option<u16>,
+        /// One of [`NEEDS`].
+        need: usize,
     },
     Scale {
         service: usize,
@@ -120,8 +124,9 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
             prop::option::of(0..SMALL.len()),
             any::<bool>(),
             prop::option::of(80..83_u16),
-        ).prop_map(|(replicas, mode, start_first, own_network, is_shared, port)| {
-            H::Create { replicas, mode, start_first, own_network, is_shared, port }
+            0..NEEDS.len(),
+        ).prop_map(|(replicas, mode, start_first, own_network, is_shared, port, need)| {
+            H::Create { replicas, mode, start_first, own_network, is_shared, port, need }
         }),
         2 => (any_index(), 0..6_u64).prop_map(|(service, replicas)| H::Scale { service, replicas }),
         2 => any_index().prop_map(|service| H::Force { service }),
@@ -139,6 +144,21 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
         4 => (0..8_000_u64).prop_map(|millis| H::Pass { millis }),
     ]
 }
+
+/// Needs of a service's tasks. Each but the first makes tasks wait; a node has 4 GiB.
+const NEEDS: [fn(&mut ServiceSpec); 5] = [
+    |_| {},
+    |spec| spec.task.resources.reservations.memory_bytes = 3 << 30,
+    |spec| {
+        let mode = PublishMode::Host;
+        spec.endpoint.ports.push(PortConfig {
+            mode,
+            ..published(90)
+        });
+    },
+    |spec| spec.task.placement.max_replicas = 1,
+    |spec| spec.task.placement.constraints = vec!["node.labels.none==here".to_owned()],
+];
 
 /// A name that several services and containers have.
 const SHARED: &str = "shared";
@@ -229,7 +249,7 @@ pub(crate) fn happen(bench: &mut Bench, happening: &Happening) {
 fn ask(bench: &mut Bench, happening: &Happening) {
     use Happening as H;
     let service = |bench: &Bench, index| nth(bench.state.services().cloned(), index);
-    let respec = |bench: &mut Bench, index, change: &dyn Fn(&mut crate::objects::ServiceSpec)| {
+    let respec = |bench: &mut Bench, index, change: &dyn Fn(&mut ServiceSpec)| {
         let Some(service) = service(bench, index) else {
             return;
         };
@@ -241,35 +261,7 @@ fn ask(bench: &mut Bench, happening: &Happening) {
             .ok();
     };
     match *happening {
-        H::Create {
-            replicas,
-            mode,
-            start_first,
-            own_network,
-            is_shared,
-            port,
-        } => {
-            let name = format!("s{}-{start_first}", bench.state.version());
-            let mut spec = service_spec(&name, replicas);
-            spec.mode = MODES[mode](replicas);
-            if start_first && !spec.mode.is_job() {
-                let order = UpdateOrder::StartFirst;
-                spec.update = Some(UpdateConfig {
-                    order,
-                    ..UpdateConfig::default()
-                });
-            }
-            let small = own_network.map(|index| SMALL[index].0);
-            if let Some(net) = small.and_then(|name| bench.state.network_by_name(name)) {
-                let id = net.id.clone();
-                spec = on_network(spec, &id);
-                if is_shared {
-                    spec.task.networks[0].aliases.push(SHARED.to_owned());
-                }
-            }
-            spec.endpoint.ports.extend(port.map(published));
-            bench.write(|tx| control::create_service(tx, spec)).ok();
-        }
+        H::Create { .. } => create(bench, happening),
         H::Scale { service, replicas } => {
             respec(bench, service, &|s| {
                 s.mode = ServiceMode::Replicated { replicas }
@@ -302,6 +294,42 @@ fn ask(bench: &mut Bench, happening: &Happening) {
         | H::Network { .. }
         | H::Pass { .. } => {}
     }
+}
+
+fn create(bench: &mut Bench, happening: &Happening) {
+    let Happening::Create {
+        replicas,
+        mode,
+        start_first,
+        own_network,
+        is_shared,
+        port,
+        need,
+    } = *happening
+    else {
+        return;
+    };
+    let name = format!("s{}-{start_first}", bench.state.version());
+    let mut spec = service_spec(&name, replicas);
+    spec.mode = MODES[mode](replicas);
+    if start_first && !spec.mode.is_job() {
+        let order = UpdateOrder::StartFirst;
+        spec.update = Some(UpdateConfig {
+            order,
+            ..UpdateConfig::default()
+        });
+    }
+    let small = own_network.map(|index| SMALL[index].0);
+    if let Some(net) = small.and_then(|name| bench.state.network_by_name(name)) {
+        let id = net.id.clone();
+        spec = on_network(spec, &id);
+        if is_shared {
+            spec.task.networks[0].aliases.push(SHARED.to_owned());
+        }
+    }
+    spec.endpoint.ports.extend(port.map(published));
+    NEEDS[need](&mut spec);
+    bench.write(|tx| control::create_service(tx, spec)).ok();
 }
 
 /// Reports on a task as its node does.

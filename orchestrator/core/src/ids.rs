@@ -59,10 +59,21 @@ macro_rules! id_types {
                 parse(text).map(Self)
             }
 
+            /// The lowest id that begins with `prefix`; `None` if no id can begin with it.
+            pub fn lowest_with(prefix: &str) -> Option<Self> {
+                Self::parse(&format!("{prefix:0<ID_LEN$}")).ok()
+            }
+
             /// The id as text.
             pub fn as_str(&self) -> &str {
                 // The characters are always ASCII.
                 std::str::from_utf8(&self.0).unwrap_or_default()
+            }
+        }
+
+        impl AsRef<str> for $name {
+            fn as_ref(&self) -> &str {
+                self.as_str()
             }
         }
 

@@ -19,6 +19,7 @@ mod happenings;
 pub mod ids;
 pub mod lead;
 pub mod level;
+mod marks;
 pub mod network;
 pub mod objects;
 pub mod orchestrate;

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use crate::fixture::Bench;
 use crate::happenings::{bench, happen, happening};
 use crate::ids::{NetworkId, ServiceId};
+use crate::level::Level;
 use crate::network::Family;
 use crate::reconcile::{self, Reconciler};
 use crate::store::{self, Change, Entropy, Object, State};
@@ -40,6 +41,12 @@ fn check_merged(before: &State, changes: &[Change]) {
         state.apply(before.version() + 1, changes).map(|()| state)
     };
     assert_eq!(after(store::merged(changes)), after(changes.to_vec()));
+}
+
+/// Checks that the index has the same content as one that is made from the objects.
+fn check_index(state: &State) {
+    let snapshot = store::encode_state(state).unwrap();
+    assert_eq!(store::decode(&snapshot, Level::CURRENT).as_ref(), Ok(state));
 }
 
 fn check_addresses(state: &State) {
@@ -116,6 +123,7 @@ proptest! {
             check_addresses(&bench.state);
             check_families(&bench.state);
             check_slots(&bench);
+            check_index(&bench.state);
             let again = reconcile::step(&bench.state, bench.now, &mut bench.entropy);
             prop_assert_eq!(again.changes, vec![], "a second pass decides something");
             prop_assert!(again.wake_at.is_none_or(|at| at > bench.now));

@@ -2,26 +2,28 @@
 //!
 //! Orchestrators make and stop tasks, the allocator gives addresses, the scheduler gives nodes, the
 //! reaper deletes old tasks, a new certificate authority takes over when every node is ready for
-//! it, and the cluster's level follows its nodes. The order within a pass is fixed, so that the same
-//! state, time and seed give the same changes, and a pass right after them gives none.
+//! it, and the cluster's level follows its nodes. The order within a pass is fixed, so that the
+//! same state, time and seed give the same changes, and a pass right after them gives none.
 //!
-//! A complete pass ([`step`]) looks at everything and needs no memory. A [`Reconciler`] remembers the
-//! last state in which nothing was left to do, and then only looks at the services that a change
-//! concerns. So a change costs the same in a large cluster. Both decide the same.
+//! A complete pass ([`step`]) looks at everything and needs no memory. A [`Reconciler`] remembers
+//! the last state in which nothing was left to do, and then only looks at the services that a
+//! change concerns. So a change costs the same in a large cluster. Both decide the same.
+
+mod shortage;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alarm::Alarms;
 use crate::difference::Listed as _;
 use crate::ids::ServiceId;
-use crate::objects::{Service, Task};
-use crate::scope::Scope;
-use crate::store::{Change, Changed, Entropy, State, Tx};
-use crate::task_state::TaskState;
+use crate::scope::{Scope, Unit};
+use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
 use crate::{allocate, level, orchestrate, schedule, trust};
+use shortage::Shortages;
 
 /// Time between two complete passes. They only check the others, so they can be rare.
 const COMPLETE_PERIOD: Duration = Duration::from_secs(600);
@@ -40,7 +42,7 @@ pub fn step(state: &State, now: Timestamp, entropy: &mut Entropy) -> Outcome {
     let pass = Pass::run(state, &Scope::All, now, entropy);
     Outcome {
         changes: pass.changes,
-        wake_at: pass.alarms.earliest(),
+        wake_at: pass.alarms.lowest().copied(),
     }
 }
 
@@ -50,9 +52,7 @@ struct Pass {
     /// The state after these changes, but for versions.
     after: State,
     alarms: Alarms,
-    /// The services among them that wait for something that others have: addresses, ports, or room
-    /// on a node.
-    waiting: BTreeSet<ServiceId>,
+    shortages: Shortages,
 }
 
 impl Pass {
@@ -60,21 +60,15 @@ impl Pass {
         let mut tx = Tx::new(state, now, entropy);
         let mut alarms = Alarms::default();
         orchestrate::run(&mut tx, scope, &mut alarms);
-        let mut waiting = allocate::run(&mut tx, scope);
+        let refused = allocate::run(&mut tx, scope);
         allocate::retire(&mut tx, scope, &mut alarms);
         schedule::run(&mut tx, scope);
         orchestrate::reap(&mut tx, scope);
         trust::run(&mut tx);
         level::raise(&mut tx);
-        let waits = |task: &&Arc<Task>| {
-            let state = task.status.state;
-            task.is_wanted() && (state == TaskState::New || state == TaskState::Pending)
-        };
-        let tasks = scope.tasks(&tx).filter(waits);
-        waiting.extend(tasks.filter_map(|task| task.service().cloned()));
         Self {
             alarms,
-            waiting,
+            shortages: shortage::of(&tx, scope, &refused),
             after: State::clone(&tx),
             changes: tx.into_changes(),
         }
@@ -89,8 +83,7 @@ pub struct Reconciler {
     /// When the next complete pass is due.
     complete_at: Timestamp,
     alarms: Alarms,
-    /// The services that wait for something that others have.
-    waiting: BTreeSet<ServiceId>,
+    shortages: Shortages,
     has_overlooked: bool,
 }
 
@@ -98,17 +91,15 @@ impl Reconciler {
     /// Decides what follows from the state at the moment `now`. When there is nothing, the state is
     /// settled.
     pub fn step(&mut self, state: &State, now: Timestamp, entropy: &mut Entropy) -> Vec<Change> {
-        let is_check = self.alarms.earliest().is_none_or(|at| at > now)
-            && self.settled.as_ref() == Some(state);
+        let is_check =
+            self.alarms.lowest().is_none_or(|at| *at > now) && self.settled.as_ref() == Some(state);
         let (scope, pass) = self.decide(state, now, entropy);
         if !pass.changes.is_empty() {
             self.has_overlooked = is_check;
             return pass.changes;
         }
-        self.alarms.0.retain(|id, _| !scope.includes(id));
-        self.alarms.0.extend(pass.alarms.0);
-        self.waiting.retain(|id| !scope.includes(id));
-        self.waiting.extend(pass.waiting);
+        self.alarms.replace(&scope, pass.alarms);
+        self.shortages.replace(&scope, pass.shortages);
         if scope == Scope::All {
             self.complete_at = now + COMPLETE_PERIOD;
         }
@@ -146,7 +137,7 @@ impl Reconciler {
     /// When another step is needed even if nothing changes.
     pub fn wake_at(&self) -> Option<Timestamp> {
         self.settled.as_ref()?;
-        let alarm = self.alarms.earliest();
+        let alarm = self.alarms.lowest().copied();
         Some(alarm.map_or(self.complete_at, |alarm| alarm.min(self.complete_at)))
     }
 
@@ -160,61 +151,54 @@ impl Reconciler {
         now >= self.complete_at
     }
 
-    /// The services that must be looked at.
+    /// The services and containers that must be looked at.
     fn scope(&self, state: &State, now: Timestamp) -> Scope {
         let settled = self.settled.as_ref().filter(|_| !self.is_check_due(now));
-        let Some(mut services) = settled.and_then(|settled| self.concerned(settled, state)) else {
+        let Some(before) = settled.filter(|before| !concerns_all(before, state)) else {
             return Scope::All;
         };
-        let due = self.alarms.0.iter().filter(|(_, at)| **at <= now);
-        services.extend(due.map(|(id, _)| id.clone()));
-        Scope::Only(services)
-    }
-
-    /// The services that the changes since `before` concern; `None` for all.
-    fn concerned(&self, before: &State, state: &State) -> Option<BTreeSet<ServiceId>> {
-        let is_other_cluster = before.cluster() != state.cluster();
-        if is_other_cluster || state.changed_nodes(before).next().is_some() {
-            return None;
+        let changed = state.changed_services(before);
+        let changed = changed.filter_map(|change| Some(&change.any()?.id));
+        let mut services: BTreeSet<&ServiceId> = changed.collect();
+        services.extend(self.alarms.up_to(now));
+        services.extend(with_other_retired_addresses(before, state));
+        for shortage in shortage::changed(before, state) {
+            services.extend(self.shortages.with(shortage));
         }
-        for change in state.changed_networks(before) {
-            // Services without a network of their own wait for the ingress network.
-            let is_ingress = change.any().is_some_and(|network| network.spec.ingress);
-            let is_replaced = change.old.is_some() && change.new.is_some();
-            if (is_ingress || is_replaced) && !change.is_alike(|a, b| a.same_for_nodes(b)) {
-                return None;
+        let services = services.into_iter().cloned().map(Unit::Service);
+        let tasks = state.changed_tasks(before);
+        let tasks = tasks.filter_map(|change| Some(Unit::of(change.any()?)));
+        Scope::Only(services.chain(tasks).collect())
+    }
+}
+
+/// Whether the changes since `before` may concern any service.
+fn concerns_all(before: &State, state: &State) -> bool {
+    let mut networks = state.changed_networks(before);
+    let has_other_networks = networks.any(|change| {
+        // Services without a network of their own wait for the ingress network.
+        let is_ingress = change.any().is_some_and(|network| network.spec.ingress);
+        let is_replaced = change.old.is_some() && change.new.is_some();
+        (is_ingress || is_replaced) && !change.is_alike(|a, b| a.same_for_nodes(b))
+    });
+    let mut nodes = state.changed_nodes(before);
+    before.cluster() != state.cluster() || nodes.next().is_some() || has_other_networks
+}
+
+/// The services with a retired address that a changed task has or had, or whose network is gone.
+fn with_other_retired_addresses<'a>(before: &'a State, state: &'a State) -> Vec<&'a ServiceId> {
+    let mut services = Vec::new();
+    for change in state.changed_tasks(before) {
+        let versions = change.old.into_iter().chain(change.new);
+        for attachment in versions.flat_map(|task| &task.attachments) {
+            for address in &attachment.addresses {
+                services.extend(state.retiring(&attachment.network, address.addr()));
             }
         }
-        // Their addresses may belong to other tasks now.
-        let mut services: BTreeSet<_> = state.retiring().iter().cloned().collect();
-        let mut may_free = false;
-        for change in state.changed_services(before) {
-            services.extend(change.any().map(|service| service.id.clone()));
-            may_free |= change.old.is_some() && !change.is_alike(has_same_endpoint);
-        }
-        for change in state.changed_tasks(before) {
-            services.extend(change.any().and_then(|task| task.service().cloned()));
-            may_free |= changes_occupancy(&change);
-        }
-        if may_free {
-            services.extend(self.waiting.iter().cloned());
-        }
-        Some(services)
     }
-}
-
-fn has_same_endpoint(a: &Service, b: &Service) -> bool {
-    a.endpoint == b.endpoint && a.spec.endpoint == b.spec.endpoint
-}
-
-/// Whether a task takes or frees addresses or room on a node. Others may wait for these, or have to
-/// give another reason why they wait.
-fn changes_occupancy(change: &Changed<'_, Task>) -> bool {
-    let occupied = |task: Option<&Arc<Task>>| {
-        let task = task?;
-        let is_placed = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-        let holds = task.holds_addresses() && !task.attachments.is_empty();
-        (is_placed || holds).then(|| (is_placed, task.is_wanted(), task.attachments.clone()))
-    };
-    occupied(change.old) != occupied(change.new)
+    let networks = state.changed_networks(before);
+    for removed in networks.filter_map(|change| change.old.filter(|_| change.new.is_none())) {
+        services.extend(state.retiring_in(&removed.id));
+    }
+    services
 }

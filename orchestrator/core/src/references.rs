@@ -20,7 +20,7 @@ pub(crate) fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Co
             )));
         }
     }
-    if spec.networks().is_empty() && !state.networks().any(|n| n.spec.ingress) {
+    if spec.networks().is_empty() && state.ingress().is_none() {
         return Err(ControlError::FailedPrecondition(
             "service needs ingress network, but no ingress network is present".to_owned(),
         ));

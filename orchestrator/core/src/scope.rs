@@ -3,18 +3,56 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::ids::ServiceId;
+use crate::ids::{ServiceId, TaskId};
 use crate::objects::{Service, Task};
 use crate::store::State;
 
-/// The services that a decision looks at. With `Only`, some of them may be gone, and their tasks may
-/// still be there.
+/// Objects that are always looked at together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unit {
+    /// A service, which may be gone, and its tasks.
+    Service(ServiceId),
+    /// A container that belongs to no service.
+    Container(TaskId),
+}
+
+impl Unit {
+    /// The unit to which a task belongs.
+    pub fn of(task: &Task) -> Self {
+        match task.service() {
+            Some(service) => Self::Service(service.clone()),
+            None => Self::Container(task.id.clone()),
+        }
+    }
+
+    /// Its service, if it is one.
+    pub fn service(&self) -> Option<&ServiceId> {
+        match self {
+            Self::Service(id) => Some(id),
+            Self::Container(_) => None,
+        }
+    }
+
+    /// Its tasks, in id order.
+    pub fn tasks<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Arc<Task>> {
+        let container = match self {
+            Self::Service(_) => None,
+            Self::Container(id) => state.task(id),
+        };
+        let service = self.service().into_iter();
+        service
+            .flat_map(|id| state.tasks_of(Some(id)))
+            .chain(container)
+    }
+}
+
+/// The services and containers that a decision looks at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
-    /// All services.
+    /// All of them.
     All,
-    /// These services.
-    Only(BTreeSet<ServiceId>),
+    /// These.
+    Only(BTreeSet<Unit>),
 }
 
 impl Scope {
@@ -25,26 +63,19 @@ impl Scope {
     ) -> Box<dyn Iterator<Item = &'a Arc<Service>> + 'a> {
         match self {
             Self::All => Box::new(state.services()),
-            Self::Only(services) => Box::new(services.iter().filter_map(|id| state.service(id))),
+            Self::Only(units) => Box::new(
+                units
+                    .iter()
+                    .filter_map(|unit| state.service(unit.service()?)),
+            ),
         }
     }
 
-    /// The tasks of its services. Always includes the tasks that belong to no service.
+    /// Its tasks.
     pub fn tasks<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Arc<Task>> + 'a> {
         match self {
             Self::All => Box::new(state.tasks()),
-            Self::Only(services) => {
-                let owners = services.iter().map(Some).chain([None]);
-                Box::new(owners.flat_map(|owner| state.tasks_of(owner)))
-            }
-        }
-    }
-
-    /// Whether it has the service.
-    pub fn includes(&self, service: &ServiceId) -> bool {
-        match self {
-            Self::All => true,
-            Self::Only(services) => services.contains(service),
+            Self::Only(units) => Box::new(units.iter().flat_map(|unit| unit.tasks(state))),
         }
     }
 }

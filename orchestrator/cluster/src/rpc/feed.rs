@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use orch_core::dispatch::{
-    Acknowledged, Affected, Drain, InForce, Message, Piece, Publication, SessionSender,
+    Acknowledged, Affected, Drain, EncodeError, InForce, Message, Piece, Publication, SessionSender,
 };
 use orch_core::ids::NodeId;
 use orch_core::time::Timestamp;
@@ -20,7 +20,7 @@ use crate::manager::{ManagerHandle, SessionEvent, now};
 
 /// When there are many changes, those within this time are sent together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-/// Added to [`DEBOUNCE`] for each affected node, because its whole assignment is compared.
+/// Added to [`DEBOUNCE`] for each affected node, because each gets a message of its own.
 const PER_HOST: Duration = Duration::from_micros(50);
 /// Changes are sent at once until their times above add up to this. Replacing a task takes a chain
 /// of about ten changes, each of which waits for a host's report on the one before.
@@ -248,6 +248,10 @@ impl Feed {
 
     fn next(&mut self) -> Result<Option<Message>, Status> {
         let publication = self.source.published.borrow().clone();
+        let unencodable = |error: EncodeError| Status::internal(error.to_string());
+        if self.held_until.is_none() && self.told.lacks_only_common(&self.node, &publication) {
+            return self.told.tell_common(&publication).map_err(unencodable);
+        }
         let mut assignment = publication.assignment(&self.node).ok_or_else(|| {
             Status::permission_denied(format!("node {} was removed from this swarm", self.node))
         })?;
@@ -256,6 +260,6 @@ impl Feed {
         self.held_until = self.drain.hold_back(&mut assignment, state, &said, now());
         self.told
             .tell(assignment, &publication)
-            .map_err(|error| Status::internal(error.to_string()))
+            .map_err(unencodable)
     }
 }

@@ -14,8 +14,8 @@ use crate::store::{Object, State, Tx};
 /// For each service that did not get all addresses and ports that it needs, the reason.
 pub(super) type Refusals = BTreeMap<ServiceId, String>;
 
-/// Brings the endpoints of services in line with their specs: frees what is no longer wanted first, so
-/// that other services can get it in the same pass.
+/// Brings the endpoints of services in line with their specs: frees what is no longer wanted first,
+/// so that other services can get it in the same pass.
 pub(super) fn settle(tx: &mut Tx<'_>, scope: &Scope, book: &mut AddressBook) -> Refusals {
     let services: Vec<Arc<Service>> = scope.services(tx).cloned().collect();
     let mut refusals = Refusals::new();
@@ -73,7 +73,7 @@ fn wanted_networks(state: &State, service: &Service) -> Vec<NetworkId> {
         return named.map(|network| network.target.clone()).collect();
     }
     let is_published = |port: &PortConfig| port.mode == PublishMode::Ingress;
-    let ingress = state.networks().filter(|network| network.spec.ingress);
+    let ingress = state.ingress().into_iter();
     match spec.endpoint.ports.iter().any(is_published) {
         true => ingress.map(|network| network.id.clone()).collect(),
         false => Vec::new(),

@@ -118,11 +118,7 @@ pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>
                 .iter()
                 .position(|b| same_port(b, wanted) && keeps(&chosen, b))
                 .and_then(|index| before.remove(index).published);
-            let free = || {
-                AUTOMATIC
-                    .into_iter()
-                    .find(|port| is_free(&chosen, wanted.protocol, *port))
-            };
+            let free = || first_free(state, &service.id, wanted.protocol, &chosen);
             let number = kept.or_else(free).ok_or_else(|| {
                 format!(
                     "no free port to publish {}/{} on: {} to {} are all in use",
@@ -138,6 +134,22 @@ pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>
         ports.push(port);
     }
     Ok(ports)
+}
+
+/// The lowest automatic port that no other service than `own` has, and that is not `chosen`.
+fn first_free(
+    state: &State,
+    own: &ServiceId,
+    protocol: Protocol,
+    chosen: &BTreeSet<(Protocol, u16)>,
+) -> Option<u16> {
+    let others = state.ports_in(protocol, AUTOMATIC);
+    let others = others.filter(|(_, service)| *service != own);
+    let mut taken = others.map(|(port, _)| port).peekable();
+    AUTOMATIC.into_iter().find(|port| {
+        while taken.next_if(|taken| taken < port).is_some() {}
+        taken.peek() != Some(port) && !chosen.contains(&(protocol, *port))
+    })
 }
 
 fn same_port(a: &PortConfig, b: &PortConfig) -> bool {

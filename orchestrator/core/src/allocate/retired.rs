@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::{Alarm, Alarms};
+use crate::alarm::Alarms;
 use crate::ids::NetworkId;
 use crate::objects::service::{EndpointMode, RetiredAddress};
 use crate::objects::{Service, Task};
@@ -52,8 +52,7 @@ pub(crate) fn settle(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
         });
         let retired = latest(retired);
         if let Some(earliest) = retired.iter().map(|r| r.until).min() {
-            let earliest = Some(earliest);
-            alarms.add(&service.id, &Alarm { earliest });
+            alarms.add(&service.id, earliest);
         }
         if retired != service.endpoint.retired {
             service.endpoint.retired = retired;

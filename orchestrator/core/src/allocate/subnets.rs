@@ -17,8 +17,7 @@ use crate::store::State;
 /// no manager knows the identifiers of those tasks any more.
 pub fn free_vni(state: &State, random: u128) -> Result<Vni, ControlError> {
     let used: BTreeSet<u32> = state.networks().map(|n| n.vni.0).collect();
-    let mut attachments = state.tasks().flat_map(|task| &task.attachments);
-    let first = if attachments.any(|a| state.network(&a.network).is_none()) {
+    let first = if state.has_tasks_in_removed_networks() {
         let count = u128::from(Vni::MAX.0 - Vni::MIN.0) + 1;
         Vni::MIN.0 + u32::try_from(random % count).unwrap_or_default()
     } else {

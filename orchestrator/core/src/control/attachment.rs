@@ -150,12 +150,10 @@ pub fn sync_attachments(tx: &mut Tx<'_>, node: &NodeId, live_endpoints: &BTreeSe
 }
 
 fn attachments<'a>(tx: &'a Tx<'_>, node: &'a NodeId) -> impl Iterator<Item = (&'a str, &'a Task)> {
-    tx.tasks()
-        .filter(move |t| t.node.as_ref() == Some(node))
-        .filter_map(|t| match &t.owner {
-            TaskOwner::Attachment { endpoint, .. } => Some((endpoint.as_str(), t.as_ref())),
-            TaskOwner::Service { .. } => None,
-        })
+    tx.tasks_on(node).filter_map(|t| match &t.owner {
+        TaskOwner::Attachment { endpoint, .. } => Some((endpoint.as_str(), t.as_ref())),
+        TaskOwner::Service { .. } => None,
+    })
 }
 
 fn of_endpoint(tx: &Tx<'_>, node: &NodeId, endpoint: &str) -> Option<Task> {

@@ -90,7 +90,7 @@ pub fn replace_file(
     spec.labels.remove(REPLACES);
     let new = create_file(tx, kind, spec)?;
     let users: Vec<Service> = tx
-        .services()
+        .services_with(id)
         // An update would run a job again, so a job keeps the old content.
         .filter(|service| uses(service, id) && !service.spec.mode.is_job())
         .filter(|service| !except.contains(&service.spec.name))
@@ -111,18 +111,9 @@ pub fn replace_file(
 
 /// Removes replaced content that no task uses and no service can be rolled back to.
 fn forget_replaced(tx: &mut Tx<'_>) {
-    let services = tx.services().flat_map(|service| {
-        let previous = service.previous_spec.as_deref();
-        previous.into_iter().chain([&service.spec])
-    });
-    let tasks = tx.tasks().filter(|task| !task.status.state.is_terminal());
-    let specs = services.map(|spec| &spec.task);
-    let specs = specs.chain(tasks.map(|task| task.spec.as_ref()));
-    let mounts = specs.flat_map(|spec| &spec.container.files);
-    let used: BTreeSet<&FileId> = mounts.map(|mount| &mount.file).collect();
-    let files = tx.files().filter(|file| file.is_replaced);
-    let unused = files.filter(|file| !used.contains(&file.id));
-    let unused: Vec<FileId> = unused.map(|file| file.id.clone()).collect();
+    let is_unused =
+        |id: &&FileId| tx.services_with(id).next().is_none() && tx.tasks_with(id).next().is_none();
+    let unused: Vec<FileId> = tx.replaced_files().filter(is_unused).cloned().collect();
     for id in unused {
         tx.remove(ObjectKey::File(id));
     }
@@ -141,16 +132,18 @@ fn mounts(spec: &TaskSpec, id: &FileId) -> bool {
 /// that are down or paused.
 fn users(state: &State, id: &FileId) -> Vec<String> {
     let tasks = state
-        .tasks()
-        .filter(|task| task.is_wanted() && !task.status.state.is_terminal())
+        .tasks_with(id)
+        .filter(|task| task.is_wanted())
         .filter(|task| task.slot().is_some_and(|slot| takes_tasks(state, slot)));
-    let with_it = tasks.filter(|task| mounts(&task.spec, id));
-    let running: BTreeSet<&ServiceId> = with_it.filter_map(|task| task.service()).collect();
+    let running: BTreeSet<&ServiceId> = tasks.filter_map(|task| task.service()).collect();
+    let mut candidates = running.clone();
+    candidates.extend(state.services_with(id).map(|service| &service.id));
     let former = |service: &Service| {
         let previous = service.previous_spec.as_deref();
         service.is_updating() && previous.is_some_and(|previous| mounts(&previous.task, id))
     };
-    let users = state.services().filter_map(|service| {
+    let users = candidates.into_iter().filter_map(|candidate| {
+        let service = state.service(candidate)?;
         let name = &service.spec.name;
         if uses(service, id) {
             Some(name.clone())

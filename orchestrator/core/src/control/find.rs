@@ -14,7 +14,7 @@ pub fn find_service(state: &State, text: &str) -> Result<Arc<Service>, ControlEr
         .and_then(|id| state.service(&id));
     match exact.or_else(|| state.service_by_name(text)) {
         Some(service) => Ok(Arc::clone(service)),
-        None => by_prefix("service", text, state.services(), |s| s.id.as_str()),
+        None => by_prefix("service", text, state.services_by_prefix(text)),
     }
 }
 
@@ -29,7 +29,10 @@ pub fn find_node(state: &State, text: &str) -> Result<Arc<Node>, ControlError> {
     });
     match only_one("node", text, named)? {
         Some(node) => Ok(node),
-        None => by_prefix("node", text, state.nodes(), |n| n.id.as_str()),
+        None => {
+            let nodes = state.nodes().filter(|n| n.id.as_str().starts_with(text));
+            by_prefix("node", text, nodes)
+        }
     }
 }
 
@@ -40,7 +43,7 @@ pub fn find_network(state: &State, text: &str) -> Result<Arc<Network>, ControlEr
         .and_then(|id| state.network(&id));
     match exact.or_else(|| state.network_by_name(text)) {
         Some(network) => Ok(Arc::clone(network)),
-        None => by_prefix("network", text, state.networks(), |n| n.id.as_str()),
+        None => by_prefix("network", text, state.networks_by_prefix(text)),
     }
 }
 
@@ -55,8 +58,8 @@ pub fn find_file(
     match exact.or_else(|| state.file_by_name(kind, text)) {
         Some(file) => Ok(Arc::clone(file)),
         None => {
-            let files = state.files().filter(|file| file.kind == kind);
-            by_prefix(kind.as_str(), text, files, |file| file.id.as_str())
+            let files = state.files_by_prefix(text).filter(|file| file.kind == kind);
+            by_prefix(kind.as_str(), text, files)
         }
     }
 }
@@ -65,18 +68,17 @@ pub fn find_file(
 pub fn find_task(state: &State, text: &str) -> Result<Arc<Task>, ControlError> {
     match TaskId::parse(text).ok().and_then(|id| state.task(&id)) {
         Some(task) => Ok(Arc::clone(task)),
-        None => by_prefix("task", text, state.tasks(), |t| t.id.as_str()),
+        None => by_prefix("task", text, state.tasks_by_prefix(text)),
     }
 }
 
-/// The only object whose id begins with `text`.
+/// The only one of the `fitting` objects, whose ids begin with `text`. An empty text means none.
 fn by_prefix<'a, T: 'a>(
     kind: &'static str,
     text: &str,
-    objects: impl Iterator<Item = &'a Arc<T>>,
-    id: impl Fn(&T) -> &str,
+    fitting: impl Iterator<Item = &'a Arc<T>>,
 ) -> Result<Arc<T>, ControlError> {
-    let fitting = objects.filter(|o| !text.is_empty() && id(o).starts_with(text));
+    let fitting = fitting.take_while(|_| !text.is_empty());
     only_one(kind, text, fitting)?.ok_or_else(|| ControlError::not_found(kind, text))
 }
 

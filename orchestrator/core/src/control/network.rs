@@ -23,7 +23,7 @@ pub fn create_network(tx: &mut Tx<'_>, mut spec: NetworkSpec) -> Result<NetworkI
         });
     }
     if spec.ingress
-        && let Some(other) = tx.networks().find(|n| n.spec.ingress)
+        && let Some(other) = tx.ingress()
     {
         return Err(ControlError::FailedPrecondition(format!(
             "ingress network ({}) is already present",
@@ -124,20 +124,16 @@ pub fn is_lent(state: &State, id: &NetworkId) -> bool {
 
 /// A service that is on the network.
 fn user<'a>(state: &'a State, network: &Network) -> Option<&'a Service> {
-    let uses = |service: &&Service| {
-        let networks = service.spec.networks();
-        let named = networks.iter().any(|n| n.target == network.id);
-        named || (network.spec.ingress && networks.is_empty())
-    };
-    state.services().map(|service| &**service).find(uses)
+    // Services cannot name the ingress network. They are on it if they name no other.
+    let named = Some(&network.id).filter(|_| !network.spec.ingress);
+    state.services_in(named).next().map(AsRef::as_ref)
 }
 
 /// Tasks that have addresses in the network. Containers of a Docker Swarm do not count: only their
 /// hosts can detach them, and do so when the network is gone. Nor do tasks that are to stop on a
 /// host that is down: it may never come back.
 fn holders<'a>(state: &'a State, id: &'a NetworkId) -> impl Iterator<Item = &'a Task> {
-    let tasks = state.tasks().map(|task| &**task);
+    let tasks = state.tasks_in(id).map(|task| &**task);
     let tasks = tasks.filter(|task| task.holds_addresses() && !task.is_of_swarm());
-    let tasks = tasks.filter(|task| task.is_wanted() || !is_on_down_node(task, state));
-    tasks.filter(|task| task.attachments.iter().any(|a| a.network == *id))
+    tasks.filter(|task| task.is_wanted() || !is_on_down_node(task, state))
 }

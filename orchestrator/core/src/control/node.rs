@@ -240,11 +240,7 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
             "node {id} is not down and can't be removed"
         )));
     }
-    let lost: Vec<_> = tx
-        .tasks()
-        .filter(|t| t.node.as_ref() == Some(id))
-        .map(|t| Task::clone(t))
-        .collect();
+    let lost: Vec<_> = tx.tasks_on(id).map(|t| Task::clone(t)).collect();
     for task in lost {
         write_off(tx, task);
     }

@@ -6,7 +6,7 @@ use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
 use crate::objects::node::TakenPort;
 use crate::objects::service::{PublishMode, UpdateState, UpdateStatus};
-use crate::objects::task::{INTERFACE_SYSCTLS, TaskOwner};
+use crate::objects::task::INTERFACE_SYSCTLS;
 use crate::objects::{JobRun, Meta, RegistryCredentials, Service, ServiceSpec, Task};
 use crate::orchestrate;
 use crate::references::{check_files, check_networks};
@@ -145,11 +145,7 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
 /// Removes a service. Its tasks must stop, and are deleted once they have.
 pub fn remove_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     let removed = network::removed_service(tx, &get(tx, id)?);
-    let tasks: Vec<Task> = tx
-        .tasks()
-        .filter(|t| matches!(&t.owner, TaskOwner::Service { id: owner, .. } if owner == id))
-        .map(|t| Task::clone(t))
-        .collect();
+    let tasks: Vec<Task> = tx.tasks_of(Some(id)).map(|t| Task::clone(t)).collect();
     for mut task in tasks {
         if task.status.state == TaskState::Running {
             task.removed_service = Some(removed.clone());

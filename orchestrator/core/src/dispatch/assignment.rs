@@ -283,8 +283,7 @@ pub(super) fn managers(state: &State) -> BTreeMap<NodeId, SocketAddr> {
 
 /// The assignment of `node`; `None` when there is no such node or no cluster.
 pub fn assignment(state: &State, node: &NodeId) -> Option<Assignment> {
-    let here = state.tasks().filter(|t| t.node.as_ref() == Some(node));
-    assemble(state, node, here, &Common::of(state))
+    assemble(state, node, state.tasks_on(node), &Common::of(state))
 }
 
 /// The assignment of `node`, whose tasks are `here`.

@@ -14,6 +14,7 @@ use super::assignment::{Assignment, AssignmentDifference};
 use super::encode::{EncodeError, encode};
 use super::publication::Publication;
 use crate::difference::Differ;
+use crate::ids::NodeId;
 use crate::network::NetworkDifference;
 
 /// Maximum bytes of a piece.
@@ -101,6 +102,9 @@ pub struct SessionSender {
     common: u64,
     /// The last assignment without its common part, which is large and is in the publication's log.
     own: Assignment,
+    /// Whether a task in it is being stopped. The ports that the node keeps for such a task depend
+    /// on other services.
+    has_leaving: bool,
 }
 
 impl SessionSender {
@@ -112,6 +116,31 @@ impl SessionSender {
         publication: &Publication,
     ) -> Result<Option<Message>, EncodeError> {
         next.network = Arc::default();
+        self.message(Some(next), publication)
+    }
+
+    /// Whether the node has everything of this publication, except perhaps the common part of data
+    /// planes. Most changes are like that for most nodes.
+    pub fn lacks_only_common(&self, node: &NodeId, publication: &Publication) -> bool {
+        let is_known = self.number > 0 && !self.has_leaving;
+        is_known && !publication.has_changed_for(node, self.own.version)
+    }
+
+    /// Like [`Self::tell`] for a node that [lacks only the common part](Self::lacks_only_common).
+    /// Takes no longer if the node has many tasks.
+    pub fn tell_common(
+        &mut self,
+        publication: &Publication,
+    ) -> Result<Option<Message>, EncodeError> {
+        self.message(None, publication)
+    }
+
+    /// Without `next`, the node's own part stays as it is.
+    fn message(
+        &mut self,
+        next: Option<Assignment>,
+        publication: &Publication,
+    ) -> Result<Option<Message>, EncodeError> {
         let log = &publication.log;
         let since = log.since(self.common).filter(|_| self.number > 0);
         let (builds_on, common): (_, Vec<_>) = match since {
@@ -119,25 +148,25 @@ impl SessionSender {
             None => (0, log.all().cloned().collect()),
         };
         let own = match builds_on {
-            0 => Assignment::default().difference(&next),
-            _ => self.own.difference(&next),
+            0 => Assignment::default().difference(next.as_ref().unwrap_or(&self.own)),
+            _ => next.as_ref().and_then(|next| self.own.difference(next)),
         };
-        if builds_on > 0 && own.is_none() && common.is_empty() {
-            return Ok(None);
-        }
+        let is_empty = builds_on > 0 && own.is_none() && common.is_empty();
         let head = Head {
             number: self.number + 1,
             builds_on,
-            version: next.version,
+            version: publication.state().version(),
             own,
             common: common.len(),
         };
-        let parts = std::iter::once(encode(&head)?).chain(common);
-        *self = Self {
-            number: head.number,
-            common: log.last(),
-            own: next,
-        };
+        let head = (!is_empty).then(|| encode(&head)).transpose()?;
+        if let Some(next) = next {
+            self.has_leaving = next.tasks.iter().any(|task| task.is_leaving());
+            self.own = next;
+        }
+        let Some(head) = head else { return Ok(None) };
+        (self.number, self.common) = (self.number + 1, log.last());
+        let parts = std::iter::once(head).chain(common);
         Ok(Some(Message(parts.collect())))
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 
 use super::assignment::{Assignment, Common, assemble, attachable, managers};
 use super::drain::InForce;
@@ -12,7 +12,7 @@ use super::encode::{EncodeError, encode};
 use crate::difference::{Differ, Listed};
 use crate::ids::NodeId;
 use crate::network::{CommonNetwork, DesiredNetwork, NetworkDifference};
-use crate::objects::{Network, Service};
+use crate::objects::{Network, Service, Task};
 use crate::store::State;
 use crate::trust;
 
@@ -25,6 +25,10 @@ pub struct Publication {
     state: State,
     /// The version that last changed the common part of all data planes.
     network_version: u64,
+    /// The version that last changed the other parts of all assignments.
+    all_version: u64,
+    /// The version that last changed the other parts of each node's assignment.
+    own_versions: OrdMap<NodeId, u64>,
     common: Common,
     network: CommonNetwork,
     pub(super) log: Log,
@@ -49,9 +53,9 @@ impl Affected {
     }
 }
 
-/// The effects of the changes between two states.
+/// The effects of the changes between two states, apart from the common part of data planes.
 #[derive(Default)]
-struct News {
+struct Effects {
     /// Nodes whose assignments have changed.
     nodes: BTreeSet<NodeId>,
     /// Whether the assignments of all nodes may have changed.
@@ -74,6 +78,13 @@ impl Publication {
         assemble(&self.state, node, self.state.tasks_on(node), &self.common)
     }
 
+    /// Whether a node's assignment may differ from that at `version` in more than the common part
+    /// of data planes.
+    pub(super) fn has_changed_for(&self, node: &NodeId, version: u64) -> bool {
+        let own = self.own_versions.get(node);
+        self.all_version > version || own.is_none_or(|own| *own > version)
+    }
+
     /// Continues with a later state; returns the affected nodes. After an error, another call
     /// continues from the same state.
     pub fn follow(&mut self, state: &State) -> Result<Affected, EncodeError> {
@@ -86,57 +97,84 @@ impl Publication {
         }
         self.network = network;
         let before = std::mem::replace(&mut self.state, state.clone());
-        let mut news = News {
-            all: difference.is_some() || before.cluster() != state.cluster(),
-            ..News::default()
+        let mut effects = Effects {
+            all: before.cluster() != state.cluster(),
+            ..Effects::default()
         };
         for change in state.changed_tasks(&before) {
-            let versions = change.old.into_iter().chain(change.new);
-            news.nodes
-                .extend(versions.filter_map(|task| task.node.clone()));
+            effects.add_nodes_of(change.old.into_iter().chain(change.new));
         }
-        look_at_services(state, &before, &mut news);
-        if has_other_networks(state, &before) {
-            self.common.attachable = Arc::new(attachable(state));
-            news.all = true;
-        }
-        self.look_at_nodes(&before, &mut news);
-        self.common.trust = trust::told(state);
-        Ok(match news.all {
+        look_at_services(state, &before, &mut effects);
+        self.look_at_networks(&before, &mut effects);
+        self.look_at_nodes(&before, &mut effects);
+        self.note_versions(&effects);
+        Ok(match effects.all || difference.is_some() {
             true => Affected::All,
-            false => Affected::Only(news.nodes),
+            false => Affected::Only(effects.nodes),
         })
     }
 
-    fn look_at_nodes(&mut self, before: &State, news: &mut News) {
-        let mut moved = false;
+    fn look_at_networks(&mut self, before: &State, effects: &mut Effects) {
+        let changed = self.state.changed_networks(before);
+        let changed = changed.filter(|change| !change.is_alike(Network::same_for_nodes));
+        let mut is_for_all = false;
+        for network in changed.flat_map(|change| change.old.into_iter().chain(change.new)) {
+            is_for_all |= network.spec.attachable || network.spec.ingress;
+            effects.add_nodes_of(self.state.tasks_in(&network.id));
+        }
+        if is_for_all {
+            self.common.attachable = Arc::new(attachable(&self.state));
+            effects.all = true;
+        }
+    }
+
+    fn look_at_nodes(&mut self, before: &State, effects: &mut Effects) {
+        let (mut is_any, mut moved) = (false, false);
         for change in self.state.changed_nodes(before) {
-            news.nodes.extend(change.any().map(|node| node.id.clone()));
+            let node = change.any().map(|node| node.id.clone());
+            effects.nodes.extend(node);
+            is_any = true;
             moved |= !change.is_alike(|a, b| a.manager == b.manager);
         }
         if moved {
             self.common.managers = Arc::new(managers(&self.state));
-            news.all = true;
+            effects.all = true;
+        }
+        if is_any || effects.all {
+            self.common.trust = trust::told(&self.state);
+        }
+    }
+
+    fn note_versions(&mut self, effects: &Effects) {
+        let version = self.state.version();
+        if effects.all {
+            self.all_version = version;
+        }
+        for node in &effects.nodes {
+            match self.state.node(node) {
+                Some(_) => self.own_versions.insert(node.clone(), version),
+                None => self.own_versions.remove(node),
+            };
         }
     }
 }
 
+impl Effects {
+    fn add_nodes_of<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+        let nodes = tasks.filter_map(|task| task.node.clone());
+        self.nodes.extend(nodes);
+    }
+}
+
 /// Nodes that have tasks of a service also get its ports and credentials.
-fn look_at_services(state: &State, before: &State, news: &mut News) {
+fn look_at_services(state: &State, before: &State, effects: &mut Effects) {
     let alike = |a: &Service, b: &Service| {
         a.spec == b.spec && a.endpoint == b.endpoint && a.credentials == b.credentials
     };
     let changed = state.changed_services(before);
     let changed = changed.filter(|change| !change.is_alike(alike));
     let changed = changed.filter_map(|change| change.any());
-    let tasks = changed.flat_map(|service| state.tasks_of(Some(&service.id)));
-    news.nodes
-        .extend(tasks.filter_map(|task| task.node.clone()));
-}
-
-fn has_other_networks(state: &State, before: &State) -> bool {
-    let mut changed = state.changed_networks(before);
-    changed.any(|change| !change.is_alike(Network::same_for_nodes))
+    effects.add_nodes_of(changed.flat_map(|service| state.tasks_of(Some(&service.id))));
 }
 
 /// The common part of all data planes as a log: its whole content at one point, and the differences
@@ -151,6 +189,8 @@ pub(super) struct Log {
     differences: Vector<Arc<[u8]>>,
     /// The size of `differences` in bytes.
     bytes: usize,
+    /// The size of the differences after `whole` in bytes.
+    bytes_since_whole: usize,
 }
 
 impl Log {
@@ -163,7 +203,7 @@ impl Log {
     pub(super) fn since(&self, number: u64) -> Option<impl Iterator<Item = &Arc<[u8]>>> {
         let behind = usize::try_from(self.last.checked_sub(number)?).ok()?;
         let known = self.differences.len().checked_sub(behind)?;
-        Some(self.differences.iter().skip(known))
+        Some((known..self.differences.len()).filter_map(|index| self.differences.get(index)))
     }
 
     /// The whole content, as differences from an empty one.
@@ -185,12 +225,12 @@ impl Log {
         let difference = encode(difference)?;
         self.last += 1;
         self.bytes += difference.len();
+        self.bytes_since_whole += difference.len();
         self.differences.push_back(difference);
-        let since = self.since(self.whole.0).into_iter().flatten();
-        let since: usize = since.map(|difference| difference.len()).sum();
-        if self.whole.0 == 0 || since > self.limit() {
+        if self.whole.0 == 0 || self.bytes_since_whole > self.limit() {
             let whole = DesiredNetwork::default().difference(next);
             self.whole = (self.last, encode(&whole.unwrap_or_default())?);
+            self.bytes_since_whole = 0;
         }
         while self.bytes > self.limit()
             && let Some(oldest) = self.differences.pop_front()

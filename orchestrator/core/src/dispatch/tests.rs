@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::control;
 use crate::difference::Differ;
 use crate::fixture::{Bench, service_spec};
 use crate::happenings::{bench, happen, happening};
@@ -22,8 +23,13 @@ struct Session {
 impl Session {
     /// Sends the node what is new; returns `false` if nothing is.
     fn tell(&mut self, publication: &Publication, node: &NodeId) -> bool {
-        let next = publication.assignment(node).unwrap();
-        let Some(message) = self.told.tell(next, publication).unwrap() else {
+        let message = if self.told.lacks_only_common(node, publication) {
+            self.told.tell_common(publication)
+        } else {
+            let next = publication.assignment(node).unwrap();
+            self.told.tell(next, publication)
+        };
+        let Some(message) = message.unwrap() else {
             return false;
         };
         for piece in message.pieces() {
@@ -96,6 +102,69 @@ proptest! {
                 bench.step();
             }
         }
+    }
+
+    /// A busy leader publishes several changes together.
+    #[test]
+    fn publication_that_skips_states_leads_to_the_same_assignments(
+        rounds in prop::collection::vec(prop::collection::vec(happening(), 1..12), 1..10)
+    ) {
+        let mut bench = bench();
+        let mut publication = Publication::default();
+        let mut sessions = sessions(&bench);
+        for happenings in &rounds {
+            for happening in happenings {
+                happen(&mut bench, happening);
+                bench.step();
+            }
+            publication.follow(&bench.state).unwrap();
+            for (node, session) in &mut sessions {
+                session.tell(&publication, node);
+                let whole = assignment(&bench.state, node).unwrap();
+                prop_assert!(session.knows.same_content(&whole));
+            }
+        }
+    }
+}
+
+#[test]
+fn network_that_gets_the_identifier_of_one_removed_just_before_is_published() {
+    let mut bench = Bench::with_nodes(1);
+    let mut publication = Publication::default();
+    let mut network = bench.network("first", None);
+    publication.follow(&bench.state).unwrap();
+    // Ids are random, so both orders of the old and the new one occur.
+    for round in 0..8 {
+        let removed = bench.write(|tx| control::remove_network(tx, &network));
+        removed.unwrap();
+        network = bench.network(&format!("next{round}"), None);
+        publication.follow(&bench.state).unwrap();
+        let node = bench.node(0);
+        let published = publication.assignment(&node).unwrap();
+        assert_eq!(
+            published.network,
+            assignment(&bench.state, &node).unwrap().network
+        );
+    }
+}
+
+#[test]
+fn node_without_tasks_of_a_changed_service_lacks_only_the_common_part() {
+    let mut bench = Bench::with_nodes(2);
+    let service = bench.create(service_spec("s", 1));
+    bench.simulate_nodes();
+    let mut publication = Publication::default();
+    publication.follow(&bench.state).unwrap();
+    let mut sessions = sessions(&bench);
+    for (node, session) in &mut sessions {
+        assert!(session.tell(&publication, node));
+    }
+    let host = bench.state.tasks().next().unwrap().node.clone().unwrap();
+    bench.scale(&service, 0);
+    publication.follow(&bench.state).unwrap();
+    for (node, session) in &sessions {
+        let is_other = *node != host;
+        assert_eq!(session.told.lacks_only_common(node, &publication), is_other);
     }
 }
 

@@ -31,7 +31,7 @@ const SIBLINGS: usize = 8;
 
 /// Everything that the data plane of `node` must hold.
 pub fn desired(state: &State, node: &NodeId) -> DesiredNetwork {
-    let here = state.tasks().filter(|t| t.node.as_ref() == Some(node));
+    let here = state.tasks_on(node);
     common(state).on_host(state.version(), published_here(state, here))
 }
 
@@ -481,11 +481,7 @@ pub(crate) fn networks_of<'a>(
         return Vec::new();
     }
     if named.is_empty() {
-        return state
-            .networks()
-            .filter(|n| n.spec.ingress)
-            .map(|n| (&n.id, &[][..]))
-            .collect();
+        return Vec::from_iter(state.ingress().map(|ingress| (&ingress.id, &[][..])));
     }
     named
         .iter()

@@ -123,6 +123,21 @@ impl DesiredNetwork {
         self.frontends.extend(published);
         self
     }
+
+    /// The published ports, each with the address of the host that answers. Does not walk through
+    /// the virtual addresses.
+    pub fn published_ports(&self) -> impl Iterator<Item = (Protocol, u16, IpAddr)> {
+        // Published ports are the last frontends in their order.
+        let frontends = self.frontends.keys().rev();
+        frontends.map_while(|frontend| match *frontend {
+            Frontend::Published {
+                protocol,
+                port,
+                address,
+            } => Some((protocol, port, address)),
+            Frontend::Vip { .. } => None,
+        })
+    }
 }
 
 impl Whole for OverlayNetwork {}

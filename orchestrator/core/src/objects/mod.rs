@@ -16,6 +16,7 @@ pub mod mount;
 pub mod net;
 pub mod network;
 pub mod node;
+mod occupancy;
 pub mod options;
 pub mod service;
 pub mod task;

@@ -52,7 +52,9 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
                 jobs::run(tx, service, slots, alarm);
             }
         }
-        alarms.add(&id, alarm);
+        if let Some(at) = alarm.earliest {
+            alarms.add(&id, at);
+        }
     }
 }
 

@@ -40,8 +40,8 @@ pub(super) fn node_of<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Node>
     task.node.as_ref().and_then(|id| state.node(id))
 }
 
-/// The task that replaces the slot's tasks on drained nodes. If its spec is not the current one, the
-/// update replaces it in turn.
+/// The task that replaces the slot's tasks on drained nodes. If its spec is not the current one,
+/// the update replaces it in turn.
 pub(super) fn replacement<'a>(state: &State, slot: &'a Slot) -> Option<&'a Arc<Task>> {
     let mut wanted = slot.wanted();
     wanted.find(|t| !is_drained(state, t))

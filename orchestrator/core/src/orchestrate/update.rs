@@ -243,7 +243,7 @@ pub(super) fn make_room(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
         return;
     }
     let full = {
-        let waits_for_place = schedule::waits_for_place(tx);
+        let waits_for_place = schedule::waits_for_place(tx, &service.id);
         let place = |slot: &Slot| {
             let waiting = slot
                 .wanted()

@@ -28,7 +28,7 @@ pub struct Suitability {
 /// Checks every node for the service's next task.
 pub fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<Suitability> {
     let request = Request::of_next(state, service);
-    let nodes = NodeInfo::all(state, now).into_iter();
+    let nodes = NodeInfo::all(state, now, [&service.id]).into_iter();
     let nodes = nodes.map(|info| Suitability {
         obstacles: Obstacle::ALL
             .into_iter()

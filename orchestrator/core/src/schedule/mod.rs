@@ -2,7 +2,7 @@
 //!
 //! Tasks with the same requirements are placed together: all nodes are checked once, and after that
 //! only the one that got a task. A task that fits nowhere stays pending with the reason on it, and
-//! is tried again whenever nodes or the tasks on them change.
+//! is tried again when nodes change, or the resources and host ports that it needs.
 
 mod constraint;
 mod explain;
@@ -45,10 +45,11 @@ pub(crate) fn may_run_on(placement: &Placement, node: &Node) -> bool {
     constraints.all(|constraint| constraint.holds(node))
 }
 
-/// Returns a function for many tasks, because it needs all nodes: whether a waiting task could run
-/// on a node if one task less of its service were there, and cannot run anywhere now.
-pub(crate) fn waits_for_place(tx: &Tx<'_>) -> impl Fn(&Task, &NodeId) -> bool {
-    let nodes = LazyCell::new(|| NodeInfo::all(tx, tx.now()));
+/// Returns a function for many tasks of a service, because it needs all nodes: whether a waiting
+/// task could run on a node if one task less of its service were there, and cannot run anywhere
+/// now.
+pub(crate) fn waits_for_place(tx: &Tx<'_>, service: &ServiceId) -> impl Fn(&Task, &NodeId) -> bool {
+    let nodes = LazyCell::new(move || NodeInfo::all(tx, tx.now(), [service]));
     move |task, node| {
         let Some(request) = Request::of(tx, task) else {
             return false;
@@ -69,7 +70,8 @@ pub fn run(tx: &mut Tx<'_>, scope: &Scope) {
     if groups.is_empty() {
         return;
     }
-    let mut nodes = NodeInfo::all(tx, tx.now());
+    let services = groups.iter().filter_map(|tasks| tasks.first()?.service());
+    let mut nodes = NodeInfo::all(tx, tx.now(), services);
     let mut left = Vec::new();
     for tasks in groups {
         let Some(request) = tasks.first().and_then(|task| Request::of(tx, task)) else {

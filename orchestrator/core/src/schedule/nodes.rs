@@ -6,22 +6,19 @@ use std::time::Duration;
 
 use super::request::{HostPort, Request};
 use crate::ids::{NodeId, ServiceId};
-use crate::objects::Level;
 use crate::objects::task::ResourceAmounts;
-use crate::objects::{GenericResources, Node, Task};
+use crate::objects::{GenericResources, Node, Service, Task};
 use crate::store::State;
-use crate::task_state::TaskState;
 use crate::time::Timestamp;
 
 /// Number of tasks of a spec that must fail on a node within [`LATELY`] to make it the last choice
 /// for more of them.
 const FAILURES: u64 = 3;
-/// What the kernel says when a disk is full; engines pass it on, in Go's spelling.
-const NO_SPACE: &str = "no space left on device";
 /// How long a failed task counts.
 const LATELY: Duration = Duration::from_secs(300);
 
-/// A node and what is on it.
+/// A node and what is on it. Host ports, and numbers of single services, are only there as far as
+/// they matter to the services for which it was made.
 #[derive(Debug)]
 pub(super) struct NodeInfo {
     pub node: Arc<Node>,
@@ -44,14 +41,19 @@ pub(super) struct NodeInfo {
 }
 
 impl NodeInfo {
-    fn new(node: &Arc<Node>, level: Level) -> Self {
+    fn new(node: &Arc<Node>, state: &State) -> Self {
         let description = node.description.as_ref();
+        let load = state.load(&node.id);
         Self {
             node: Arc::clone(node),
-            is_outdated: node.level() < level,
-            tasks: 0,
+            is_outdated: node.level() < state.level(),
+            tasks: load.tasks,
             by_service: BTreeMap::new(),
-            reserved: ResourceAmounts::default(),
+            reserved: ResourceAmounts {
+                nano_cpus: load.nano_cpus.try_into().unwrap_or(u64::MAX),
+                memory_bytes: load.memory_bytes.try_into().unwrap_or(u64::MAX),
+                ..ResourceAmounts::default()
+            },
             generic: description.map(|d| d.generic.clone()).unwrap_or_default(),
             ports: BTreeSet::new(),
             failed: BTreeMap::new(),
@@ -59,37 +61,52 @@ impl NodeInfo {
         }
     }
 
-    /// All nodes, in id order.
-    pub(super) fn all(state: &State, now: Timestamp) -> Vec<Self> {
-        let level = state.level();
-        let nodes = state.nodes();
-        let nodes = nodes.map(|node| (node.id.clone(), Self::new(node, level)));
-        let mut infos: BTreeMap<NodeId, Self> = nodes.collect();
-        for task in state.tasks() {
-            let info = task.node.as_ref().and_then(|id| infos.get_mut(id));
-            if let (Some(info), Some(service)) = (info, task.service()) {
-                info.see(state, task, service, now);
+    /// All nodes, in id order, for placing tasks of these services. Does not walk through the tasks
+    /// of other services, unless they compete for a host port.
+    pub(super) fn all<'a>(
+        state: &'a State,
+        now: Timestamp,
+        services: impl IntoIterator<Item = &'a ServiceId>,
+    ) -> Vec<Self> {
+        let nodes = state.nodes().map(|node| (&node.id, Self::new(node, state)));
+        let mut infos: BTreeMap<&NodeId, Self> = nodes.collect();
+        for task in state.notable_tasks().filter(|t| t.service().is_some()) {
+            if let Some(info) = task.node.as_ref().and_then(|id| infos.get_mut(id)) {
+                info.see_notable(task, now);
+            }
+        }
+        for service in with_competitors(state, services) {
+            let ports = service.host_ports();
+            for task in state.tasks_of(Some(&service.id)) {
+                if let Some(info) = task.node.as_ref().and_then(|id| infos.get_mut(id)) {
+                    info.see(task, (&service.id, &ports), now);
+                }
             }
         }
         infos.into_values().collect()
     }
 
-    fn see(&mut self, state: &State, task: &Task, service: &ServiceId, now: Timestamp) {
-        let status = &task.status;
-        if (TaskState::Assigned..=TaskState::Running).contains(&status.state) {
-            self.reserve(&task.spec.resources.reservations);
+    fn see_notable(&mut self, task: &Task, now: Timestamp) {
+        if task.occupies_node() {
             self.generic.remove(&task.claimed);
-            if task.is_wanted() {
-                self.count(service);
-                let service = state.service(service).into_iter();
-                self.ports.extend(service.flat_map(|s| s.host_ports()));
-            }
         }
-        let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected);
-        if failed && status.since + LATELY > now {
+        self.lacked_space |= task.has_lacked_space() && is_recent(task, now);
+    }
+
+    /// Notes a task of a service that has these host ports.
+    fn see(
+        &mut self,
+        task: &Task,
+        (service, ports): (&ServiceId, &BTreeSet<HostPort>),
+        now: Timestamp,
+    ) {
+        if task.occupies_node() && task.is_wanted() {
+            self.count(service);
+            self.ports.extend(ports);
+        }
+        if task.has_failed() && is_recent(task, now) {
             let spec = (service.clone(), task.spec_version);
             *self.failed.entry(spec).or_default() += 1;
-            self.lacked_space |= status.error.to_ascii_lowercase().contains(NO_SPACE);
         }
     }
 
@@ -123,6 +140,7 @@ impl NodeInfo {
 
     /// Adds a task. Returns the node's id, and the generic resources that the task gets.
     pub(super) fn add(&mut self, request: &Request) -> (NodeId, GenericResources) {
+        self.tasks += 1;
         self.count(&request.service);
         self.reserve(&request.reservations);
         self.ports.extend(request.ports.iter().copied());
@@ -130,7 +148,6 @@ impl NodeInfo {
     }
 
     fn count(&mut self, service: &ServiceId) {
-        self.tasks += 1;
         *self.by_service.entry(service.clone()).or_default() += 1;
     }
 
@@ -139,4 +156,22 @@ impl NodeInfo {
         reserved.nano_cpus = reserved.nano_cpus.saturating_add(amounts.nano_cpus);
         reserved.memory_bytes = reserved.memory_bytes.saturating_add(amounts.memory_bytes);
     }
+}
+
+fn is_recent(task: &Task, now: Timestamp) -> bool {
+    task.status.since + LATELY > now
+}
+
+/// These services, and the others that publish one of their host ports.
+fn with_competitors<'a>(
+    state: &'a State,
+    services: impl IntoIterator<Item = &'a ServiceId>,
+) -> Vec<&'a Arc<Service>> {
+    let mut all: BTreeSet<&ServiceId> = services.into_iter().collect();
+    let own = all.iter().filter_map(|id| state.service(id));
+    let ports: BTreeSet<HostPort> = own.flat_map(|service| service.host_ports()).collect();
+    for (protocol, port) in ports {
+        all.extend(state.publishers(protocol, port).map(|other| &other.id));
+    }
+    all.into_iter().filter_map(|id| state.service(id)).collect()
 }

@@ -19,6 +19,18 @@ pub struct Holders {
     pub wanted_tasks: u32,
 }
 
+/// The tasks of services that occupy a node, summed up. The sums are wider than their parts, so
+/// that they cannot overflow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The number of tasks that are wanted.
+    pub tasks: u64,
+    /// Billionths of a CPU that the tasks reserve, those that are being stopped included.
+    pub nano_cpus: u128,
+    /// Bytes of memory that these tasks reserve.
+    pub memory_bytes: u128,
+}
+
 /// The addresses that are taken in each network.
 pub type TakenAddresses = OrdMap<(NetworkId, IpAddr), Holders>;
 
@@ -40,9 +52,29 @@ pub(super) struct Index {
     pub publishers: Pairs<(Protocol, u16), ServiceId>,
     /// The number of ports that each service wants to publish, if it wants any.
     pub port_counts: OrdMap<ServiceId, usize>,
-    /// The services that have retired addresses.
-    pub retiring: OrdSet<ServiceId>,
+    /// The services by their retired addresses.
+    pub retired: Pairs<(NetworkId, IpAddr), ServiceId>,
     pub addresses: TakenAddresses,
+    /// The ingress network. Only a transaction that replaces it may have two for a moment.
+    pub ingress: OrdSet<NetworkId>,
+    /// The services by the networks that they name. `None` stands for those that name none.
+    pub members: Pairs<Option<NetworkId>, ServiceId>,
+    /// The tasks by the networks in which they have or had addresses.
+    pub attached: Pairs<NetworkId, TaskId>,
+    /// The ids of all networks.
+    existing: OrdSet<NetworkId>,
+    /// The networks that are gone, and still are in `attached`.
+    removed: OrdSet<NetworkId>,
+    /// The services by the files in their spec or their previous one.
+    pub services_with: Pairs<FileId, ServiceId>,
+    /// The tasks that have not ended, by their files.
+    pub tasks_with: Pairs<FileId, TaskId>,
+    /// The files that new content has replaced.
+    pub replaced: OrdSet<FileId>,
+    /// Nodes without load are left out.
+    pub loads: OrdMap<NodeId, Load>,
+    /// The tasks that use generic resources, or have failed for lack of space.
+    pub notable: OrdSet<TaskId>,
 }
 
 /// The objects that have a key; `first` is the lowest id.
@@ -60,41 +92,66 @@ pub(super) fn of<'a, K: Ord + Clone, V: Ord>(
 impl Index {
     /// Follows a task that was added, replaced or removed.
     pub fn task(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        let owner = |task: &Task| (task.service().cloned(), task.id.clone());
-        replace(&mut self.owned, old.map(owner), new.map(owner));
-        let place = |task: &Task| Some((task.node.clone()?, task.id.clone()));
-        replace(&mut self.placed, old.and_then(place), new.and_then(place));
+        let change = (old, new);
+        follow(&mut self.owned, change, |task| {
+            [(task.service().cloned(), task.id.clone())]
+        });
+        follow(&mut self.placed, change, |task| {
+            Some((task.node.clone()?, task.id.clone()))
+        });
+        follow(&mut self.tasks_with, change, |task| {
+            let mounts = task.spec.container.files.iter();
+            let mounts = mounts.filter(|_| !task.status.state.is_terminal());
+            mounts.map(|mount| (mount.file.clone(), task.id.clone()))
+        });
+        follow(&mut self.notable, change, |task| {
+            let claims = task.occupies_node() && !task.claimed.0.is_empty();
+            (claims || task.has_lacked_space()).then(|| task.id.clone())
+        });
+        let is_moved = follow(&mut self.attached, change, |task| {
+            let attachments = task.attachments.iter();
+            attachments.map(|attachment| (attachment.network.clone(), task.id.clone()))
+        });
+        let versions = old.into_iter().chain(new).filter(|_| is_moved);
+        for attachment in versions.flat_map(|task| &task.attachments) {
+            self.check_removed(&attachment.network);
+        }
+        self.move_load(old.and_then(load), new.and_then(load));
         let held = |task: Option<&Task>| task.map(held_by_task).unwrap_or_default();
         self.hold(held(old), held(new));
     }
 
     /// Follows a service that was added, replaced or removed.
     pub fn service(&mut self, old: Option<&Service>, new: Option<&Service>) {
-        let name = |service: &Service| (service.spec.name.clone(), service.id.clone());
-        replace(&mut self.services, old.map(name), new.map(name));
-        let unchanged = |old: &Service, new: &Service| {
-            old.endpoint == new.endpoint && old.spec.endpoint == new.spec.endpoint
-        };
-        if old.zip(new).is_some_and(|(old, new)| unchanged(old, new)) {
-            return;
-        }
-        if let Some(service) = old {
-            for port in published(service) {
-                self.publishers.remove(&(port, service.id.clone()));
-            }
-            self.port_counts.remove(&service.id);
-            self.retiring.remove(&service.id);
-        }
-        if let Some(service) = new {
-            let ports = published(service).map(|port| (port, service.id.clone()));
-            self.publishers.extend(ports);
-            let wanted = service.spec.endpoint.ports.len();
-            if wanted > 0 {
-                self.port_counts.insert(service.id.clone(), wanted);
-            }
-            if !service.endpoint.retired.is_empty() {
-                self.retiring.insert(service.id.clone());
-            }
+        let change = (old, new);
+        follow(&mut self.services, change, |service| {
+            [(service.spec.name.clone(), service.id.clone())]
+        });
+        follow(&mut self.members, change, |service| {
+            let named = service.spec.networks();
+            let targets = named.iter().map(|network| Some(network.target.clone()));
+            let networks = targets.chain(named.is_empty().then_some(None));
+            networks.map(|network| (network, service.id.clone()))
+        });
+        follow(&mut self.services_with, change, |service| {
+            let specs = service.previous_spec.as_deref().into_iter();
+            let specs = specs.chain([&service.spec]);
+            let mounts = specs.flat_map(|spec| &spec.task.container.files);
+            mounts.map(|mount| (mount.file.clone(), service.id.clone()))
+        });
+        follow(&mut self.publishers, change, |service| {
+            published(service).map(|port| (port, service.id.clone()))
+        });
+        follow(&mut self.retired, change, |service| {
+            let retired = service.endpoint.retired.iter();
+            retired.map(|r| ((r.network.clone(), r.address), service.id.clone()))
+        });
+        let ports = |service: Option<&Service>| service.map_or(0, |s| s.spec.endpoint.ports.len());
+        if let Some(service) = new.or(old).filter(|_| ports(old) != ports(new)) {
+            match ports(new) {
+                0 => self.port_counts.remove(&service.id),
+                wanted => self.port_counts.insert(service.id.clone(), wanted),
+            };
         }
         let held = |service: Option<&Service>| {
             let vips = service
@@ -108,8 +165,18 @@ impl Index {
 
     /// Follows a network that was added, replaced or removed.
     pub fn network(&mut self, old: Option<&Network>, new: Option<&Network>) {
-        let name = |network: &Network| (network.spec.name.clone(), network.id.clone());
-        replace(&mut self.networks, old.map(name), new.map(name));
+        let change = (old, new);
+        follow(&mut self.networks, change, |network| {
+            [(network.spec.name.clone(), network.id.clone())]
+        });
+        follow(&mut self.ingress, change, |network| {
+            network.spec.ingress.then(|| network.id.clone())
+        });
+        if follow(&mut self.existing, change, |network| [network.id.clone()])
+            && let Some(network) = new.or(old)
+        {
+            self.check_removed(&network.id);
+        }
         let held = |network: Option<&Network>| {
             let network = network.into_iter();
             let gateways = network.flat_map(|network| {
@@ -123,8 +190,48 @@ impl Index {
 
     /// Follows a secret or config that was added, replaced or removed.
     pub fn file(&mut self, old: Option<&StoredFile>, new: Option<&StoredFile>) {
-        let name = |file: &StoredFile| ((file.kind, file.spec.name.clone()), file.id.clone());
-        replace(&mut self.files, old.map(name), new.map(name));
+        follow(&mut self.files, (old, new), |file| {
+            [((file.kind, file.spec.name.clone()), file.id.clone())]
+        });
+        follow(&mut self.replaced, (old, new), |file| {
+            file.is_replaced.then(|| file.id.clone())
+        });
+    }
+
+    /// Whether a task has or had addresses in a network that is gone.
+    pub fn has_tasks_in_removed_networks(&self) -> bool {
+        !self.removed.is_empty()
+    }
+
+    fn check_removed(&mut self, network: &NetworkId) {
+        let mut tasks = of(&self.attached, network.clone(), TaskId::LOWEST);
+        if !self.existing.contains(network) && tasks.next().is_some() {
+            self.removed.insert(network.clone());
+        } else {
+            self.removed.remove(network);
+        }
+    }
+
+    fn move_load(&mut self, old: Option<(&NodeId, Load)>, new: Option<(&NodeId, Load)>) {
+        if old == new {
+            return;
+        }
+        if let Some((node, added)) = new {
+            let load = self.loads.entry(node.clone()).or_default();
+            load.tasks += added.tasks;
+            load.nano_cpus += added.nano_cpus;
+            load.memory_bytes += added.memory_bytes;
+        }
+        if let Some((node, removed)) = old
+            && let Some(load) = self.loads.get_mut(node)
+        {
+            load.tasks -= removed.tasks;
+            load.nano_cpus -= removed.nano_cpus;
+            load.memory_bytes -= removed.memory_bytes;
+            if *load == Load::default() {
+                self.loads.remove(node);
+            }
+        }
     }
 
     fn hold(&mut self, old: Vec<Held>, new: Vec<Held>) {
@@ -172,16 +279,32 @@ fn published(service: &Service) -> impl Iterator<Item = (Protocol, u16)> {
     ports.filter_map(|port| Some((port.protocol, port.published?)))
 }
 
-fn replace<K: Ord + Clone, V: Ord + Clone>(
-    pairs: &mut Pairs<K, V>,
-    old: Option<(K, V)>,
-    new: Option<(K, V)>,
-) {
-    if old == new {
-        return;
+/// A task's node and the task's part of the load there; `None` if it has no part.
+fn load(task: &Task) -> Option<(&NodeId, Load)> {
+    let reservations = &task.spec.resources.reservations;
+    let load = Load {
+        tasks: task.is_wanted().into(),
+        nano_cpus: reservations.nano_cpus.into(),
+        memory_bytes: reservations.memory_bytes.into(),
+    };
+    let counts = task.service().is_some() && task.occupies_node() && load != Load::default();
+    Some((task.node.as_ref()?, load)).filter(|_| counts)
+}
+
+/// Replaces the entries that the old version of an object has in a set by those of the new one.
+/// Returns whether they differ.
+fn follow<'a, T, E: Ord + Clone, I: IntoIterator<Item = E>>(
+    set: &mut OrdSet<E>,
+    (old, new): (Option<&'a T>, Option<&'a T>),
+    entries: impl Fn(&'a T) -> I,
+) -> bool {
+    let all = |object: Option<&'a T>| object.into_iter().flat_map(&entries);
+    let differs = !all(old).eq(all(new));
+    if differs {
+        for entry in all(old) {
+            set.remove(&entry);
+        }
+        set.extend(all(new));
     }
-    if let Some(old) = old {
-        pairs.remove(&old);
-    }
-    pairs.extend(new);
+    differs
 }

@@ -7,12 +7,13 @@
 
 mod encoding;
 mod index;
+mod lookups;
 mod merge;
 mod state;
 mod tx;
 
 pub use encoding::{DecodeError, decode, encode_entry, encode_state, size};
-pub use index::{Holders, TakenAddresses};
+pub use index::{Holders, Load, TakenAddresses};
 pub use merge::merged;
 pub use state::{ApplyError, Change, Changed, Object, ObjectKey, State};
 pub use tx::{Entropy, Tx};

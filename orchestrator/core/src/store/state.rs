@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::index::{self, Index, TakenAddresses};
+use super::index::Index;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::Level;
-use crate::objects::net::Protocol;
-use crate::objects::{Cluster, FileKind, Meta, Network, Node, Service, StoredFile, Task};
+use crate::objects::{Cluster, Meta, Network, Node, Service, StoredFile, Task};
 
 /// Any object. A change and the state that results from it share the object in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,12 +157,12 @@ pub struct State {
     version: u64,
     cluster: Option<Arc<Cluster>>,
     nodes: OrdMap<NodeId, Arc<Node>>,
-    services: OrdMap<ServiceId, Arc<Service>>,
-    tasks: OrdMap<TaskId, Arc<Task>>,
-    networks: OrdMap<NetworkId, Arc<Network>>,
-    files: OrdMap<FileId, Arc<StoredFile>>,
+    pub(super) services: OrdMap<ServiceId, Arc<Service>>,
+    pub(super) tasks: OrdMap<TaskId, Arc<Task>>,
+    pub(super) networks: OrdMap<NetworkId, Arc<Network>>,
+    pub(super) files: OrdMap<FileId, Arc<StoredFile>>,
     #[serde(skip)]
-    index: Index,
+    pub(super) index: Index,
 }
 
 /// A state as it is stored: without its index.
@@ -266,60 +265,6 @@ impl State {
     /// The secret or config with this id.
     pub fn file(&self, id: &FileId) -> Option<&Arc<StoredFile>> {
         self.files.get(id)
-    }
-
-    /// The secret or config with this name.
-    pub fn file_by_name(&self, kind: FileKind, name: &str) -> Option<&Arc<StoredFile>> {
-        let key = (kind, name.to_owned());
-        let mut named = index::of(&self.index.files, key, FileId::LOWEST);
-        self.file(named.next()?)
-    }
-
-    /// The service with this name.
-    pub fn service_by_name(&self, name: &str) -> Option<&Arc<Service>> {
-        let mut named = index::of(&self.index.services, name.to_owned(), ServiceId::LOWEST);
-        self.service(named.next()?)
-    }
-
-    /// The network with this name.
-    pub fn network_by_name(&self, name: &str) -> Option<&Arc<Network>> {
-        let mut named = index::of(&self.index.networks, name.to_owned(), NetworkId::LOWEST);
-        self.network(named.next()?)
-    }
-
-    /// The tasks of a service, which may be gone, in id order. `None` stands for the tasks that
-    /// belong to no service.
-    pub fn tasks_of(&self, service: Option<&ServiceId>) -> impl Iterator<Item = &Arc<Task>> {
-        let owned = index::of(&self.index.owned, service.cloned(), TaskId::LOWEST);
-        owned.filter_map(|id| self.task(id))
-    }
-
-    /// The tasks of a node, in id order.
-    pub fn tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        let placed = index::of(&self.index.placed, node.clone(), TaskId::LOWEST);
-        placed.filter_map(|id| self.task(id))
-    }
-
-    /// The services that publish this port, or want to, in id order.
-    pub fn publishers(&self, protocol: Protocol, port: u16) -> impl Iterator<Item = &Arc<Service>> {
-        let publishers = &self.index.publishers;
-        let publishers = index::of(publishers, (protocol, port), ServiceId::LOWEST);
-        publishers.filter_map(|id| self.service(id))
-    }
-
-    /// The number of ports that each service wants to publish, if it wants any.
-    pub fn port_counts(&self) -> &OrdMap<ServiceId, usize> {
-        &self.index.port_counts
-    }
-
-    /// The services that have retired addresses.
-    pub fn retiring(&self) -> &OrdSet<ServiceId> {
-        &self.index.retiring
-    }
-
-    /// The addresses that are taken: by gateways, by services, and by tasks that have not ended.
-    pub fn taken_addresses(&self) -> &TakenAddresses {
-        &self.index.addresses
     }
 
     /// The nodes that differ from those of an earlier state.

@@ -14,29 +14,12 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{PLACED, View, common, is_down, names};
 use crate::difference::{Differ as _, Listed as _};
-use crate::ids::{ServiceId, TaskId};
+use crate::ids::ServiceId;
 use crate::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
 use crate::objects::{Network, Node, Service, Task};
+use crate::scope::Unit;
 use crate::store::{Changed, State};
 use crate::task_state::TaskState;
-
-/// Objects whose entries are computed together.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Unit {
-    /// A service, which may be gone, and its tasks.
-    Service(ServiceId),
-    /// A container that belongs to no service.
-    Container(TaskId),
-}
-
-impl Unit {
-    fn of(task: &Task) -> Self {
-        match task.service() {
-            Some(service) => Self::Service(service.clone()),
-            None => Self::Container(task.id.clone()),
-        }
-    }
-}
 
 /// Identifies entries that depend on the same objects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,9 +109,7 @@ impl CommonNetwork {
                 ..next
             };
         }
-        for change in networks {
-            replace_network(&mut next, &change);
-        }
+        replace_networks(&mut next, &networks);
         let mut stale = BTreeSet::new();
         for unit in &units {
             let (old, new) = (keys(before, unit), keys(state, unit));
@@ -197,19 +178,22 @@ fn is_used(state: &State, network: &Network) -> bool {
     let first = (network.id.clone(), IpAddr::from([0; 4]));
     let taken = state.taken_addresses().range(first..);
     let own = taken.take_while(|((id, _), _)| *id == network.id);
-    own.count() > network.subnets.len() || !state.retiring().is_empty()
+    own.count() > network.subnets.len() || state.retiring_in(&network.id).next().is_some()
 }
 
-/// Follows a network that nothing uses yet, or nothing any more.
-fn replace_network(next: &mut DesiredNetwork, change: &Changed<'_, Network>) {
-    if let Some(old) = change.old.filter(|_| change.new.is_none()) {
+/// Follows networks that nothing uses yet, or nothing any more. Removals come first, because a new
+/// network may have the tunnel identifier of a removed one.
+fn replace_networks(next: &mut DesiredNetwork, changes: &[Changed<'_, Network>]) {
+    let removed = changes.iter().filter(|change| change.new.is_none());
+    for old in removed.filter_map(|change| change.old) {
         next.networks.remove(&old.vni);
         for subnet in &old.subnets {
             let gateway = (old.vni, reverse_name(subnet.gateway));
             next.reverse_names.remove(&gateway);
         }
     }
-    if let Some(new) = change.new.filter(|_| change.old.is_none()) {
+    let created = changes.iter().filter(|change| change.old.is_none());
+    for new in created.filter_map(|change| change.new) {
         super::add_network(next, new);
         for subnet in &new.subnets {
             let gateway = (new.vni, reverse_name(subnet.gateway));
@@ -264,13 +248,8 @@ fn objects<'a>(
 ) -> (Vec<&'a Arc<Service>>, Vec<&'a Arc<Task>>) {
     let (mut services, mut tasks) = (Vec::new(), Vec::new());
     for unit in units {
-        match unit {
-            Unit::Service(id) => {
-                services.extend(state.service(id));
-                tasks.extend(state.tasks_of(Some(id)));
-            }
-            Unit::Container(id) => tasks.extend(state.task(id)),
-        }
+        services.extend(unit.service().and_then(|id| state.service(id)));
+        tasks.extend(unit.tasks(state));
     }
     tasks.sort_by(|a, b| a.id.cmp(&b.id));
     (services, tasks)

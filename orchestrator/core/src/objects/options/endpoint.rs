@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_endpoint_values_are_refused_with_a_valid_example() {
+    fn invalid_values_of_a_services_endpoint_labels_are_refused_with_a_valid_example() {
         let port = "orch.endpoint.publish.80/tcp";
         for (label, value, right) in [
             ("orch.endpoint.affinity", "cookie", "client-ip"),

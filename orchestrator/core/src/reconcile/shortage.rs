@@ -1,0 +1,128 @@
+//! Which services wait for something that other services have, and which changes can help them.
+//!
+//! A task that waits for anything else, such as a node that meets its constraints, needs no entry:
+//! it is looked at again when nodes change, or its own service.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::ids::{NetworkId, ServiceId};
+use crate::marks::Marks;
+use crate::network::networks_of;
+use crate::objects::net::Protocol;
+use crate::objects::service::PortConfig;
+use crate::objects::task::NetworkAttachment;
+use crate::objects::{Service, Task};
+use crate::scope::Scope;
+use crate::store::State;
+use crate::task_state::TaskState;
+
+/// Something that services compete for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shortage {
+    /// The addresses of a network.
+    Addresses(NetworkId),
+    /// The published ports that the cluster chooses.
+    PublishedPorts,
+    /// Processors, memory and generic resources of nodes.
+    Resources,
+    /// The nodes on which a port is free.
+    HostPort(Protocol, u16),
+}
+
+/// The services that may be waiting because of each shortage.
+pub(super) type Shortages = Marks<Shortage>;
+
+/// The shortages of a scope after a pass. `refused` services did not get all addresses and ports.
+pub(super) fn of(state: &State, scope: &Scope, refused: &BTreeSet<ServiceId>) -> Shortages {
+    let mut shortages = Shortages::default();
+    let mut without_addresses: BTreeSet<&ServiceId> = refused.iter().collect();
+    let mut without_node = BTreeSet::new();
+    for task in scope.tasks(state).filter(|task| task.is_wanted()) {
+        let Some(service) = task.service() else {
+            continue;
+        };
+        if task.status.state == TaskState::New {
+            without_addresses.insert(service);
+        } else if task.status.state == TaskState::Pending {
+            without_node.insert(service);
+            if reserves(task) {
+                shortages.add(service, Shortage::Resources);
+            }
+        }
+    }
+    for service in refused {
+        shortages.add(service, Shortage::PublishedPorts);
+    }
+    for service in without_addresses.iter().filter_map(|id| state.service(id)) {
+        for (network, _) in networks_of(state, &service.spec) {
+            shortages.add(&service.id, Shortage::Addresses(network.clone()));
+        }
+    }
+    for service in without_node.iter().filter_map(|id| state.service(id)) {
+        host_ports(service).for_each(|port| shortages.add(&service.id, port));
+    }
+    shortages
+}
+
+/// The shortages that the changes since `before` may have eased or made worse. Both matter: a task
+/// that goes on waiting may have to give another reason.
+pub(super) fn changed(before: &State, state: &State) -> BTreeSet<Shortage> {
+    let mut changed = BTreeSet::new();
+    for change in state.changed_services(before) {
+        let (old, new) = (change.old, change.new);
+        let versions = || old.into_iter().chain(new);
+        if !change.is_alike(|a, b| a.endpoint.vips == b.endpoint.vips) {
+            let vips = versions().flat_map(|service| &service.endpoint.vips);
+            changed.extend(vips.map(|vip| Shortage::Addresses(vip.network.clone())));
+        }
+        if ports(old) != ports(new) {
+            changed.insert(Shortage::PublishedPorts);
+            changed.extend(versions().flat_map(|service| host_ports(service)));
+        }
+    }
+    for change in state.changed_tasks(before) {
+        let (old, new) = (change.old, change.new);
+        if addresses(old) != addresses(new) {
+            let attachments = addresses(old).iter().chain(addresses(new));
+            changed.extend(attachments.map(|a| Shortage::Addresses(a.network.clone())));
+        }
+        if let Some(task) = change.any().filter(|_| place(old) != place(new)) {
+            changed.extend(reserves(task).then_some(Shortage::Resources));
+            let service = task.service().and_then(|id| state.service(id));
+            changed.extend(service.into_iter().flat_map(|service| host_ports(service)));
+        }
+    }
+    changed
+}
+
+/// Whether a task takes resources of its node.
+fn reserves(task: &Task) -> bool {
+    let resources = &task.spec.resources;
+    let reserved = &resources.reservations;
+    reserved.nano_cpus > 0 || reserved.memory_bytes > 0 || !resources.generic.is_empty()
+}
+
+fn host_ports(service: &Service) -> impl Iterator<Item = Shortage> + use<> {
+    let ports = service.host_ports().into_iter();
+    ports.map(|(protocol, port)| Shortage::HostPort(protocol, port))
+}
+
+/// The ports that a service wants, and those that it has.
+fn ports(service: Option<&Arc<Service>>) -> [&[PortConfig]; 2] {
+    service.map_or([&[], &[]], |service| {
+        [&service.spec.endpoint.ports, &service.endpoint.ports]
+    })
+}
+
+/// The addresses that a task keeps from others.
+fn addresses(task: Option<&Arc<Task>>) -> &[NetworkAttachment] {
+    let holding = task.filter(|task| task.holds_addresses());
+    holding.map_or(&[], |task| &task.attachments)
+}
+
+/// Whether a task that occupies a node is wanted there; `None` if it occupies none.
+fn place(task: Option<&Arc<Task>>) -> Option<bool> {
+    task.filter(|task| task.occupies_node())
+        .map(|task| task.is_wanted())
+}

@@ -1,0 +1,191 @@
+//! Questions about a state that are answered without a walk through all objects.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::index::{self, Load, TakenAddresses};
+use super::state::State;
+use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::objects::net::Protocol;
+use crate::objects::{FileKind, Network, Service, StoredFile, Task};
+
+/// The lowest address in their order.
+const LOWEST_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+/// The objects whose ids begin with `prefix`; `first` is the lowest such id.
+fn by_prefix<'a, K: Ord + AsRef<str>, T>(
+    table: &'a OrdMap<K, Arc<T>>,
+    first: Option<K>,
+    prefix: &'a str,
+) -> impl Iterator<Item = &'a Arc<T>> {
+    let from = first.into_iter().flat_map(|first| table.range(first..));
+    from.take_while(move |(id, _)| id.as_ref().starts_with(prefix))
+        .map(|(_, object)| object)
+}
+
+impl State {
+    /// The services whose ids begin with `prefix`.
+    pub fn services_by_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Service>> {
+        by_prefix(&self.services, ServiceId::lowest_with(prefix), prefix)
+    }
+
+    /// The tasks whose ids begin with `prefix`.
+    pub fn tasks_by_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<Task>> {
+        by_prefix(&self.tasks, TaskId::lowest_with(prefix), prefix)
+    }
+
+    /// The networks whose ids begin with `prefix`.
+    pub fn networks_by_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Network>> {
+        by_prefix(&self.networks, NetworkId::lowest_with(prefix), prefix)
+    }
+
+    /// The secrets and configs whose ids begin with `prefix`.
+    pub fn files_by_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<StoredFile>> {
+        by_prefix(&self.files, FileId::lowest_with(prefix), prefix)
+    }
+
+    /// The secret or config with this name.
+    pub fn file_by_name(&self, kind: FileKind, name: &str) -> Option<&Arc<StoredFile>> {
+        let key = (kind, name.to_owned());
+        let mut named = index::of(&self.index.files, key, FileId::LOWEST);
+        self.file(named.next()?)
+    }
+
+    /// The service with this name.
+    pub fn service_by_name(&self, name: &str) -> Option<&Arc<Service>> {
+        let mut named = index::of(&self.index.services, name.to_owned(), ServiceId::LOWEST);
+        self.service(named.next()?)
+    }
+
+    /// The network with this name.
+    pub fn network_by_name(&self, name: &str) -> Option<&Arc<Network>> {
+        let mut named = index::of(&self.index.networks, name.to_owned(), NetworkId::LOWEST);
+        self.network(named.next()?)
+    }
+
+    /// The tasks of a service, which may be gone, in id order. `None` stands for the tasks that
+    /// belong to no service.
+    pub fn tasks_of(&self, service: Option<&ServiceId>) -> impl Iterator<Item = &Arc<Task>> {
+        let owned = index::of(&self.index.owned, service.cloned(), TaskId::LOWEST);
+        owned.filter_map(|id| self.task(id))
+    }
+
+    /// The tasks of a node, in id order.
+    pub fn tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
+        let placed = index::of(&self.index.placed, node.clone(), TaskId::LOWEST);
+        placed.filter_map(|id| self.task(id))
+    }
+
+    /// The services that publish this port, or want to, in id order.
+    pub fn publishers(&self, protocol: Protocol, port: u16) -> impl Iterator<Item = &Arc<Service>> {
+        let publishers = &self.index.publishers;
+        let publishers = index::of(publishers, (protocol, port), ServiceId::LOWEST);
+        publishers.filter_map(|id| self.service(id))
+    }
+
+    /// The number of ports that each service wants to publish, if it wants any.
+    pub fn port_counts(&self) -> &OrdMap<ServiceId, usize> {
+        &self.index.port_counts
+    }
+
+    /// The ports of a range that services publish or want to, in their order, each with its
+    /// service.
+    pub fn ports_in(
+        &self,
+        protocol: Protocol,
+        range: RangeInclusive<u16>,
+    ) -> impl Iterator<Item = (u16, &ServiceId)> {
+        let (first, last) = range.into_inner();
+        let publishers = &self.index.publishers;
+        let from = publishers.range(((protocol, first), ServiceId::LOWEST)..);
+        from.take_while(move |(port, _)| *port <= (protocol, last))
+            .map(|((_, port), service)| (*port, service))
+    }
+
+    /// The ingress network, if there is one.
+    pub fn ingress(&self) -> Option<&Arc<Network>> {
+        self.network(self.index.ingress.get_min()?)
+    }
+
+    /// The services that name a network, in id order. `None` stands for those that name none.
+    pub fn services_in(&self, network: Option<&NetworkId>) -> impl Iterator<Item = &Arc<Service>> {
+        let members = index::of(&self.index.members, network.cloned(), ServiceId::LOWEST);
+        members.filter_map(|id| self.service(id))
+    }
+
+    /// The tasks that have or had addresses in a network, which may be gone, in id order.
+    pub fn tasks_in(&self, network: &NetworkId) -> impl Iterator<Item = &Arc<Task>> {
+        let attached = index::of(&self.index.attached, network.clone(), TaskId::LOWEST);
+        attached.filter_map(|id| self.task(id))
+    }
+
+    /// Whether a task has or had addresses in a network that is gone.
+    pub fn has_tasks_in_removed_networks(&self) -> bool {
+        self.index.has_tasks_in_removed_networks()
+    }
+
+    /// The services whose spec or previous spec has a secret or config, in id order.
+    pub fn services_with(&self, file: &FileId) -> impl Iterator<Item = &Arc<Service>> {
+        let services = index::of(&self.index.services_with, file.clone(), ServiceId::LOWEST);
+        services.filter_map(|id| self.service(id))
+    }
+
+    /// The tasks that have a secret or config and have not ended, in id order.
+    pub fn tasks_with(&self, file: &FileId) -> impl Iterator<Item = &Arc<Task>> {
+        let tasks = index::of(&self.index.tasks_with, file.clone(), TaskId::LOWEST);
+        tasks.filter_map(|id| self.task(id))
+    }
+
+    /// The secrets and configs that new content has replaced, in id order.
+    pub fn replaced_files(&self) -> impl Iterator<Item = &FileId> {
+        self.index.replaced.iter()
+    }
+
+    /// The services among whose retired addresses this one is.
+    pub fn retiring(
+        &self,
+        network: &NetworkId,
+        address: IpAddr,
+    ) -> impl Iterator<Item = &ServiceId> {
+        let address = (network.clone(), address);
+        index::of(&self.index.retired, address, ServiceId::LOWEST)
+    }
+
+    /// The service of each retired address of a network.
+    pub fn retiring_in<'a>(
+        &'a self,
+        network: &'a NetworkId,
+    ) -> impl Iterator<Item = &'a ServiceId> {
+        let first = ((network.clone(), LOWEST_ADDRESS), ServiceId::LOWEST);
+        let from = self.index.retired.range(first..);
+        from.take_while(move |((id, _), _)| id == network)
+            .map(|(_, service)| service)
+    }
+
+    /// The addresses that are taken: by gateways, by services, and by tasks that have not ended.
+    pub fn taken_addresses(&self) -> &TakenAddresses {
+        &self.index.addresses
+    }
+
+    /// The number of a node's tasks and their reservations.
+    pub fn load(&self, node: &NodeId) -> Load {
+        self.index.loads.get(node).copied().unwrap_or_default()
+    }
+
+    /// The tasks that use generic resources of their nodes, or have failed for lack of space there.
+    pub fn notable_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.index.notable.iter().filter_map(|id| self.task(id))
+    }
+}
