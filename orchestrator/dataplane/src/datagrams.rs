@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::thread;
 
-use orch_core::network::{DesiredNetwork, Frontend, Protocol};
+use orch_core::network::{DesiredNetwork, Protocol};
 use orch_ebpf_common::Address;
 
 use crate::sockets::socket_address;
@@ -20,15 +20,9 @@ use crate::system::kernel;
 
 /// The UDP ports that are published on a host.
 pub(crate) fn published(desired: &DesiredNetwork) -> BTreeSet<u16> {
-    let port = |frontend: &Frontend| match frontend {
-        Frontend::Published {
-            protocol: Protocol::Udp,
-            port,
-            ..
-        } => Some(*port),
-        Frontend::Published { .. } | Frontend::Vip { .. } => None,
-    };
-    desired.frontends.keys().filter_map(port).collect()
+    let udp = desired.published_ports();
+    let udp = udp.filter(|(protocol, ..)| *protocol == Protocol::Udp);
+    udp.map(|(_, port, _)| port).collect()
 }
 
 /// A change of the published UDP ports.

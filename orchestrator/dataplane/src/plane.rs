@@ -58,8 +58,8 @@ pub struct DataPlane {
     held: Tables,
     /// This host's configuration, as the programs have it; `None` before the first one.
     configured: Option<HostConfig>,
-    /// Whether the kernel may lack something, because the host has changed or a change has failed.
-    /// The next refresh compares everything.
+    /// Whether any part of the maps may lack something, for instance because a change has failed.
+    /// The next change or refresh compares everything.
     is_stale: bool,
     /// The desired state that was applied last; `None` before the first one since the start.
     desired: Option<DesiredNetwork>,
@@ -161,8 +161,9 @@ impl DataPlane {
     }
 
     /// Brings the maps to exactly `desired` and this host's attachments, by changing the
-    /// differences. If only endpoints, frontends and names differ from the last desired state, this
-    /// takes as long as they are many; otherwise everything is compared, the host's devices too.
+    /// differences. If only networks, endpoints, frontends and names differ from the last desired
+    /// state, this takes as long as they are many; otherwise everything is compared, the host's
+    /// devices too.
     ///
     /// # Errors
     ///
@@ -175,8 +176,8 @@ impl DataPlane {
         desired.down.remove(&self.node);
         self.lost.retain(|host| desired.down.contains(host));
         let before = self.desired.replace(desired);
-        if let Some(before) = before.filter(|_| !self.is_stale)
-            && self.sync_entries(&before)
+        if let Some(before) = before.filter(|_| !self.is_stale && self.in_charge)
+            && self.sync_entries(&before).await
         {
             return Ok(());
         }
@@ -198,20 +199,20 @@ impl DataPlane {
     /// When the kernel refuses an answer or a change. What does not depend on that is still done.
     pub async fn refresh(&mut self) -> Result<Vec<String>, Error> {
         let restored = self.follow_host().await;
-        self.is_stale = restored.is_err();
+        self.is_stale |= restored.is_err();
         restored
     }
 
     async fn follow_host(&mut self) -> Result<Vec<String>, Error> {
         let outside = outside::look(&self.netlink, self.node).await?;
-        self.is_stale |= outside != self.outside;
+        let mut has_changed = outside != self.outside;
         self.outside = outside;
         let (at, desired) = ((self.node, self.vxlan_port), self.desired.as_ref());
         let before = Some(&self.host);
         let restoring = HostState::restore(&self.netlink, at, &self.outside, desired, before);
         let (host, restored) = restoring.await?;
         let mut again = self.host.repairs(&restored.changed);
-        self.is_stale |= host.paths != self.host.paths;
+        has_changed |= host.paths != self.host.paths;
         self.host = host;
         self.configure()?;
         // A container's devices disappear with its namespace, even without a detach. Its attachment
@@ -220,16 +221,16 @@ impl DataPlane {
             // A list of devices may lack some that are there.
             if self.netlink.device_at(index).await?.is_none() {
                 self.attachments.remove(&index);
-                self.is_stale = true;
+                has_changed = true;
             }
         }
         let present = &self.outside.attached;
         self.spare
             .take_if(|pair| !present.contains(&pair.host.index));
         self.welcome().await?;
-        self.is_stale |= self.follow_cookies();
-        if self.is_stale {
-            self.sync()?;
+        has_changed |= self.follow_cookies();
+        if has_changed || self.is_stale {
+            self.sync_host()?;
         }
         self.resize_endpoints().await;
         if self.in_charge {

@@ -5,15 +5,15 @@
 //! compares that with the kernel's state and changes the differences: at a start, when the kernel
 //! reports a change, and regularly. Everything else stays as it is, so no packet is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use orch_ebpf_common::Address;
 use rtnetlink::packet_route::link::{InfoData, InfoVeth};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan};
 
+use super::routing::{Routing, own_addresses, surplus_routes};
 use super::sysctl::{self, Sysctl};
 use super::{HOST_LINK, HOST_LINK_PEER, IPV6_MTU_MIN, TUNNEL};
 use crate::Error;
@@ -59,7 +59,7 @@ pub(crate) struct Found {
     pub devices: Vec<Device>,
     /// All addresses.
     pub addresses: Vec<DeviceAddress>,
-    /// Routes of the main table.
+    /// Routes of the main table, in the order of their ranges.
     pub routes: Vec<Route>,
 }
 
@@ -67,9 +67,11 @@ impl Found {
     /// Reads them from the kernel.
     pub async fn look(netlink: &Netlink) -> Result<Self, Error> {
         let devices = netlink.devices().await?;
+        let mut routes = netlink.routes(&devices).await?;
+        routes.sort_by_key(|route| route.range);
         Ok(Self {
             addresses: netlink.addresses().await?,
-            routes: netlink.routes(&devices).await?,
+            routes,
             devices,
         })
     }
@@ -111,6 +113,13 @@ impl Found {
             let device = self.device(name);
             device.is_some_and(|device| matches!(device.kind, DeviceKind::Veth { .. }))
         })
+    }
+
+    fn has_route(&self, range: IpNet, source: IpAddr) -> bool {
+        let before = self.routes.partition_point(|route| route.range < range);
+        let from = self.routes.iter().skip(before);
+        let mut routes = from.take_while(|route| route.range == range);
+        routes.any(|route| route.device == HOST_LINK && route.source == Some(source))
     }
 
     fn has_address(&self, address: IpAddr) -> bool {
@@ -203,41 +212,17 @@ impl HostPart<'_> {
         items.extend([TUNNEL, HOST_LINK, HOST_LINK_PEER].map(Item::Up));
         let own = own_addresses(has_ipv6);
         items.extend(own.iter().map(|own| Item::Address(own.addr())));
-        let networks = self.networks.into_iter().flatten();
-        let others = found.routes.iter();
-        let others: Vec<_> = others
-            .filter(|route| route.device != HOST_LINK)
-            .map(|route| route.range)
-            .collect();
-        let mut ranges: BTreeSet<IpNet> = networks
-            .filter(|range| own.iter().any(|own| is_same_family(own, range)))
-            .filter(|range| !is_taken(range, &others))
-            .copied()
-            .collect();
-        ranges.extend(own.iter().map(IpNet::trunc));
+        let routing = Routing::new(&found.routes, self.outside);
+        let networks = self.networks.into_iter().flatten().copied();
+        let ranges = networks.chain(own.iter().map(IpNet::trunc));
+        let routes = ranges.filter_map(|range| Some((range, routing.source(&range)?)));
+        let routes: BTreeMap<IpNet, IpAddr> = routes.collect();
         if self.networks.is_some() {
-            let surplus = surplus_routes(found, &ranges);
-            items.extend(surplus.map(Item::NoRoute));
+            items.extend(surplus_routes(&found.routes, &routes).map(Item::NoRoute));
         }
-        items.extend(ranges.iter().map(|range| {
-            let own = own.iter().find(|own| is_same_family(own, range));
-            let own = own.map_or(range.addr(), IpNet::addr);
-            Item::Route(*range, self.source(own))
-        }));
+        let routes = routes.into_iter();
+        items.extend(routes.map(|(range, source)| Item::Route(range, source)));
         items
-    }
-
-    /// The host's source address for the mesh and for networks. It is the address by which the
-    /// outside knows the host, and tasks of other hosts see it, too. While there is none, it is the
-    /// host's `own` address on the host link.
-    fn source(&self, own: IpAddr) -> IpAddr {
-        let outside = [self.outside.source_v4, self.outside.source_v6].into_iter();
-        let mut known = outside
-            .flatten()
-            .filter(|source| self.outside.addresses.contains(source));
-        known
-            .find(|source| source.is_ipv4() == own.is_ipv4())
-            .unwrap_or(own)
     }
 }
 
@@ -245,41 +230,6 @@ impl HostPart<'_> {
 pub(crate) async fn task_mtu_before(netlink: &Netlink) -> Result<Option<u32>, Error> {
     let link = netlink.device(HOST_LINK).await?;
     Ok(link.map(|link| link.mtu))
-}
-
-/// The host's addresses on the host link, with the ranges that are behind it.
-fn own_addresses(has_ipv6: bool) -> Vec<IpNet> {
-    let v4 = IpNet::new_assert(Address::HOST_LINK.into(), Address::HOST_LINK_PREFIX);
-    let v6 = IpNet::new_assert(Address::HOST_LINK_V6.into(), Address::HOST_LINK_PREFIX_V6);
-    [v4].into_iter().chain(has_ipv6.then_some(v6)).collect()
-}
-
-fn is_same_family(a: &IpNet, b: &IpNet) -> bool {
-    a.addr().is_ipv4() == b.addr().is_ipv4()
-}
-
-/// Whether the host has a route to a range through another device, which orchd's route must not
-/// hide. Default routes do not count.
-fn is_taken(range: &IpNet, others: &[IpNet]) -> bool {
-    let holds = |other: &IpNet| other.prefix_len() > 0 && other.contains(range);
-    others.iter().any(holds)
-}
-
-/// Ranges behind the host link that are not in `wanted`. The kernel's own routes, to single
-/// addresses and to the link, are left alone.
-fn surplus_routes(found: &Found, wanted: &BTreeSet<IpNet>) -> impl Iterator<Item = IpNet> {
-    let ours = found
-        .routes
-        .iter()
-        .filter(|route| route.device == HOST_LINK);
-    let is_kernels = |range: &IpNet| match range {
-        IpNet::V4(range) => range.prefix_len() == range.max_prefix_len(),
-        IpNet::V6(range) => {
-            range.prefix_len() == range.max_prefix_len() || range.addr().is_unicast_link_local()
-        }
-    };
-    ours.map(|route| route.range)
-        .filter(move |range| !(wanted.contains(range) || is_kernels(range)))
 }
 
 impl Item {
@@ -291,10 +241,7 @@ impl Item {
             Self::Mtu(name, mtu) => found.device(name).is_some_and(|device| device.mtu == *mtu),
             Self::Up(name) => found.device(name).is_some_and(|device| device.up),
             Self::Address(address) => found.has_address(*address),
-            Self::Route(range, source) => found.routes.iter().any(|route| {
-                let is_ours = route.device == HOST_LINK && route.range == *range;
-                is_ours && route.source == Some(*source)
-            }),
+            Self::Route(range, source) => found.has_route(*range, *source),
             Self::NoRoute(_) => false,
         })
     }

@@ -24,6 +24,7 @@ mod host;
 mod pairs;
 mod paths;
 mod resize;
+mod routing;
 mod sysctl;
 pub(crate) mod underlay;
 
@@ -37,6 +38,7 @@ pub(crate) use host::{
 pub(crate) use pairs::{SparePair, add_spare, attachments, dedicate};
 pub(crate) use paths::{Paths, RangePrefix};
 pub(crate) use resize::{Resize, endpoint_mtu};
+pub(crate) use routing::Routing;
 pub(crate) use sysctl::{Sysctl, has_ipv6};
 pub(crate) use underlay::{Underlay, ways};
 

@@ -1,4 +1,5 @@
-//! Finds the operations for a change of the desired state that concerns only some of its entries.
+//! Finds the operations for a change that concerns only some entries of the desired state, or only
+//! this host.
 //!
 //! Pure. Most changes concern a few endpoints, frontends and names of thousands, and every host of
 //! the cluster must follow each. So only what follows from these few is computed and compared. That
@@ -11,22 +12,25 @@ use std::net::IpAddr;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
-use orch_ebpf_common::{BackendKey, MaglevKey, MemberKey};
+use orch_ebpf_common::{BackendKey, EndpointKey, MaglevKey, MemberKey};
 
 use crate::devices::outside::Outside;
 use crate::maps::diff::diff;
 use crate::maps::services::ServiceNumbers;
 use crate::maps::tables::{Operation, Tables};
-use crate::maps::wanted::{Wanted, add_network, with_own_ports};
+use crate::maps::wanted::{Host, Wanted, add_network, with_own_ports};
 
-/// The endpoints, frontends, names and new networks in which two desired states differ.
+/// The endpoints, frontends, names and networks in which two desired states differ.
 #[derive(Debug)]
 pub(crate) struct ChangedEntries {
     /// A desired state with nothing but these, as they were before, and the networks.
     pub before: DesiredNetwork,
     /// The same, as they are now.
     pub now: DesiredNetwork,
-    new_networks: Vec<(Vni, OverlayNetwork)>,
+    /// The networks that are gone, or were replaced by others with the same number.
+    pub old_networks: Vec<(Vni, OverlayNetwork)>,
+    /// The networks that are new.
+    pub new_networks: Vec<(Vni, OverlayNetwork)>,
 }
 
 impl ChangedEntries {
@@ -52,35 +56,44 @@ impl ChangedEntries {
         if (peers, down, *packet_bytes) != others {
             return None;
         }
-        let new_networks = before.networks.diff(networks).map(|item| match item {
-            DiffItem::Add(vni, network) => Some((*vni, network.clone())),
-            DiffItem::Update { .. } | DiffItem::Remove(..) => None,
-        });
-        let new_networks = new_networks.collect::<Option<Vec<_>>>()?;
-        let without_entries = DesiredNetwork {
+        let (old_networks, new_networks) = differing(&before.networks, networks);
+        let kept = networks
+            .iter()
+            .filter(|(vni, _)| !new_networks.contains_key(*vni));
+        if !old_networks.is_empty() && share_range(&old_networks, kept.map(|(_, kept)| kept)) {
+            return None;
+        }
+        let without_entries = |networks: &OrdMap<Vni, OverlayNetwork>| DesiredNetwork {
             version: *version,
             networks: networks.clone(),
             ..DesiredNetwork::default()
         };
-        let mut changed = Self {
-            before: without_entries.clone(),
-            now: without_entries,
-            new_networks,
-        };
-        let Self {
-            before: old, now, ..
-        } = &mut changed;
-        (old.endpoints, now.endpoints) = differing(&before.endpoints, endpoints);
-        (old.frontends, now.frontends) = differing(&before.frontends, frontends);
-        (old.names, now.names) = differing(&before.names, names);
-        (old.reverse_names, now.reverse_names) = differing(&before.reverse_names, reverse_names);
-        let has_same_flags = with_own_ports(old, host) == with_own_ports(now, host);
-        has_same_flags.then_some(changed)
+        let (mut old, mut new) = (without_entries(&before.networks), without_entries(networks));
+        (old.endpoints, new.endpoints) = differing(&before.endpoints, endpoints);
+        (old.frontends, new.frontends) = differing(&before.frontends, frontends);
+        (old.names, new.names) = differing(&before.names, names);
+        (old.reverse_names, new.reverse_names) = differing(&before.reverse_names, reverse_names);
+        // The maps have the names of addresses with the name of their network.
+        for vni in old_networks.keys().chain(new_networks.keys()) {
+            for (all, changed) in [(before, &mut old), (now, &mut new)] {
+                let from = all.reverse_names.range((*vni, String::new())..);
+                let own = from.take_while(|((other, _), _)| other == vni);
+                let own = own.map(|(key, name)| (key.clone(), name.clone()));
+                changed.reverse_names.extend(own);
+            }
+        }
+        let has_same_flags = with_own_ports(&old, host) == with_own_ports(&new, host);
+        has_same_flags.then(|| Self {
+            before: old,
+            now: new,
+            old_networks: old_networks.into_iter().collect(),
+            new_networks: new_networks.into_iter().collect(),
+        })
     }
 
     /// The operations that bring the maps from `held`, which is their content for the state before,
     /// to that for the state now. `None` if everything must be compared, because the host knows the
-    /// range of a new network already, or has containers there.
+    /// range of a new network already, or has containers in a new or a removed one.
     pub fn operations(
         &self,
         held: &Tables,
@@ -97,23 +110,82 @@ impl ChangedEntries {
         let mut concerned = Tables::default();
         copy_entries(held, &before, &mut concerned);
         copy_entries(held, &now, &mut concerned);
-        let mut networks = Tables::default();
-        for (vni, network) in &self.new_networks {
-            add_network(&mut networks, *vni, network);
-        }
-        let attached = |vni| held.attachments.values().any(|at| at.vni == vni);
-        let is_known = networks
-            .subnets
-            .keys()
-            .any(|key| held.subnets.contains_key(key));
-        if is_known || networks.networks.keys().any(|vni| attached(*vni)) {
+        let [old, new] = [&self.old_networks, &self.new_networks].map(|networks| {
+            let mut tables = Tables::default();
+            for (vni, network) in networks {
+                add_network(&mut tables, *vni, network);
+            }
+            tables
+        });
+        let attached = |vni: &_| held.attachments.values().any(|at| at.vni == *vni);
+        let mut ranges = new.subnets.keys();
+        let is_known =
+            ranges.any(|key| held.subnets.contains_key(key) && !old.subnets.contains_key(key));
+        if is_known || old.networks.keys().chain(new.networks.keys()).any(attached) {
             return None;
         }
-        now.tables.networks = networks.networks;
-        now.tables.subnets = networks.subnets;
-        now.tables.suffixes = networks.suffixes;
+        copy(&held.networks, old.networks.keys(), &mut concerned.networks);
+        copy(&held.subnets, old.subnets.keys(), &mut concerned.subnets);
+        copy(&held.suffixes, old.suffixes.keys(), &mut concerned.suffixes);
+        now.tables.networks = new.networks;
+        now.tables.subnets = new.subnets;
+        now.tables.suffixes = new.suffixes;
         Some(diff(&concerned, &now))
     }
+}
+
+/// The operations that bring the maps from `held` to their content for `host`, if they have that
+/// for `desired` already: containers have come or gone, or the host's devices have changed.
+pub(crate) fn host_operations(
+    held: &Tables,
+    desired: &DesiredNetwork,
+    host: &Host<'_>,
+    numbers: &ServiceNumbers,
+) -> Vec<Operation> {
+    // The address of a container that has gone leads to where the desired state has it.
+    let mut entries = DesiredNetwork {
+        version: desired.version,
+        ..DesiredNetwork::default()
+    };
+    let local = held.attachments.values().flat_map(|attachment| {
+        let vni = attachment.vni;
+        [attachment.v4, attachment.v6].map(|address| EndpointKey { vni, address })
+    });
+    let local: Vec<EndpointKey> = local.collect();
+    for EndpointKey { vni, address } in &local {
+        let key = (Vni(vni.get()), IpAddr::from(*address));
+        let node = desired.endpoints.get(&key);
+        entries.endpoints.extend(node.map(|node| (key, *node)));
+    }
+    let wanted = Wanted::of_entries(&entries, host.lost, numbers).with_host(desired, host);
+    let mut concerned = Tables {
+        local_addresses: held.local_addresses.clone(),
+        uplinks: held.uplinks.clone(),
+        bridges: held.bridges.clone(),
+        peers: held.peers.clone(),
+        tunnels: held.tunnels.clone(),
+        entrances: held.entrances.clone(),
+        path_sizes: held.path_sizes.clone(),
+        attachments: held.attachments.clone(),
+        sandbox_addresses: held.sandbox_addresses.clone(),
+        sandboxes: held.sandboxes.clone(),
+        resolvers: held.resolvers.clone(),
+        ..Tables::default()
+    };
+    let endpoints = local.iter().chain(wanted.tables.endpoints.keys());
+    copy(&held.endpoints, endpoints, &mut concerned.endpoints);
+    diff(&concerned, &wanted)
+}
+
+/// Whether one of `others` has a range of one of `networks`. The host reaches only one of the two.
+fn share_range<'a>(
+    networks: &OrdMap<Vni, OverlayNetwork>,
+    others: impl Iterator<Item = &'a OverlayNetwork>,
+) -> bool {
+    let subnets = networks.values().flat_map(|network| &network.subnets);
+    let ranges: BTreeSet<_> = subnets.map(|subnet| subnet.range).collect();
+    let mut others = others.flat_map(|other| &other.subnets);
+    others.any(|other| ranges.contains(&other.range))
 }
 
 /// The entries that two maps do not have in common: those of the first, and those of the second.

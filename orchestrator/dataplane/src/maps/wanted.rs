@@ -62,7 +62,16 @@ pub(crate) struct Set {
 impl Wanted {
     /// Computes the wanted content of one host's maps.
     pub fn new(desired: &DesiredNetwork, host: &Host<'_>, numbers: &ServiceNumbers) -> Self {
-        let entries = Self::of_entries(desired, host.lost, numbers);
+        let mut wanted = Self::of_entries(desired, host.lost, numbers);
+        for (vni, network) in &desired.networks {
+            add_network(&mut wanted.tables, *vni, network);
+        }
+        wanted.with_host(desired, host)
+    }
+
+    /// Adds the entries about hosts, and about the devices and containers of this one. Their number
+    /// does not depend on the cluster's services.
+    pub fn with_host(self, desired: &DesiredNetwork, host: &Host<'_>) -> Self {
         let mut tables = Tables {
             local_addresses: local_addresses(desired, host),
             uplinks: uplinks(host.outside),
@@ -81,15 +90,12 @@ impl Wanted {
             entrances: host.paths.entrances.clone(),
             path_sizes: host.paths.sizes.clone(),
             resolvers: resolvers(desired, host),
-            ..entries.tables
+            ..self.tables
         };
-        for (vni, network) in &desired.networks {
-            add_network(&mut tables, *vni, network);
-        }
         for (ifindex, attachment) in host.attachments {
             add_attachment(&mut tables, host, *ifindex, attachment);
         }
-        Self { tables, ..entries }
+        Self { tables, ..self }
     }
 
     /// Computes only what follows from the endpoints, frontends and names of `desired`. Each entry
@@ -126,11 +132,7 @@ impl Wanted {
 
 /// Those of the host's addresses on which a port is published that its others do not have.
 pub(crate) fn with_own_ports(desired: &DesiredNetwork, host: &Outside) -> BTreeSet<IpAddr> {
-    let named = desired.frontends.keys();
-    let named = named.filter_map(|frontend| match frontend {
-        network::Frontend::Published { address, .. } => Some(*address),
-        network::Frontend::Vip { .. } => None,
-    });
+    let named = desired.published_ports().map(|(.., address)| address);
     named
         .filter(|address| host.addresses.contains(address))
         .collect()

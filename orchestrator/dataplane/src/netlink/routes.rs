@@ -1,17 +1,18 @@
 //! The routing table.
 
+use std::convert::identity;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
-use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_core::ErrorMessage;
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteScope,
     RouteType, RouteVia,
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::{RouteAddRequest, RouteMessageBuilder};
 
 use super::{Device, Netlink};
 use crate::Error;
@@ -95,7 +96,27 @@ impl Netlink {
     }
 
     /// Adds a route for `range` to the link of `device`, with `source` as the host's address.
+    /// Replaces an existing route for that range.
     pub async fn route(&self, range: IpNet, device: &Device, source: IpAddr) -> Result<(), Error> {
+        self.add_route((range, device, source), RouteAddRequest::replace)
+            .await
+    }
+
+    /// Like [`Self::route`], but fails if the range has a route already.
+    pub async fn new_route(
+        &self,
+        range: IpNet,
+        device: &Device,
+        source: IpAddr,
+    ) -> Result<(), Error> {
+        self.add_route((range, device, source), identity).await
+    }
+
+    async fn add_route(
+        &self,
+        (range, device, source): (IpNet, &Device, IpAddr),
+        with_flags: fn(RouteAddRequest) -> RouteAddRequest,
+    ) -> Result<(), Error> {
         let action = format!("route {range} to device {} from {source}", device.name);
         let route = RouteMessageBuilder::<IpAddr>::new()
             .output_interface(device.index)
@@ -104,13 +125,8 @@ impl Netlink {
             .and_then(|route| route.pref_source(source))
             .map_err(|error| Error::io(&action)(io::Error::other(error)))?
             .build();
-        self.handle
-            .route()
-            .add(route)
-            .replace()
-            .execute()
-            .await
-            .map_err(Error::netlink(action))
+        let request = with_flags(self.handle.route().add(route));
+        request.execute().await.map_err(Error::netlink(action))
     }
 
     /// Removes the route for a range to a device; one that does not exist is fine.

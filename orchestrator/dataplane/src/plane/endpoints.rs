@@ -110,7 +110,7 @@ impl DataPlane {
         }
         if still != self.arriving {
             self.arriving = still;
-            self.sync()?;
+            self.sync_host()?;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl DataPlane {
         let routers = routers.cloned().collect();
         if routers != self.routers {
             self.routers = routers;
-            self.sync()?;
+            self.sync_host()?;
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ impl DataPlane {
     /// When a map refuses a change.
     pub fn part_from(&mut self, endpoints: BTreeSet<String>) -> Result<(), Error> {
         self.arriving = endpoints;
-        self.sync()
+        self.sync_host()
     }
 
     /// Sets up a new attachment. Its device comes up last, which lets its packets through.
@@ -152,7 +152,7 @@ impl DataPlane {
         mtu: u32,
     ) -> Result<(), Error> {
         let device = devices::dedicate(&self.netlink, pair, attachment, mtu).await?;
-        self.sync()?;
+        self.sync_host()?;
         self.netlink.set_up(&device).await
     }
 
@@ -205,7 +205,7 @@ impl DataPlane {
     /// Removes a device from the maps, and then deletes it. This also removes its program.
     /// Detaching the program first would make the kernel wait once more.
     async fn remove_device(&mut self, index: u32) -> Result<(), Error> {
-        self.sync()?;
+        self.sync_host()?;
         self.netlink.delete(index).await?;
         let pin = DeviceProgram::Task.pin(index);
         self.programs.links().detach(&pin)

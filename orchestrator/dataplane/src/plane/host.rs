@@ -10,7 +10,10 @@ use orch_ebpf_common::{Config as HostConfig, MacAddress};
 use super::DataPlane;
 use crate::Error;
 use crate::devices::outside::Outside;
-use crate::devices::{self, Found, HostDevices, HostPart, Item, Paths, Restored, Underlay};
+use crate::devices::{
+    self, Found, HostDevices, HostPart, Item, Paths, Restored, Routing, Underlay,
+};
+use crate::maps::changed::ChangedEntries;
 use crate::maps::migrate;
 use crate::netlink::{Device, Netlink, has_policies};
 use crate::programs::links::is_of_missing_device;
@@ -28,6 +31,7 @@ pub(super) struct HostState {
     pub underlay: Underlay,
     /// The paths to the other hosts and to the outside.
     pub paths: Paths,
+    routing: Routing,
     /// Every device of the host, by its index.
     all: BTreeMap<u32, Device>,
     /// Everything that must exist.
@@ -75,10 +79,28 @@ impl HostState {
             devices,
             underlay,
             paths,
+            routing: Routing::new(&found.routes, outside),
             all: all.map(|device| (device.index, device)).collect(),
             items,
         };
         Ok((state, restored))
+    }
+
+    /// Removes the routes to networks that are gone, and adds those to new ones, without reading
+    /// all routes. Fails if another program has just added a route to the same range.
+    pub async fn reroute(&self, netlink: &Netlink, changed: &ChangedEntries) -> Result<(), Error> {
+        let link = &self.devices.host_link;
+        for subnet in changed.old_networks.iter().flat_map(|(_, n)| &n.subnets) {
+            if self.routing.source(&subnet.range).is_some() {
+                netlink.unroute(subnet.range, link).await?;
+            }
+        }
+        for subnet in changed.new_networks.iter().flat_map(|(_, n)| &n.subnets) {
+            if let Some(source) = self.routing.source(&subnet.range) {
+                netlink.new_route(subnet.range, link, source).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The device with this index.

@@ -69,6 +69,7 @@ impl DataPlane {
             mac: Attachment::mac_address(own),
         };
         self.trial_port = Some(port);
+        self.sync()?;
         let (inside, device) = self.attach_own(&attachment, &namespace).await?;
         inside.add_address(&device, own).await?;
         let everywhere = IpNet::V4(Ipv4Net::default());

@@ -57,6 +57,12 @@ impl<'a> Cluster<'a> {
         Self { lab, desired }
     }
 
+    /// Removes a network.
+    pub fn without(&mut self, vni: Vni) -> &mut Self {
+        self.desired.networks.remove(&vni);
+        self
+    }
+
     /// Closes all networks to the outside.
     pub fn internal(&mut self) -> &mut Self {
         let networks = std::mem::take(&mut self.desired.networks).into_iter();

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 
 use crate::cluster::{Cluster, PORT, VIP};
-use crate::lab::{Container, Host, Lab, overlay, overlay_v6, underlay_v6};
+use crate::lab::{Container, Host, Lab, SECOND_VNI, overlay, overlay_v6, underlay_v6};
 use crate::sockets::{Server, UdpServer, connect, greeting, talk, udp_ask};
 
 /// The address of a host that tasks see.
@@ -89,6 +89,24 @@ fn host_routes_follow_the_networks_and_hide_no_existing_routes() {
 
     host.apply(&orch_core::network::DesiredNetwork::default());
     assert_eq!(through("dev orch0"), ["169.254.42.0/24"]);
+}
+
+#[test]
+fn host_has_the_route_to_a_network_as_soon_as_it_is_applied_and_until_it_is_removed() {
+    let lab = Lab::new(1);
+    let host = &lab.hosts[0];
+    let is_routed = || {
+        host.namespace
+            .ip("route show dev orch0")
+            .contains("10.0.11.0/24")
+    };
+    let mut cluster = Cluster::new(&lab);
+    cluster.without(SECOND_VNI).apply();
+    assert!(!is_routed());
+    Cluster::new(&lab).apply();
+    assert!(is_routed());
+    cluster.apply();
+    assert!(!is_routed());
 }
 
 #[test]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_core::dispatch::Assignment;
-use orch_core::network::Frontend;
 use orch_core::objects::node::TakenPort;
 use orchd_link::ManagerClient;
 use tokio::sync::watch;
@@ -47,18 +46,9 @@ pub async fn watch(
 }
 
 fn published(assignment: Option<&Assignment>) -> BTreeSet<WantedPort> {
-    let frontends = assignment
-        .into_iter()
-        .flat_map(|a| a.network.frontends.keys());
-    frontends
-        .filter_map(|frontend| match *frontend {
-            Frontend::Published {
-                protocol,
-                port,
-                address,
-            } => Some((protocol, port, address)),
-            Frontend::Vip { .. } => None,
-        })
+    let assignment = assignment.into_iter();
+    assignment
+        .flat_map(|a| a.network.published_ports())
         .collect()
 }
 

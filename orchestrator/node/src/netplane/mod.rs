@@ -9,6 +9,7 @@
 
 mod debounce;
 mod events;
+mod inspection;
 mod lost;
 mod names;
 mod shares;
@@ -21,13 +22,14 @@ use std::time::Duration;
 
 use orch_core::network::{DesiredNetwork, Vni};
 use orch_dataplane::{
-    Attachment, Config, DataPlane, Error, FlowEvent, FlowTables, Inspection, NameServer, Trial,
+    Attachment, Config, DataPlane, Error, FlowEvent, FlowTables, NameServer, Trial,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+pub use inspection::log_healed;
 pub use names::{Asked, Asker};
 
 use debounce::Debounce;
@@ -37,8 +39,6 @@ use lost::Asking;
 /// Time between two checks for changes by other programs that the kernel does not report: settings
 /// of devices, attached programs.
 const REPAIR_PERIOD: Duration = Duration::from_secs(5);
-/// Time between two checks whether another program has changed the maps.
-const INSPECTION_PERIOD: Duration = Duration::from_secs(30);
 /// Time from attaching an endpoint until a veth pair is prepared for the next one. Meanwhile the
 /// engine starts the container, and would have to wait for the kernel's lock on all devices.
 const SPARE_PAUSE: Duration = Duration::from_millis(200);
@@ -312,7 +312,7 @@ fn every(period: Duration) -> Interval {
 
 impl Owner {
     async fn run(mut self) {
-        let mut inspection = every(INSPECTION_PERIOD);
+        let mut inspection = every(inspection::PERIOD);
         let mut repair = every(REPAIR_PERIOD);
         loop {
             self.show_attachments();
@@ -333,7 +333,7 @@ impl Owner {
                     self.refresh().await;
                 }
                 _ = repair.tick() => self.repair().await,
-                _ = inspection.tick() => self.heal(),
+                _ = inspection.tick() => inspection.reset_after(inspection::heal(&mut self.plane)),
                 () = until(self.spare_at) => self.prepare().await,
                 () = until(self.ask_at) => self.ask_hosts(),
                 silent = lost::silent(&mut self.asking) => self.give_up(silent),
@@ -450,14 +450,6 @@ impl Owner {
         }
     }
 
-    /// Restores map entries that another program has changed.
-    fn heal(&mut self) {
-        match self.plane.inspect(true) {
-            Ok(inspection) => log_healed(&inspection),
-            Err(error) => tracing::warn!(%error, "cannot check the BPF maps"),
-        }
-    }
-
     /// Makes sure that a failed change is tried again. Logs each error once.
     fn settled<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         match result {
@@ -477,18 +469,5 @@ impl Owner {
                 None
             }
         }
-    }
-}
-
-/// Logs the map entries that another program had changed and that are restored.
-pub fn log_healed(inspection: &Inspection) {
-    for found in &inspection.differences {
-        let (kind, key) = (found.kind(), &found.key);
-        tracing::warn!(
-            map = found.map,
-            kind,
-            key,
-            "restored a map entry that another program changed"
-        );
     }
 }

@@ -262,8 +262,8 @@ fn verdict(
     }
 }
 
-/// The gateway's address for the engine. This is `wanted`, which must be in a subnet of the network.
-/// Without `wanted`, it is the gateway of the network's first subnet of the family.
+/// The gateway's address for the engine. This is `wanted`, which must be in a subnet of the
+/// network. Without `wanted`, it is the gateway of the network's first subnet of the family.
 fn gateway(
     network: &Network,
     family: Family,

@@ -10,7 +10,6 @@ use super::*;
 use crate::attachment::Attachment;
 use crate::devices::Paths;
 use crate::maps::diff::repairs;
-use crate::maps::wanted::Host;
 use crate::sandbox::Cookies;
 
 const VNI: Vni = Vni(4096);
@@ -18,8 +17,6 @@ const VNI: Vni = Vni(4096);
 const OWN: u8 = 1;
 /// The same for a host that is lost.
 const LOST: u8 = 3;
-/// The task whose container is on the host, wherever the desired state has it.
-const ATTACHED: u8 = 5;
 
 fn host(last: u8) -> IpAddr {
     [192, 0, 2, last].into()
@@ -235,6 +232,22 @@ fn served(tables: &Tables) -> Vec<(FrontendKey, Vec<orch_ebpf_common::Backend>)>
     served.collect()
 }
 
+/// The containers of these tasks on the host, wherever the desired state has the tasks.
+fn attachments(tasks: &BTreeSet<u8>) -> BTreeMap<u32, Attachment> {
+    let attachment = |task: u8| Attachment {
+        endpoint_id: format!("0123456789a{task}"),
+        sandbox_id: format!("box{task}"),
+        vni: VNI,
+        v4: Some([10, 0, 10, task].into()),
+        v6: None,
+        mac: [2, 0x42, 10, 0, 10, task],
+    };
+    let tasks = tasks.iter();
+    tasks
+        .map(|task| ((*task).into(), attachment(*task)))
+        .collect()
+}
+
 fn outside() -> Outside {
     Outside {
         addresses: [host(OWN)].into(),
@@ -245,21 +258,17 @@ fn outside() -> Outside {
 proptest! {
     #[test]
     fn changed_entries_lead_to_the_same_maps_as_comparing_everything(
-        happenings in prop::collection::vec(prop::collection::vec(happening(), 1..4), 1..30)
+        rounds in prop::collection::vec(
+            (prop::collection::vec(happening(), 1..4), prop::collection::btree_set(2..9_u8, 0..3)),
+            1..30,
+        )
     ) {
-        let attached = Attachment {
-            endpoint_id: "0123456789ab".into(),
-            sandbox_id: "box".into(),
-            vni: VNI,
-            v4: Some([10, 0, 10, ATTACHED].into()),
-            v6: None,
-            mac: [2, 0x42, 10, 0, 10, ATTACHED],
-        };
-        let host = Host {
+        let attachments: Vec<_> = rounds.iter().map(|(_, tasks)| attachments(tasks)).collect();
+        let mut host = Host {
             node: host(OWN),
             outside: &outside(),
             paths: &Paths::default(),
-            attachments: &[(17, attached)].into(),
+            attachments: &BTreeMap::new(),
             routers: &BTreeSet::new(),
             lost: &[host(LOST)].into(),
             cookies: &Cookies::default(),
@@ -269,12 +278,19 @@ proptest! {
         let (mut by_entries, mut whole) = (Plane::default(), Plane::default());
         by_entries.apply(None, &desired, &host);
         whole.apply(None, &desired, &host);
-        for (version, happenings) in (2..).zip(happenings) {
+        for ((version, (happenings, _)), attachments) in (2..).zip(rounds).zip(&attachments) {
             happenings.into_iter().for_each(|happening| cluster.follow(happening));
             let before = desired.clone();
             // As nodes get it: most of the maps is shared with the state before.
             desired.apply(desired.difference(&cluster.desired(version)).unwrap());
             by_entries.apply(Some(&before), &desired, &host);
+            whole.apply(None, &desired, &host);
+            prop_assert_eq!(repairs(&by_entries.held, &whole.held), vec![]);
+            host.attachments = attachments;
+            let Plane { held, numbers } = &mut by_entries;
+            for operation in host_operations(held, &desired, &host, numbers) {
+                held.record(&operation);
+            }
             whole.apply(None, &desired, &host);
             prop_assert_eq!(repairs(&by_entries.held, &whole.held), vec![]);
         }
@@ -295,7 +311,7 @@ fn publish(address: IpAddr) -> DesiredNetwork {
 }
 
 #[test]
-fn changes_of_tasks_services_and_names_and_new_networks_need_no_comparison_of_everything() {
+fn changes_of_tasks_services_and_names_and_networks_need_no_comparison_of_everything() {
     let name = (VNI, "web".to_owned());
     let change = DesiredNetwork {
         version: 2,
@@ -308,6 +324,8 @@ fn changes_of_tasks_services_and_names_and_new_networks_need_no_comparison_of_ev
         ..publish(host(2))
     };
     assert!(concerns_only_entries(&change));
+    let removed = ChangedEntries::between(&change, &DesiredNetwork::default(), &outside());
+    assert!(removed.is_some());
     assert!(concerns_only_entries(&publish([0; 4].into())));
 }
 

@@ -1,0 +1,88 @@
+//! Decides which ranges the host reaches by the host link, and from which of its addresses.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use orch_ebpf_common::Address;
+
+use super::HOST_LINK;
+use super::outside::Outside;
+use super::sysctl;
+use crate::netlink::Route;
+
+/// The facts about a host that decide on its route to a range.
+#[derive(Debug)]
+pub(crate) struct Routing {
+    /// The ranges behind the host link itself, each with the source address for its family.
+    own: Vec<(IpNet, IpAddr)>,
+    /// The ranges that the host reaches by other devices.
+    others: Vec<IpNet>,
+}
+
+impl Routing {
+    /// For a host that has these routes in its main table.
+    pub fn new(routes: &[Route], outside: &Outside) -> Self {
+        let own = own_addresses(sysctl::has_ipv6()).into_iter();
+        let others = routes.iter().filter(|route| route.device != HOST_LINK);
+        Self {
+            own: own
+                .map(|own| (own.trunc(), source(outside, own.addr())))
+                .collect(),
+            others: others.map(|route| route.range).collect(),
+        }
+    }
+
+    /// The source address of the route to a range; `None` if the range gets no route.
+    pub fn source(&self, range: &IpNet) -> Option<IpAddr> {
+        let mut own = self.own.iter();
+        let (own, source) = own.find(|(own, _)| is_same_family(own, range))?;
+        (own == range || !is_taken(range, &self.others)).then_some(*source)
+    }
+}
+
+/// The host's source address for the mesh and for networks. It is the address by which the outside
+/// knows the host, and tasks of other hosts see it, too. While there is none, it is the host's
+/// `own` address on the host link.
+fn source(outside: &Outside, own: IpAddr) -> IpAddr {
+    let sources = [outside.source_v4, outside.source_v6].into_iter().flatten();
+    let mut known = sources.filter(|source| outside.addresses.contains(source));
+    known
+        .find(|source| source.is_ipv4() == own.is_ipv4())
+        .unwrap_or(own)
+}
+
+/// The host's addresses on the host link, with the ranges that are behind it.
+pub(super) fn own_addresses(has_ipv6: bool) -> Vec<IpNet> {
+    let v4 = IpNet::new_assert(Address::HOST_LINK.into(), Address::HOST_LINK_PREFIX);
+    let v6 = IpNet::new_assert(Address::HOST_LINK_V6.into(), Address::HOST_LINK_PREFIX_V6);
+    [v4].into_iter().chain(has_ipv6.then_some(v6)).collect()
+}
+
+fn is_same_family(a: &IpNet, b: &IpNet) -> bool {
+    a.addr().is_ipv4() == b.addr().is_ipv4()
+}
+
+/// Whether the host has a route to a range through another device, which orchd's route must not
+/// hide. Default routes do not count.
+fn is_taken(range: &IpNet, others: &[IpNet]) -> bool {
+    let holds = |other: &IpNet| other.prefix_len() > 0 && other.contains(range);
+    others.iter().any(holds)
+}
+
+/// Ranges behind the host link that are not in `wanted`. The kernel's own routes, to single
+/// addresses and to the link, are left alone.
+pub(super) fn surplus_routes(
+    routes: &[Route],
+    wanted: &BTreeMap<IpNet, IpAddr>,
+) -> impl Iterator<Item = IpNet> {
+    let own = routes.iter().filter(|route| route.device == HOST_LINK);
+    let is_kernels = |range: &IpNet| match range {
+        IpNet::V4(range) => range.prefix_len() == range.max_prefix_len(),
+        IpNet::V6(range) => {
+            range.prefix_len() == range.max_prefix_len() || range.addr().is_unicast_link_local()
+        }
+    };
+    own.map(|route| route.range)
+        .filter(move |range| !(wanted.contains_key(range) || is_kernels(range)))
+}
