@@ -65,7 +65,15 @@ pub async fn take_in(
         let network = (!is_retry).then(|| assignment.data_plane());
         let mut news = News::of(last, &assignment);
         if is_unsaved || news != News::Nothing {
-            let saved = kept.save(&assignment).await;
+            let saving = move || {
+                let saved = kept.save(&assignment);
+                (kept, assignment, saved)
+            };
+            let saved;
+            (kept, assignment, saved) = match tokio::task::spawn_blocking(saving).await {
+                Ok(returned) => returned,
+                Err(error) => return tracing::error!(%error, "cannot save assignments any more"),
+            };
             if let Err(error) = &saved {
                 let reason = format!("its host cannot save what it has to run: {error:#}");
                 if !is_unsaved {

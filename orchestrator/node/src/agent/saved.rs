@@ -3,12 +3,14 @@
 //!
 //! One file has a whole assignment, and another one the changes since. So saving a change takes as
 //! long as the change is large, and not as the whole cluster. When the changes have become larger
-//! than the whole, everything is written again.
+//! than the whole, everything is written again, except for the [`contents`] of secrets and configs.
 //!
 //! Releases before 0.3 have one file with another name. If it is there, such a release ran last, so
 //! it is read instead of the others. It is removed with the next change: if such a release is
 //! installed again, it must not find an old assignment, because it would remove all containers that
 //! this does not name. Without one, it waits for a manager.
+
+mod contents;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -18,15 +20,20 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use orch_core::dispatch::{Assignment, AssignmentChange};
 use orch_core::ids::NodeId;
+use orch_core::objects::Content;
 use orchd_trust::durable;
 use orchd_trust::seal::Seal;
+use rmp_serde::decode::Error as DecodeError;
 use serde::{Deserialize, Serialize};
+
+use contents::Contents;
 
 /// AEAD context (associated data) of a whole assignment.
 const PLACE: &[u8] = b"assignment";
 /// AEAD context of a change.
 const CHANGE_PLACE: &[u8] = b"assignment change";
-/// Bytes of changes that are always kept, so that a small assignment is not written again and again.
+/// Bytes of changes that are always kept, so that a small assignment is not written again and
+/// again.
 const LEAST_CHANGES: u64 = 64 << 10;
 
 /// The saved assignment of one node.
@@ -35,12 +42,14 @@ pub struct SavedAssignment {
     folder: PathBuf,
     node: NodeId,
     seal: Seal,
+    contents: Contents,
     /// What is on the disk; `None` before it was read or written.
     saved: Option<Saved>,
 }
 
 #[derive(Debug)]
 struct Saved {
+    /// Its files have the names of their contents.
     assignment: Assignment,
     /// Counts whole assignments and changes.
     number: u64,
@@ -57,7 +66,7 @@ struct Whole {
     #[serde(default)]
     number: u64,
     /// The sealed [`Assignment`]: tasks have secrets in their environment.
-    sealed: Vec<u8>,
+    sealed: Content,
 }
 
 /// An entry of the file of changes.
@@ -67,7 +76,7 @@ struct Entry {
     /// contains may still be there after a crash.
     number: u64,
     /// The sealed [`AssignmentChange`].
-    sealed: Vec<u8>,
+    sealed: Content,
 }
 
 impl SavedAssignment {
@@ -76,6 +85,7 @@ impl SavedAssignment {
         Self {
             folder: folder.to_owned(),
             node,
+            contents: Contents::new(contents_in(folder), seal.clone()),
             seal,
             saved: None,
         }
@@ -89,7 +99,7 @@ impl SavedAssignment {
         if whole.node != self.node {
             return Ok(None);
         }
-        let plain = self.seal.open(PLACE, &whole.sealed)?;
+        let plain = self.seal.open(PLACE, &whole.sealed.0)?;
         let mut assignment: Assignment =
             rmp_serde::from_slice(&plain).context("the assignment cannot be read")?;
         if place == released_in(&self.folder) {
@@ -101,25 +111,36 @@ impl SavedAssignment {
             changes => changes.context("cannot read the changes of the assignment")?,
         };
         let (mut left, mut number) = (changes.as_slice(), whole.number);
+        let mut change_bytes = 0;
         while !left.is_empty() {
-            let entry: Entry = rmp_serde::from_read(&mut left).context("a change is damaged")?;
+            let entry: Entry = match rmp_serde::from_read(&mut left) {
+                Ok(entry) => entry,
+                // The disk was full. The agent has not acted on a change that it could not save.
+                Err(error) if is_cut_off(&error) => break,
+                Err(error) => return Err(error).context("a change is damaged"),
+            };
+            change_bytes = (changes.len() - left.len()) as u64;
             if entry.number <= whole.number {
                 continue;
             }
             number += 1;
             anyhow::ensure!(entry.number == number, "change {number} is missing");
-            let plain = self.seal.open(CHANGE_PLACE, &entry.sealed)?;
+            let plain = self.seal.open(CHANGE_PLACE, &entry.sealed.0)?;
             let change: AssignmentChange =
                 rmp_serde::from_slice(&plain).context("a change cannot be read")?;
             assignment.apply_change(change);
         }
+        let complete = Assignment {
+            files: self.contents.load(&assignment.files)?,
+            ..assignment.clone()
+        };
         self.saved = Some(Saved {
-            assignment: assignment.clone(),
+            assignment,
             number,
-            whole_bytes: whole.sealed.len() as u64,
-            change_bytes: changes.len() as u64,
+            whole_bytes: whole.sealed.0.len() as u64,
+            change_bytes,
         });
-        Ok(Some(assignment))
+        Ok(Some(complete))
     }
 
     /// The node whose assignment is saved in `folder`.
@@ -127,66 +148,86 @@ impl SavedAssignment {
         Ok(read(folder)?.map(|(_, whole)| whole.node))
     }
 
-    /// Saves an assignment. If that fails, the next call tries again.
+    /// Saves an assignment, and blocks meanwhile. If that fails, the next call tries again.
     ///
     /// Nothing is synced: a power failure also ends the containers that the assignment describes.
-    pub async fn save(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
+    pub fn save(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
+        let files = self.contents.store(&assignment.files)?;
+        self.save_change(Assignment {
+            files: files.clone(),
+            ..assignment.clone()
+        })?;
+        let removed = self.contents.keep_only(&files);
+        removed.context("cannot remove the contents of secrets and configs")
+    }
+
+    fn save_change(&mut self, next: Assignment) -> anyhow::Result<()> {
         let Some(saved) = &mut self.saved else {
-            return self.save_whole(assignment).await;
+            return self.save_whole(next);
         };
-        let Some(change) = saved.assignment.change_to(assignment) else {
+        let Some(change) = saved.assignment.change_to(&next) else {
             return Ok(());
         };
         let plain = rmp_serde::to_vec_named(&change).context("cannot encode a change")?;
         let entry = Entry {
             number: saved.number + 1,
-            sealed: self.seal.seal(CHANGE_PLACE, &plain)?,
+            sealed: Content(self.seal.seal(CHANGE_PLACE, &plain)?),
         };
         let entry = rmp_serde::to_vec_named(&entry).context("cannot encode a change")?;
         let length = saved.change_bytes + entry.len() as u64;
         if length > saved.whole_bytes.max(LEAST_CHANGES) {
-            return self.save_whole(assignment).await;
+            return self.save_whole(next);
         }
-        let (path, from) = (changes_in(&self.folder), saved.change_bytes);
-        tokio::task::spawn_blocking(move || append(&path, from, &entry))
-            .await?
+        append(&changes_in(&self.folder), saved.change_bytes, &entry)
             .context("cannot write a change of the assignment")?;
-        saved.assignment = assignment.clone();
+        saved.assignment = next;
         (saved.number, saved.change_bytes) = (saved.number + 1, length);
         Ok(())
     }
 
-    async fn save_whole(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
-        let plain = rmp_serde::to_vec_named(assignment).context("cannot encode the assignment")?;
+    fn save_whole(&mut self, assignment: Assignment) -> anyhow::Result<()> {
+        let plain = rmp_serde::to_vec_named(&assignment).context("cannot encode the assignment")?;
         let number = self.saved.as_ref().map_or(0, |saved| saved.number + 1);
         let whole = Whole {
             node: self.node.clone(),
             number,
-            sealed: self.seal.seal(PLACE, &plain)?,
+            sealed: Content(self.seal.seal(PLACE, &plain)?),
         };
-        let whole_bytes = whole.sealed.len() as u64;
         let bytes = rmp_serde::to_vec_named(&whole).context("cannot encode the assignment")?;
-        let (folder, is_first) = (self.folder.clone(), self.saved.is_none());
-        let write = move || {
+        let (folder, is_first) = (&self.folder, self.saved.is_none());
+        let write = || {
             if is_first {
-                // They belong to another assignment, and their numbers say nothing.
-                durable::remove(&changes_in(&folder))?;
+                // The numbers of these changes do not fit the new assignment. Without them, the old
+                // one is outdated and must never be read: the agent would remove newer containers.
+                durable::remove(&whole_in(folder))?;
+                durable::remove(&changes_in(folder))?;
             }
-            durable::write_for_now(&whole_in(&folder), &bytes)?;
-            durable::remove(&changes_in(&folder))?;
-            durable::remove(&released_in(&folder))
+            durable::write_for_now(&whole_in(folder), &bytes)?;
+            durable::remove(&changes_in(folder))?;
+            durable::remove(&released_in(folder))
         };
-        tokio::task::spawn_blocking(write)
-            .await?
-            .with_context(|| format!("cannot write to {}", self.folder.display()))?;
+        write().with_context(|| format!("cannot write to {}", folder.display()))?;
         self.saved = Some(Saved {
-            assignment: assignment.clone(),
+            assignment,
             number,
-            whole_bytes,
+            whole_bytes: whole.sealed.0.len() as u64,
             change_bytes: 0,
         });
         Ok(())
     }
+}
+
+/// Whether the bytes ended in the middle of an entry.
+fn is_cut_off(error: &DecodeError) -> bool {
+    matches!(
+        error,
+        DecodeError::InvalidMarkerRead(error) | DecodeError::InvalidDataRead(error)
+            if error.kind() == io::ErrorKind::UnexpectedEof
+    )
+}
+
+fn contents_in(folder: &Path) -> PathBuf {
+    folder.join("assigned.contents")
 }
 
 fn whole_in(folder: &Path) -> PathBuf {
@@ -234,157 +275,4 @@ fn read(folder: &Path) -> anyhow::Result<Option<(PathBuf, Whole)>> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use orch_core::network::{DesiredNetwork, Vni};
-
-    use super::*;
-
-    fn assignment(version: u64, names: u64) -> Assignment {
-        let name = |index| ((Vni(4096), format!("service{index}")), String::new());
-        let network = DesiredNetwork {
-            reverse_names: (0..names).map(name).collect(),
-            ..DesiredNetwork::default()
-        };
-        Assignment {
-            version,
-            heartbeat_period: Duration::from_secs(5),
-            network: network.into(),
-            ..Assignment::default()
-        }
-    }
-
-    struct Place {
-        folder: tempfile::TempDir,
-        seal: Seal,
-    }
-
-    impl Place {
-        fn new() -> Self {
-            let folder = tempfile::tempdir().unwrap();
-            let seal = orchd_trust::fixtures::seal(folder.path());
-            Self { folder, seal }
-        }
-
-        fn saved(&self, node: u128) -> SavedAssignment {
-            let node = NodeId::from_random(node);
-            SavedAssignment::new(self.folder.path(), node, self.seal.clone())
-        }
-
-        fn length(&self, file: fn(&Path) -> PathBuf) -> u64 {
-            std::fs::metadata(file(self.folder.path())).map_or(0, |file| file.len())
-        }
-    }
-
-    #[tokio::test]
-    async fn saved_assignment_is_loaded_again_by_the_same_node_only() {
-        let place = Place::new();
-        assert_eq!(place.saved(1).load().unwrap(), None);
-        assert_eq!(SavedAssignment::owner(place.folder.path()).unwrap(), None);
-        place.saved(1).save(&assignment(7, 1)).await.unwrap();
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(7, 1)));
-        let owner = SavedAssignment::owner(place.folder.path()).unwrap();
-        assert_eq!(owner, Some(NodeId::from_random(1)));
-        assert_eq!(place.saved(2).load().unwrap(), None);
-    }
-
-    #[tokio::test]
-    async fn change_of_a_large_assignment_writes_little_and_is_loaded_with_it() {
-        let place = Place::new();
-        let mut saved = place.saved(1);
-        saved.save(&assignment(1, 10_000)).await.unwrap();
-        let whole = place.length(whole_in);
-        for version in 2..100 {
-            saved
-                .save(&assignment(version, 10_000 + version))
-                .await
-                .unwrap();
-        }
-        assert_eq!(place.length(whole_in), whole);
-        assert!(
-            place.length(changes_in) < 98 * 400,
-            "{}",
-            place.length(changes_in)
-        );
-        let mut again = place.saved(1);
-        assert_eq!(again.load().unwrap(), Some(assignment(99, 10_099)));
-        again.save(&assignment(100, 3)).await.unwrap();
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(100, 3)));
-    }
-
-    #[tokio::test]
-    async fn changes_saved_for_a_small_assignment_never_take_more_than_64_kib() {
-        let place = Place::new();
-        let mut saved = place.saved(1);
-        for version in 1..2_000 {
-            saved
-                .save(&assignment(version, version % 2 * 10))
-                .await
-                .unwrap();
-            assert!(place.length(changes_in) <= LEAST_CHANGES);
-        }
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(1_999, 10)));
-    }
-
-    #[tokio::test]
-    async fn change_that_was_written_in_part_is_written_again() {
-        let place = Place::new();
-        let mut saved = place.saved(1);
-        saved.save(&assignment(1, 1)).await.unwrap();
-        saved.save(&assignment(2, 2)).await.unwrap();
-        // As when the disk was full.
-        let path = changes_in(place.folder.path());
-        append(
-            &path,
-            place.length(changes_in),
-            b"the beginning of a change",
-        )
-        .unwrap();
-        saved.save(&assignment(3, 3)).await.unwrap();
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(3, 3)));
-    }
-
-    #[tokio::test]
-    async fn changes_that_the_whole_assignment_contains_are_skipped_after_a_crash() {
-        let place = Place::new();
-        let mut saved = place.saved(1);
-        saved.save(&assignment(1, 1)).await.unwrap();
-        saved.save(&assignment(2, 2)).await.unwrap();
-        let changes = std::fs::read(changes_in(place.folder.path())).unwrap();
-        saved.save_whole(&assignment(3, 3)).await.unwrap();
-        std::fs::write(changes_in(place.folder.path()), changes).unwrap();
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(3, 3)));
-    }
-
-    #[tokio::test]
-    async fn assignment_of_an_older_release_is_loaded_and_then_replaced() {
-        let place = Place::new();
-        place.saved(1).save(&assignment(1, 1)).await.unwrap();
-        let (new, old) = (
-            whole_in(place.folder.path()),
-            released_in(place.folder.path()),
-        );
-        std::fs::rename(&new, &old).unwrap();
-        let mut saved = place.saved(1);
-        assert_eq!(saved.load().unwrap(), Some(assignment(1, 1)));
-        saved.save(&assignment(2, 2)).await.unwrap();
-        assert!(!old.exists());
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(2, 2)));
-        saved.save(&assignment(3, 3)).await.unwrap();
-        // The older release was installed again for a while.
-        std::fs::copy(&new, &old).unwrap();
-        let mut saved = place.saved(1);
-        assert_eq!(saved.load().unwrap(), Some(assignment(2, 2)));
-        saved.save(&assignment(4, 4)).await.unwrap();
-        assert_eq!(place.saved(1).load().unwrap(), Some(assignment(4, 4)));
-    }
-
-    #[test]
-    fn damaged_assignment_file_is_reported_as_damaged() {
-        let place = Place::new();
-        std::fs::write(whole_in(place.folder.path()), b"nonsense").unwrap();
-        let error = place.saved(1).load().unwrap_err();
-        assert!(error.to_string().contains("damaged"), "{error:#}");
-    }
-}
+mod tests;
