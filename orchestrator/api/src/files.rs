@@ -1,5 +1,7 @@
 //! `/secrets` and `/configs`, which are alike.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -14,7 +16,7 @@ use super::convert::file;
 use super::error::ApiError;
 use super::extract::{JsonBody, Params, Path};
 use super::filters::Filters;
-use super::list::{self, element};
+use super::list;
 use super::turns::Turns;
 use super::version::ClientVersion;
 
@@ -48,8 +50,8 @@ async fn all(
             && filters.any("names", |name| found.spec.name == name)
             && filters.labels("label", &found.spec.labels)
     };
-    let render = move |found: &StoredFile| match fits(found) {
-        true => element(file::render(found)),
+    let render = move |found: &Arc<StoredFile>| match fits(found) {
+        true => api.encoded.files.json(found, file::render).map(Some),
         false => Ok(None),
     };
     list::answer(turns, state.files().cloned().collect(), render).await

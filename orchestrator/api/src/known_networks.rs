@@ -10,7 +10,7 @@ use orchd_node::engine::substitute_name;
 use super::Api;
 
 /// Number of characters of an id that Docker's lists show.
-const SHORT_ID: usize = 12;
+pub const SHORT_ID: usize = 12;
 
 /// What this host knows of the cluster's networks.
 pub struct Known {
@@ -91,22 +91,9 @@ impl Known {
         let Some(state) = &self.state else {
             return true;
         };
-        let by_task = state.tasks().any(|task| {
-            !task.status.state.is_terminal()
-                && task
-                    .attachments
-                    .iter()
-                    .any(|attached| attached.network == network.id)
-        });
-        by_task
-            || state.services().any(|service| {
-                let spec = &service.spec;
-                spec.task
-                    .networks
-                    .iter()
-                    .chain(&spec.networks)
-                    .any(|n| n.target == network.id)
-            })
+        let mut tasks = state.tasks_in(&network.id);
+        let by_task = tasks.any(|task| task.holds_addresses());
+        by_task || state.services_in(Some(&network.id)).next().is_some()
     }
 
     /// The cluster's nodes, on managers.

@@ -12,6 +12,7 @@ mod connections;
 mod container_ports;
 mod containers;
 mod convert;
+mod encoded;
 mod engine_networks;
 mod error;
 mod event_log;
@@ -47,6 +48,7 @@ mod turns;
 mod upstream;
 mod version;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -58,6 +60,7 @@ use orchd_trust::seal::SealError;
 use tokio_util::sync::CancellationToken;
 
 use connections::Limits;
+use encoded::Encoded;
 use error::ApiError;
 use event_log::EventLog;
 use listener::Listener;
@@ -75,6 +78,7 @@ struct Api {
     daemon: Daemon,
     upstream: Upstream,
     events: EventLog,
+    encoded: Arc<Encoded>,
 }
 
 impl Api {
@@ -132,6 +136,7 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
         daemon,
         upstream: upstream.clone(),
         events,
+        encoded: Arc::default(),
     });
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));

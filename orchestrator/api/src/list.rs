@@ -2,7 +2,6 @@
 //! only one piece at a time. So lists need little memory however many clients read them, and other
 //! requests do not wait for a long one.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
@@ -21,17 +20,17 @@ const PIECE: usize = 64 << 10;
 const TURN: Duration = Duration::from_millis(5);
 
 /// An object as JSON; `None` if the list leaves it out.
-pub type Element = Result<Option<Vec<u8>>, serde_json::Error>;
+pub type Element = Result<Option<Bytes>, serde_json::Error>;
 
 /// An element for an object that is in the list.
 pub fn element(shown: impl Serialize) -> Element {
-    serde_json::to_vec(&shown).map(Some)
+    serde_json::to_vec(&shown).map(|json| Some(json.into()))
 }
 
 /// Answers with a JSON array of what `render` returns for each object.
-pub async fn answer<T: Send + Sync + 'static>(
+pub async fn answer<T: Send + 'static>(
     turns: Turns,
-    objects: Vec<Arc<T>>,
+    objects: Vec<T>,
     render: impl Fn(&T) -> Element + Send + 'static,
 ) -> Result<Response, ApiError> {
     let mut list = List {
@@ -67,7 +66,7 @@ pub async fn answer<T: Send + Sync + 'static>(
 
 struct List<T, R> {
     turns: Turns,
-    objects: std::vec::IntoIter<Arc<T>>,
+    objects: std::vec::IntoIter<T>,
     render: R,
     /// The text before the next element.
     next: &'static [u8],
@@ -92,7 +91,7 @@ impl<T, R: Fn(&T) -> Element> List<T, R> {
             };
             if let Some(element) = (self.render)(&object)? {
                 out.extend(self.next);
-                out.extend(element);
+                out.extend_from_slice(&element);
                 self.next = b",";
             }
         }
@@ -107,7 +106,7 @@ mod tests {
     use super::*;
 
     async fn listed(numbers: u32, width: usize) -> (usize, Vec<String>) {
-        let numbers = (0..numbers).map(Arc::new).collect();
+        let numbers = (0..numbers).collect();
         let even = move |number: &u32| match number % 2 {
             0 => element(format!("{number:width$}")),
             _ => Ok(None),

@@ -4,6 +4,7 @@
 //! `orchd` that stands for it. Those are not shown; users see the cluster's.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -29,9 +30,10 @@ use super::error::ApiError;
 use super::extract::{self, Params, Path};
 use super::filters::Filters;
 use super::known_networks::Known;
-use super::proxy;
+use super::turns::Turns;
 use super::upstream::Upstream;
 use super::version::{self, ClientVersion};
+use super::{list, proxy};
 
 /// The minor API version that introduced the `Status` of an inspected network.
 const STATUS: u16 = 52;
@@ -51,9 +53,10 @@ const UNIQUE_NAMES: u16 = 44;
 /// `GET /networks`.
 pub async fn list(
     State(api): State<Api>,
+    turns: Turns,
     client: ClientVersion,
     params: Params,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Response, ApiError> {
     let text = params.text("filters");
     let accepted = ["dangling", "driver", "id", "label", "name", "scope", "type"];
     let filters = Filters::parse(text, &accepted)?;
@@ -66,19 +69,33 @@ pub async fn list(
     };
     let path = proxy::engine_path(&api.upstream, client.0, "/networks").await?;
     let answer = api.upstream.get(&(path + &query)).await?;
-    let mut shown: Vec<_> = answer
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|network| is_engines_own(network))
-        .cloned()
-        .collect();
+    let own = answer.as_array().into_iter().flatten();
+    let own = own.filter(|network| is_engines_own(network)).cloned();
     let known = Known::of(&api);
-    let fitting = known.networks.iter().filter(|network| {
-        fits(&filters, network) && dangling.is_none_or(|wanted| wanted != known.is_used(network))
-    });
-    shown.extend(fitting.map(|network| convert::render(network)));
-    Ok(Json(json!(shown)))
+    let of_cluster = known.networks.iter().cloned().map(Listed::OfCluster);
+    let all = own.map(Listed::OfEngine).chain(of_cluster).collect();
+    let render = move |listed: &Listed| match listed {
+        Listed::OfEngine(shown) => list::element(shown),
+        Listed::OfCluster(network) => {
+            let is_dangling = || !known.is_used(network);
+            match fits(&filters, network) && dangling.is_none_or(|is| is == is_dangling()) {
+                true => api
+                    .encoded
+                    .networks
+                    .json(network, convert::render)
+                    .map(Some),
+                false => Ok(None),
+            }
+        }
+    };
+    list::answer(turns, all, render).await
+}
+
+/// A network in the list.
+enum Listed {
+    /// One of the engine's own, which has passed the filters there.
+    OfEngine(Value),
+    OfCluster(Arc<Network>),
 }
 
 /// `GET /orch/networks/warnings`: networks whose addresses a host also uses outside of the cluster.
@@ -235,7 +252,7 @@ pub async fn remove(
 pub async fn is_borrowed_here(upstream: &Upstream, state: &Store, network: &Network) -> bool {
     let here = containers_here(upstream, network).await;
     let containers = state
-        .tasks()
+        .tasks_in(&network.id)
         .filter_map(|task| task.status.container.as_ref());
     let tasks: BTreeSet<&str> = containers.map(|container| container.id.as_str()).collect();
     let mut here = here.as_object().into_iter().flatten();

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -38,7 +40,7 @@ pub async fn all(
     let filters = parse_filters(params.text("filters"))?;
     let authorities = authorities(&state);
     let nodes = state.nodes().cloned().collect();
-    let show = move |found: &Node| match fits(&filters, found) {
+    let show = move |found: &Arc<Node>| match fits(&filters, found) {
         true => element(render(&state, found, &managers, &authorities)),
         false => Ok(None),
     };

@@ -42,11 +42,9 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<Value>, 
             (find_service(&state, id.as_str())?, Some(task))
         }
     };
-    let is_meant = |task: &&Task| match &only {
-        Some(only) => task.id == only.id,
-        None => task.service() == Some(&service.id),
-    };
-    let tasks = state.tasks().map(AsRef::as_ref).filter(is_meant);
+    let is_meant = |task: &&Task| only.as_ref().is_none_or(|only| task.id == only.id);
+    let tasks = state.tasks_of(Some(&service.id)).map(AsRef::as_ref);
+    let tasks = tasks.filter(is_meant);
     Ok(Json(reasons(&state, &service, tasks.collect())))
 }
 

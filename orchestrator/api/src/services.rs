@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
@@ -17,10 +19,11 @@ use orchd_node::templates;
 use serde_json::{Value, json};
 
 use super::convert::{endpoint, history, mount, network, registry, service, task_spec};
+use super::encoded::{Encoded, with_field};
 use super::error::ApiError;
 use super::extract::{JsonBody, Params, Path};
 use super::filters::Filters;
-use super::list::{self, element};
+use super::list;
 use super::turns::Turns;
 use super::version::ClientVersion;
 use super::{Api, images};
@@ -42,8 +45,8 @@ pub async fn all(
     let with_status = !client.is_before(STATUS) && params.truth("status")?;
     let filters = parse_filters(params.text("filters"))?;
     let services = state.services().cloned().collect();
-    let render = move |found: &Service| match fits(&filters, found) {
-        true => element(show(&state, found, with_status)),
+    let render = move |found: &Arc<Service>| match fits(&filters, found) {
+        true => show(&api.encoded, found, with_status.then_some(&state)).map(Some),
         false => Ok(None),
     };
     list::answer(turns, services, render).await
@@ -201,12 +204,16 @@ fn parse_filters(text: &str) -> Result<Filters, ApiError> {
     Filters::parse(text, &["id", "label", "mode", "name", "runtime"])
 }
 
-fn show(state: &Store, found: &Service, with_status: bool) -> Value {
-    let mut shown = service::render(found);
-    if with_status {
-        shown["ServiceStatus"] = status(state, found);
-    }
-    shown
+/// A service as its list has it; with its status if there is a `state`.
+fn show(
+    encoded: &Encoded,
+    found: &Arc<Service>,
+    state: Option<&Store>,
+) -> Result<Bytes, serde_json::Error> {
+    let shown = encoded.services.json(found, service::render)?;
+    let Some(state) = state else { return Ok(shown) };
+    let status = serde_json::to_vec(&status(state, found))?;
+    Ok(with_field(&shown, "ServiceStatus", &status))
 }
 
 fn fits(filters: &Filters, service: &Service) -> bool {
@@ -226,10 +233,8 @@ fn fits(filters: &Filters, service: &Service) -> bool {
 /// The numbers of running and desired tasks for `docker service ls`, and the latest error of tasks
 /// that should run and do not.
 fn status(state: &Store, service: &Service) -> Value {
-    let tasks = state.tasks().map(AsRef::as_ref);
-    let tasks: Vec<&Task> = tasks
-        .filter(|t: &&Task| t.service() == Some(&service.id))
-        .collect();
+    let tasks = state.tasks_of(Some(&service.id));
+    let tasks: Vec<&Task> = tasks.map(AsRef::as_ref).collect();
     let wanted = tasks.iter().filter(|t| t.is_wanted());
     let running = wanted.clone().filter(|t| t.is_serving()).count();
     let completed = service.job.as_ref().map_or(0, JobRun::completed);
@@ -284,8 +289,10 @@ mod tests {
     fn filtered(state: &Store, filters: &str, with_status: bool) -> Result<Value, ApiError> {
         let filters = parse_filters(filters)?;
         let found = state.services().filter(|found| fits(&filters, found));
-        let shown = found.map(|found| show(state, found, with_status));
-        Ok(shown.collect())
+        let encoded = Encoded::default();
+        let shown = found.map(|found| show(&encoded, found, with_status.then_some(state)));
+        let read = |json: Bytes| serde_json::from_slice::<Value>(&json).unwrap();
+        Ok(shown.map(|json| read(json.unwrap())).collect())
     }
 
     fn names(filters: Value) -> Vec<String> {

@@ -1,5 +1,8 @@
 //! `/tasks`.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -15,7 +18,8 @@ use super::convert::task;
 use super::error::ApiError;
 use super::extract::{Params, Path};
 use super::filters::Filters;
-use super::list::{self, element};
+use super::known_networks::SHORT_ID;
+use super::list;
 use super::turns::Turns;
 
 /// Words that clients may filter the desired state by: all of Docker's task states.
@@ -44,9 +48,9 @@ pub async fn all(
 ) -> Result<Response, ApiError> {
     let state = api.manager()?.state();
     let wanted = Wanted::parse(params.text("filters"), &state)?;
-    let tasks = state.tasks().cloned().collect();
-    let render = move |found: &Task| match wanted.fits(&state, found) {
-        true => element(task::render(found, &state)),
+    let tasks = wanted.candidates(&state);
+    let render = move |found: &Arc<Task>| match wanted.fits(&state, found) {
+        true => task::join(found, &state, &api.encoded).map(Some),
         false => Ok(None),
     };
     list::answer(turns, tasks, render).await
@@ -62,8 +66,8 @@ pub async fn inspect(State(api): State<Api>, Path(id): Path) -> Result<Response,
 /// Filters whose values are resolved against the state.
 struct Wanted {
     filters: Filters,
-    services: Vec<ServiceId>,
-    nodes: Vec<NodeId>,
+    services: BTreeSet<ServiceId>,
+    nodes: BTreeSet<NodeId>,
     up_to_date: Option<bool>,
 }
 
@@ -98,6 +102,28 @@ impl Wanted {
             nodes,
             up_to_date,
         })
+    }
+
+    /// The tasks that may fit, in id order. With a filter for services, nodes or ids, the other
+    /// tasks of the cluster are not looked at.
+    fn candidates(&self, state: &Store) -> Vec<Arc<Task>> {
+        let ids = self.filters.values("id");
+        let mut tasks: Vec<&Arc<Task>> = if !self.services.is_empty() {
+            let services = self.services.iter();
+            services.flat_map(|id| state.tasks_of(Some(id))).collect()
+        } else if !self.nodes.is_empty() {
+            let nodes = self.nodes.iter();
+            nodes.flat_map(|id| state.tasks_on(id)).collect()
+        } else if !ids.is_empty() && ids.iter().all(|id| id.len() >= SHORT_ID) {
+            ids.iter()
+                .flat_map(|id| state.tasks_by_prefix(id))
+                .collect()
+        } else {
+            return state.tasks().cloned().collect();
+        };
+        tasks.sort_by(|a, b| a.id.cmp(&b.id));
+        tasks.dedup_by(|a, b| a.id == b.id);
+        tasks.into_iter().cloned().collect()
     }
 
     fn fits(&self, state: &Store, task: &Task) -> bool {

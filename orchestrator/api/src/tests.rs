@@ -60,6 +60,7 @@ impl Host {
                 daemon,
                 upstream,
                 events: EventLog::default(),
+                encoded: Default::default(),
             }),
             lifecycle,
             _folder: folder,

@@ -167,9 +167,7 @@ pub fn render_services(network: &Network, state: &State) -> Value {
             .vips
             .iter()
             .find(|vip| vip.network == network.id);
-        let tasks = state
-            .tasks()
-            .filter(|task| task.service() == Some(&service.id));
+        let tasks = state.tasks_of(Some(&service.id));
         let tasks: Vec<_> = tasks
             .filter(|task| task.is_serving())
             .filter_map(|task| render_endpoint(network, state, task))

@@ -2,10 +2,14 @@
 //!
 //! A cluster has many, so they are written straight to the answer, without a tree of JSON values.
 
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use ipnet::IpNet;
 use orch_api_types::{GenericResource, Port, TaskSpec};
 use orch_core::objects::service::PublishMode;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
-use orch_core::objects::{Service, SlotId, Task};
+use orch_core::objects::{Network, SlotId, Task};
 use orch_core::store::State;
 use orch_core::task_state::{DesiredState, TaskState};
 use serde::Serialize;
@@ -13,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::scalar::rfc3339;
 use super::{endpoint, generic, network, task_spec};
+use crate::encoded::{Encoded, with_field};
 
 /// A task as Docker shows it.
 #[derive(Debug, Serialize)]
@@ -101,6 +106,41 @@ struct PortStatus {
 
 /// `state` has the task's networks and its service.
 pub fn render<'a>(task: &'a Task, state: &State) -> Shown<'a> {
+    let mut shown = render_alone(task);
+    shown.status.port_status.ports = open_ports(task, state);
+    shown.networks_attachments = render_attachments(task, state);
+    shown
+}
+
+/// The JSON of [`render`], joined from parts that are `encoded` already.
+pub fn join(
+    task: &Arc<Task>,
+    state: &State,
+    encoded: &Encoded,
+) -> Result<Bytes, serde_json::Error> {
+    if !open_ports(task, state).is_empty() {
+        return serde_json::to_vec(&render(task, state)).map(Bytes::from);
+    }
+    let alone = encoded.tasks.json(task, render_alone)?;
+    let mut list = Vec::new();
+    for (network, addresses) in attachments(task, state) {
+        let networks = &encoded.networks_of_tasks;
+        list.push(if list.is_empty() { b'[' } else { b',' });
+        list.extend(br#"{"Network":"#);
+        list.extend(&networks.json(network, network::render_for_task)?[..]);
+        list.extend(br#","Addresses":"#);
+        serde_json::to_writer(&mut list, addresses)?;
+        list.push(b'}');
+    }
+    if list.is_empty() {
+        return Ok(alone);
+    }
+    list.push(b']');
+    Ok(with_field(&alone, "NetworksAttachments", &list))
+}
+
+/// A task without the parts that depend on other objects.
+fn render_alone(task: &Task) -> Shown<'_> {
     let (spec, service_id, slot) = match &task.owner {
         TaskOwner::Service { id, slot, .. } => {
             let spec = Spec::Container(Box::new(task_spec::encode(&task.spec)));
@@ -112,7 +152,6 @@ pub fn render<'a>(task: &'a Task, state: &State) -> Shown<'a> {
         }
         TaskOwner::Attachment { .. } => (attachment(task), None, None),
     };
-    let service = service_id.and_then(|id| state.service(id));
     Shown {
         id: task.id.as_str(),
         version: Index {
@@ -122,14 +161,14 @@ pub fn render<'a>(task: &'a Task, state: &State) -> Shown<'a> {
         updated_at: rfc3339(task.meta.updated_at),
         labels: NoLabels {},
         spec,
-        status: status(task, open_ports(task, service.map(AsRef::as_ref))),
+        status: status(task),
         desired_state: desired(task),
         job_iteration: task.job_iteration().map(|index| Index { index }),
         service_id: service_id.map(|id| id.as_str()),
         slot,
         node_id: task.node.as_ref().map(|node| node.as_str()),
         generic_resources: generic::render(&task.claimed),
-        networks_attachments: render_attachments(task, state),
+        networks_attachments: Vec::new(),
     }
 }
 
@@ -152,7 +191,7 @@ pub fn desired(task: &Task) -> &'static str {
     }
 }
 
-fn status(task: &Task, ports: Vec<Port>) -> Status<'_> {
+fn status(task: &Task) -> Status<'_> {
     let status = &task.status;
     let warning = if status.state == TaskState::Running && status.error.is_empty() {
         &task.warning
@@ -163,7 +202,7 @@ fn status(task: &Task, ports: Vec<Port>) -> Status<'_> {
         timestamp: rfc3339(status.since),
         state: status.state.as_str(),
         message: &status.message,
-        port_status: PortStatus { ports },
+        port_status: PortStatus { ports: Vec::new() },
         err: warning,
         container_status: container_status(status),
     }
@@ -189,9 +228,10 @@ fn container_status(status: &TaskStatus) -> Option<ContainerStatus<'_>> {
 }
 
 /// Ports that this task itself opens on its host: those published in host mode while it runs.
-fn open_ports(task: &Task, service: Option<&Service>) -> Vec<Port> {
-    service
+fn open_ports(task: &Task, state: &State) -> Vec<Port> {
+    task.service()
         .filter(|_| task.status.state == TaskState::Running)
+        .and_then(|id| state.service(id))
         .into_iter()
         .flat_map(|service| &service.endpoint.ports)
         .filter(|port| port.mode == PublishMode::Host)
@@ -199,19 +239,18 @@ fn open_ports(task: &Task, service: Option<&Service>) -> Vec<Port> {
         .collect()
 }
 
+/// The networks of a task that still exist, each with the task's addresses there.
+fn attachments<'a>(
+    task: &'a Task,
+    state: &'a State,
+) -> impl Iterator<Item = (&'a Arc<Network>, &'a [IpNet])> {
+    let all = task.attachments.iter();
+    all.filter_map(|own| Some((state.network(&own.network)?, own.addresses.as_slice())))
+}
+
 fn render_attachments(task: &Task, state: &State) -> Vec<Value> {
-    task.attachments
-        .iter()
-        .filter_map(|attachment| {
-            let network = state.network(&attachment.network)?;
-            let addresses: Vec<_> = attachment
-                .addresses
-                .iter()
-                .map(ToString::to_string)
-                .collect();
-            Some(json!({ "Network": network::render_for_task(network), "Addresses": addresses }))
-        })
-        .collect()
+    let render = |(network, addresses): (&Arc<Network>, &[IpNet])| json!({ "Network": network::render_for_task(network), "Addresses": addresses });
+    attachments(task, state).map(render).collect()
 }
 
 #[cfg(test)]
@@ -219,6 +258,16 @@ mod tests {
     use orch_core::objects::task;
 
     use super::*;
+
+    #[test]
+    fn joined_task_has_the_same_bytes_as_a_rendered_one() {
+        let (state, encoded) = (orchd_cluster::fixtures::state(), Encoded::default());
+        assert!(state.tasks().any(|task| !task.attachments.is_empty()));
+        for task in state.tasks().chain(state.tasks()) {
+            let rendered = serde_json::to_string(&render(task, &state)).unwrap();
+            assert_eq!(join(task, &state, &encoded).unwrap(), rendered);
+        }
+    }
 
     #[test]
     fn failed_task_never_has_the_exit_code_of_success() {

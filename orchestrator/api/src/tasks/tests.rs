@@ -1,7 +1,5 @@
 //! Which tasks are listed, and how they look.
 
-use std::sync::Arc;
-
 use orch_core::ids::TaskId;
 use orch_core::store::{Change, ObjectKey};
 use orchd_cluster::fixtures::{network, state};
@@ -11,7 +9,9 @@ use super::*;
 
 fn filtered<'a>(state: &'a Store, filters: &str) -> Result<Vec<task::Shown<'a>>, ApiError> {
     let wanted = Wanted::parse(filters, state)?;
-    let found = state.tasks().filter(|found| wanted.fits(state, found));
+    let candidates = wanted.candidates(state).into_iter();
+    let found = candidates.filter(|found| wanted.fits(state, found));
+    let found = found.filter_map(|found| state.task(&found.id));
     Ok(found.map(|found| task::render(found, state)).collect())
 }
 
