@@ -1,6 +1,8 @@
 //! Compacts the log on a thread of its own: encoding and writing a large state takes longer than
 //! the other managers wait for a heartbeat.
 
+use std::time::{Duration, Instant};
+
 use orch_core::consensus::Snapshot;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::State;
@@ -11,12 +13,18 @@ use super::growth::{self, Aim, Growth};
 use super::log::{Kept, Log};
 use super::{LogFileError, RaftError, record};
 
+/// Time after which the disk's free space is read again although the log has not grown. Raft takes
+/// several steps for each entry, and reading it in each one would slow down every write.
+const RECHECK: Duration = Duration::from_secs(1);
+
 /// Compacts one member's log when that is due.
 pub(super) struct Compaction {
     log: Log,
     disk: DiskReserve,
     growth: Growth,
     running: Option<Running>,
+    /// The applied index and the time of the last check whether a compaction is due.
+    checked: Option<(u64, Instant)>,
 }
 
 /// A compaction that was begun.
@@ -44,6 +52,7 @@ impl Compaction {
             disk,
             growth: Growth::since(newest.get_metadata().index, newest.data.len()),
             running: None,
+            checked: None,
         }
     }
 
@@ -64,7 +73,12 @@ impl Compaction {
     }
 
     /// Whether the log has to be compacted now, and can be. `wanted`: a follower needs a snapshot.
-    pub fn due(&self, applied: u64, interval: u64, wanted: bool) -> Option<Aim> {
+    pub fn due(&mut self, applied: u64, interval: u64, wanted: bool) -> Option<Aim> {
+        let is_recent = |(index, at): (u64, Instant)| index == applied && at.elapsed() < RECHECK;
+        if !wanted && self.checked.is_some_and(is_recent) {
+            return None;
+        }
+        self.checked = Some((applied, Instant::now()));
         let free = self.disk.free();
         let due = self.growth.due(applied, interval, free);
         let due = due.or(wanted.then_some(Aim::Reuse));
@@ -91,6 +105,7 @@ impl Compaction {
         };
         let outcome = (&mut running.outcome).await;
         let ended = self.running.take();
+        self.checked = None;
         self.log.notice_compaction();
         let Outcome {
             index,

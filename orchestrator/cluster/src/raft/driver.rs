@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::consensus::{
-    Batch, Committed, Effects, EntryId, Group, Input, Leadership, Member, Settings,
-};
+use orch_core::consensus::{Batch, Committed, Effects, Group, Input, Leadership, Member, Settings};
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::{Entropy, State};
@@ -234,8 +232,12 @@ impl<T: Transport> Driver<T> {
         }
         self.reads.finish(self.applied, &self.state);
         self.publish_leadership();
-        if self.applied > before {
-            note(self.progress.clone(), self.member.applied()).await?;
+        // This only writes to a page in memory, which takes less time than waking another thread.
+        // If it fails, the next start takes longer, but nothing is lost.
+        if self.applied > before
+            && let Err(error) = self.progress.note(self.member.applied())
+        {
+            tracing::debug!(%error, "cannot save the applied index");
         }
         Ok(true)
     }
@@ -372,15 +374,6 @@ impl<T: Transport> Driver<T> {
 
 async fn persist(log: Log, batch: Batch) -> Result<(), RaftError> {
     tokio::task::spawn_blocking(move || log.persist(&batch)).await??;
-    Ok(())
-}
-
-/// If this cannot be saved, the next start takes longer, but nothing is lost.
-async fn note(progress: Progress, applied: EntryId) -> Result<(), RaftError> {
-    let noted = tokio::task::spawn_blocking(move || progress.note(applied)).await?;
-    if let Err(error) = noted {
-        tracing::debug!(%error, "cannot save the applied index");
-    }
     Ok(())
 }
 

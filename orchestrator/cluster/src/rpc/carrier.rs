@@ -1,6 +1,7 @@
-//! Carries raft's messages between managers. Each of the others gets two permanent streams with a
-//! connection of their own: entries are large, and heartbeats must not wait for them. Each snapshot
-//! gets its own stream too.
+//! Carries raft's messages between managers. Each of the others gets a permanent stream. Large
+//! entries get a second one with a connection of its own, because heartbeats must not wait for
+//! them. That is closed when it is idle: probes of silent connections are much of an idle leader's
+//! work. Each snapshot gets its own stream too.
 //!
 //! So messages may overtake each other, and may get lost: raft repeats those that matter.
 
@@ -16,6 +17,7 @@ use orch_proto::managers_client::ManagersClient;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Request;
@@ -34,6 +36,10 @@ pub(super) const FROM_ADDRESS: &str = "raft-address";
 const QUEUE: usize = 512;
 /// Bytes of a message in one piece.
 const PIECE: usize = 1 << 20;
+/// Bytes of entries in a message from which on it could delay a heartbeat on a slow network.
+const LARGE: usize = 8 << 10;
+/// Time without entries after which their stream is closed.
+const IDLE: Duration = Duration::from_secs(5);
 /// Time that a snapshot may take.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 /// Pause before a manager that cannot be reached is tried again.
@@ -78,29 +84,39 @@ pub struct Carrier {
     stop: CancellationToken,
 }
 
-/// The messages that share a permanent stream.
+/// The messages that share a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
-    /// Heartbeats, votes and answers.
+    /// Heartbeats, votes and answers; also small entries while there are no large ones.
     Signals,
-    /// Entries, and the commit index after them. They stay in order, because a follower refuses
-    /// what does not follow its last entry.
+    /// Large entries, and all entries and commit indices after them. They stay in order, because a
+    /// follower refuses what does not follow its last entry.
     Entries,
 }
 
 impl Lane {
-    fn of(message: &Message) -> Self {
-        match message.get_msg_type() == MessageType::MsgAppend {
+    /// `is_open` says whether the receiver has a stream for entries at the moment.
+    fn of(message: &Message, is_open: bool) -> Self {
+        let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
+        match message.get_msg_type() == MessageType::MsgAppend && (is_open || bytes >= LARGE) {
             true => Self::Entries,
             false => Self::Signals,
         }
     }
 }
 
-/// A permanent stream to one manager.
+/// A stream to one manager.
 struct PeerStream {
     address: SocketAddr,
     queue: mpsc::Sender<Message>,
+    /// When the last message was queued.
+    used: Instant,
+}
+
+impl PeerStream {
+    fn is_idle(&self) -> bool {
+        self.used.elapsed() >= IDLE && self.queue.capacity() == QUEUE
+    }
 }
 
 impl Carrier {
@@ -123,7 +139,7 @@ impl Carrier {
     }
 
     /// A stream to a manager. A new one if the manager's address has changed.
-    fn line(&mut self, id: u64, lane: Lane, address: SocketAddr) -> &PeerStream {
+    fn line(&mut self, id: u64, lane: Lane, address: SocketAddr) -> &mut PeerStream {
         let key = (id, lane);
         if self.lines.get(&key).is_some_and(|l| l.address != address) {
             self.lines.remove(&key);
@@ -142,7 +158,11 @@ impl Carrier {
                 stop.run_until_cancelled(speaker.run(messages, events))
                     .await
             });
-            PeerStream { address, queue }
+            PeerStream {
+                address,
+                queue,
+                used: Instant::now(),
+            }
         })
     }
 
@@ -173,7 +193,7 @@ impl Carrier {
 
 async fn tell(events: &mpsc::Sender<Input>, event: Input) {
     if events.send(event).await.is_err() {
-        tracing::debug!("news of a message after the manager stopped");
+        tracing::debug!("dropped an event: the manager has stopped");
     }
 }
 
@@ -188,9 +208,12 @@ impl Transport for Carrier {
             self.send_snapshot(message, address);
             return;
         }
-        let lane = Lane::of(&message);
-        let queue = &self.line(to, lane, address).queue;
-        if queue.try_send(message).is_err() {
+        self.lines
+            .retain(|(_, lane), line| *lane == Lane::Signals || !line.is_idle());
+        let lane = Lane::of(&message, self.lines.contains_key(&(to, Lane::Entries)));
+        let line = self.line(to, lane, address);
+        line.used = Instant::now();
+        if line.queue.try_send(message).is_err() {
             tracing::debug!(to, ?lane, "too many messages wait for this manager");
         }
     }
@@ -225,11 +248,14 @@ impl PeerSender {
     /// Sends queued messages until the queue is closed. Connects again whenever necessary.
     async fn run(self, mut messages: mpsc::Receiver<Message>, events: mpsc::Sender<Input>) {
         let mut reachable = true;
-        while !messages.is_closed() {
+        loop {
             let (ended, error) = match self.speak(&mut messages, &mut reachable).await {
                 Ok(()) => (false, "it ended the stream".to_owned()),
                 Err(error) => (is_refused(&error), error.to_string()),
             };
+            if messages.is_closed() {
+                return;
+            }
             if reachable && self.is_reporting() {
                 let (to, address) = (self.to, self.address);
                 tracing::warn!(to, %address, error, "cannot reach a manager; will retry");
@@ -265,7 +291,11 @@ impl PeerSender {
             tokio::select! {
                 ended = &mut call => return Ok(ended.map(drop)?),
                 message = messages.recv() => {
-                    let Some(message) = message else { return Ok(()) };
+                    let Some(message) = message else {
+                        // On a slow network, the last entry may still be on its way.
+                        drop(out);
+                        return Ok(call.await.map(drop)?);
+                    };
                     for piece in split(&message)? {
                         tokio::select! {
                             ended = &mut call => return Ok(ended.map(drop)?),
@@ -342,4 +372,31 @@ fn split(message: &Message) -> Result<Vec<RaftPiece>, RpcError> {
             last: number + 1 == count,
         });
     Ok(pieces.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_core::consensus::Entry;
+
+    use super::*;
+
+    #[test]
+    fn small_entries_share_the_heartbeats_stream_unless_they_follow_large_ones() {
+        let append = |bytes| {
+            let mut message = Message::default();
+            message.set_msg_type(MessageType::MsgAppend);
+            let data = vec![0; bytes].into();
+            message.mut_entries().push(Entry {
+                data,
+                ..Entry::default()
+            });
+            message
+        };
+        assert_eq!(Lane::of(&append(LARGE - 1), false), Lane::Signals);
+        assert_eq!(Lane::of(&append(LARGE), false), Lane::Entries);
+        assert_eq!(Lane::of(&append(1), true), Lane::Entries);
+        let mut heartbeat = Message::default();
+        heartbeat.set_msg_type(MessageType::MsgHeartbeat);
+        assert_eq!(Lane::of(&heartbeat, true), Lane::Signals);
+    }
 }
