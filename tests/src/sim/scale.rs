@@ -5,6 +5,8 @@
 //! once. The only faults are those that a chapter is about, such as the loss of hosts;
 //! [`run`](super::run) covers other faults.
 
+mod chapters;
+pub mod growth;
 mod specs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,19 +16,17 @@ use std::time::{Duration, Instant};
 use orch_core::consensus::Group;
 use orch_core::control::{self, ControlError};
 use orch_core::dispatch::{Publication, SessionReceiver, SessionSender, TaskReport};
-use orch_core::ids::{NodeId, ServiceId, TaskId};
+use orch_core::ids::{NodeId, TaskId};
 use orch_core::lead::{Act, Lead, Moment};
 use orch_core::level::Level;
-use orch_core::objects::node::{Availability, Role};
 use orch_core::objects::task::TaskStatus;
 use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::{Change, Entropy, State, Tx};
-use orch_core::task_state::TaskState;
 use orch_core::time::Timestamp;
 
 use super::dice::Dice;
 use super::host::{Host, Wish};
-use super::intent::{description, founding};
+use super::intent::founding;
 use super::queue::Queue;
 use super::{Violation, ensure};
 
@@ -60,13 +60,15 @@ pub struct Chapter {
     pub what: &'static str,
     /// Real time that the chapter took on this machine, including the work of the simulated hosts.
     pub took: Duration,
-    /// Entries of the log.
+    /// The part of `took` in which the manager decided, applied entries and encoded messages.
+    pub leading: Duration,
+    /// Number of log entries that were committed in the chapter.
     pub entries: u64,
-    /// Messages to nodes.
+    /// Number of messages that the manager sent to nodes in the chapter.
     pub messages: u64,
-    /// Their bytes.
+    /// Total bytes of the messages that the manager sent to nodes in the chapter.
     pub bytes: u64,
-    /// Bytes of the largest one.
+    /// Bytes of the largest message that the manager sent to a node in the chapter.
     pub largest: usize,
 }
 
@@ -75,6 +77,7 @@ impl Chapter {
         Self {
             what,
             took: Duration::ZERO,
+            leading: Duration::ZERO,
             entries: 0,
             messages: 0,
             bytes: 0,
@@ -215,10 +218,12 @@ impl Crowd {
         &mut self,
         decide: impl FnOnce(&mut Tx<'_>) -> Result<T, ControlError>,
     ) -> Result<T, Violation> {
+        let began = Instant::now();
         let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
         let made = decide(&mut tx).map_err(|e| Violation(e.to_string()))?;
         let changes = tx.into_changes();
         self.commit(&changes)?;
+        self.chapter.leading += began.elapsed();
         Ok(made)
     }
 
@@ -279,7 +284,7 @@ impl Crowd {
             active: BTreeSet::from([1]),
             ..Group::default()
         };
-        let now = self.moment();
+        let (now, began) = (self.moment(), Instant::now());
         while let Some(act) = self.lead.next(now, &group, &mut self.entropy) {
             match act {
                 Act::Commit(changes) => self.commit(&changes)?,
@@ -295,6 +300,7 @@ impl Crowd {
                 Act::Reshape(step) => return Err(Violation(format!("{step:?}"))),
             }
         }
+        self.chapter.leading += began.elapsed();
         Ok(())
     }
 
@@ -316,38 +322,53 @@ impl Crowd {
         })
     }
 
+    /// Sends each host the changes of its assignment.
     fn tell(&mut self) -> Result<(), Violation> {
-        let wrong = |e: &dyn std::fmt::Display| Violation(e.to_string());
-        let concerned = self.publication.follow(&self.state);
-        let concerned = concerned.map_err(|e| wrong(&e))?;
+        let began = Instant::now();
+        let concerned = self.publication.follow(&self.state).map_err(wrong)?;
+        self.chapter.leading += began.elapsed();
         for index in 0..self.hosts.len() {
-            let (host, session) = (&mut self.hosts[index], &mut self.sessions[index]);
-            let first = !std::mem::replace(&mut session.begun, true);
-            if !host.reachable() || !(first || concerned.includes(&host.id)) {
-                continue;
+            let host = &self.hosts[index];
+            let first = !std::mem::replace(&mut self.sessions[index].begun, true);
+            if host.reachable() && (first || concerned.includes(&host.id)) {
+                self.tell_host(index)?;
             }
-            let Some(next) = self.publication.assignment(&host.id) else {
-                return Err(Violation(format!("{} is not known", host.id)));
-            };
-            let message = session.told.tell(next.clone(), &self.publication);
-            let Some(message) = message.map_err(|e| wrong(&e))? else {
-                continue;
-            };
-            self.chapter.messages += 1;
-            self.chapter.bytes += message.len() as u64;
-            self.chapter.largest = self.chapter.largest.max(message.len());
-            if let Some(heard) = &mut session.heard {
-                let mut known = None;
-                for piece in message.pieces() {
-                    known = heard.take(piece).map_err(|e| wrong(&e))?;
-                }
-                let same = known.is_some_and(|known| known.same_content(&next));
-                ensure!(same, "{} decoded another assignment than was sent", host.id);
-            }
-            let wishes = host.assign(next);
-            self.grant(index, wishes)?;
         }
         Ok(())
+    }
+
+    fn tell_host(&mut self, index: usize) -> Result<(), Violation> {
+        let (host, session) = (&mut self.hosts[index], &mut self.sessions[index]);
+        let publication = &self.publication;
+        let assignment = || {
+            let unknown = || Violation(format!("{} is not known", host.id));
+            publication.assignment(&host.id).ok_or_else(unknown)
+        };
+        let began = Instant::now();
+        let (next, message) = if session.told.lacks_only_common(&host.id, publication) {
+            (None, session.told.tell_common(publication))
+        } else {
+            let next = assignment()?;
+            (Some(next.clone()), session.told.tell(next, publication))
+        };
+        self.chapter.leading += began.elapsed();
+        let Some(message) = message.map_err(wrong)? else {
+            return Ok(());
+        };
+        self.chapter.messages += 1;
+        self.chapter.bytes += message.len() as u64;
+        self.chapter.largest = self.chapter.largest.max(message.len());
+        if let Some(heard) = &mut session.heard {
+            let mut known = None;
+            for piece in message.pieces() {
+                known = heard.take(piece).map_err(wrong)?;
+            }
+            let sent = assignment()?;
+            let same = known.is_some_and(|known| known.same_content(&sent));
+            ensure!(same, "{} decoded another assignment than was sent", host.id);
+        }
+        let wishes = next.map(|next| host.assign(next));
+        self.grant(index, wishes.unwrap_or_default())
     }
 
     /// Carries out what a host's agent asks for. Engines finish every action at once. Only the
@@ -400,88 +421,10 @@ impl Crowd {
         ensure!(running.is_empty(), "tasks run nowhere: {running:?}");
         Ok(())
     }
+}
 
-    fn join(&mut self, hosts: usize) -> Result<(), Violation> {
-        while self.hosts.len() < hosts {
-            let first = self.hosts.len();
-            let some = first..hosts.min(first + GROUP);
-            let nodes: Vec<NodeId> = some
-                .map(|_| NodeId::from_random(self.dice.bits()))
-                .collect();
-            self.write(|tx| {
-                for (number, node) in nodes.iter().enumerate() {
-                    let address = address(first + number);
-                    control::admit_node(tx, node, Role::Worker, Availability::Active)?;
-                    control::open_session(tx, node, description(address, Level::CURRENT), address)?;
-                }
-                Ok(())
-            })?;
-            nodes.into_iter().for_each(|node| self.add_host(node));
-        }
-        Ok(())
-    }
-
-    fn create(&mut self, tasks: u64) -> Result<(), Violation> {
-        let network = self.write(|tx| control::create_network(tx, specs::network()))?;
-        for number in 0..tasks / REPLICAS {
-            let spec = specs::service(number, REPLICAS, network.clone());
-            self.write(|tx| control::create_service(tx, spec))?;
-        }
-        Ok(())
-    }
-
-    fn end_task(&mut self) -> Result<(), Violation> {
-        let running = |t: &&std::sync::Arc<_>| {
-            let task: &orch_core::objects::Task = t;
-            task.status.state == TaskState::Running
-        };
-        let Some(task) = self.state.tasks().find(running) else {
-            return Err(Violation("no task runs".to_owned()));
-        };
-        let (id, node) = (task.id.clone(), task.node.clone());
-        let index = node.and_then(|node| self.places.get(&node).copied());
-        let index = index.unwrap_or_default();
-        self.hosts[index].exit(&id, 1);
-        let wishes = self.hosts[index].drive(&id);
-        self.grant(index, wishes)
-    }
-
-    fn update(&mut self) -> Result<(), Violation> {
-        let Some(service) = self.state.services().next() else {
-            return Err(Violation("there is no service".to_owned()));
-        };
-        let (id, version): (ServiceId, u64) = (service.id.clone(), service.meta.version);
-        let mut spec = service.spec.clone();
-        spec.task.container.image = "image:2".to_owned();
-        self.write(|tx| control::update_service(tx, &id, version, spec))
-            .map(drop)
-    }
-
-    fn lose(&mut self) -> Result<(), Violation> {
-        let now = self.moment();
-        for index in (1..self.hosts.len()).step_by(LOST) {
-            self.hosts[index].crash();
-            let node = &self.hosts[index].id;
-            self.lead.broken(node, &index.to_string(), now);
-        }
-        Ok(())
-    }
-
-    /// Replaces the leader by a new one, which has not sent any assignment yet. All hosts that were
-    /// not lost connect to it.
-    fn change_leader(&mut self) -> Result<(), Violation> {
-        self.lead = Lead::begin(1, self.state.clone(), TICK, self.moment());
-        self.publication = Publication::default();
-        self.beats = Queue::default();
-        for index in 0..self.hosts.len() {
-            if self.hosts[index].reachable() {
-                self.open(index);
-                let known = self.hosts[index].register();
-                self.grant(index, known.into_iter().map(Wish::Report).collect())?;
-            }
-        }
-        Ok(())
-    }
+fn wrong(error: impl std::fmt::Display) -> Violation {
+    Violation(error.to_string())
 }
 
 /// The underlay address of a host.

@@ -28,12 +28,7 @@ fn run(
     headline: fn(&str) -> Result<String>,
 ) -> Result<Results> {
     let machine = Machine::look(&[])?;
-    let printed = workspace::cargo()
-        .words(&format!(
-            "bench --quiet --package orch-tests --bench {subject}"
-        ))
-        .limit(secs(3600))
-        .ok()?;
+    let printed = output(subject)?;
     Ok(Results {
         subject,
         machine: machine.short(),
@@ -41,6 +36,16 @@ fn run(
         page: format!("# {title}\n\n{}\n{printed}", machine.markdown()),
         others: Vec::new(),
     })
+}
+
+/// Builds and runs a benchmark of the crate `orch-tests`, and returns the text that it prints.
+pub fn output(subject: &str) -> Result<String> {
+    workspace::cargo()
+        .words(&format!(
+            "bench --quiet --package orch-tests --bench {subject}"
+        ))
+        .limit(secs(3600))
+        .ok()
 }
 
 fn dispatch_headline(printed: &str) -> Result<String> {

@@ -5,6 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::statistics::Summary;
@@ -15,8 +17,6 @@ use crate::wait;
 /// Pause between the start of the daemons and `docker swarm init`, whose time is measured. Users,
 /// too, install the daemons some time before they make a swarm.
 const STARTING: Duration = Duration::from_secs(5);
-/// Clock ticks of a process per second (`getconf CLK_TCK`).
-const TICKS: f64 = 100.0;
 /// Command of the containers.
 pub const SLEEP: [&str; 2] = ["sleep", "1000000"];
 /// Time limit of a step. All steps normally take much less time.
@@ -73,33 +73,13 @@ impl Swarm {
 
     /// Makes an overlay network.
     pub(super) fn make_network(&self, name: &str) -> Result<()> {
-        self.make(
-            "/networks/create",
-            &json!({ "Name": name, "Driver": "overlay" }),
-        )
-    }
-
-    /// Creates an object, such as a network, through the leader's API.
-    pub(super) fn make(&self, path: &str, spec: &Value) -> Result<()> {
         let host = self.hosts().first().context("a lab has hosts")?;
-        let (status, words) = self.api(*host).post(path, &spec.to_string())?;
-        ensure!(
-            matches!(status, 200 | 201),
-            "{path} {spec}: {status} {words}"
-        );
-        Ok(())
-    }
-
-    /// Gives a service another label.
-    pub(super) fn relabel(&self, host: Host, name: &str) -> Result<()> {
-        let api = self.api(host);
-        let service = api.want(&format!("/services/{name}"))?;
-        let mut spec = service["Spec"].clone();
-        spec["Labels"] = json!({ "changed": "yes" });
-        let version = &service["Version"]["Index"];
-        let path = format!("/services/{name}/update?version={version}");
-        let (status, words) = api.post(&path, &spec.to_string())?;
-        ensure!(status == 200, "{name}: {status} {words}");
+        let network = json!({ "Name": name, "Driver": "overlay" });
+        let made = self
+            .api(*host)
+            .post("/networks/create", &network.to_string());
+        let (status, words) = made?;
+        ensure!(status == 201, "{name}: {status} {words}");
         Ok(())
     }
 
@@ -111,12 +91,6 @@ impl Swarm {
     /// Starts the killed daemon of a host again.
     pub(super) fn start(&self, host: Host) -> Result<()> {
         lab::start(host, self.daemon)
-    }
-
-    /// Number of objects in a list of the API, such as `/services`.
-    pub(super) fn count(&self, host: Host, path: &str) -> Result<usize> {
-        let list = self.api(host).want(path)?;
-        Ok(list.as_array().map_or(0, Vec::len))
     }
 
     /// Removes a service.
@@ -225,18 +199,12 @@ impl Swarm {
 
     /// Processor time that the daemon of a host has used, in seconds.
     pub(super) fn used(&self, host: Host) -> Result<f64> {
-        let stat = self.proc(host, "stat")?;
-        let after = stat.rsplit(')').next().context("proc(5)")?;
-        let fields: Vec<&str> = after.split_whitespace().collect();
-        let ticks = |index: usize| fields.get(index).and_then(|f| f.parse::<f64>().ok());
-        // User and system time are fields 14 and 15 of the file, and `fields` begins with field 3.
-        ticks(11)
-            .zip(ticks(12))
-            .map(|(user, system)| (user + system) / TICKS)
-            .context("proc(5)")
+        let pid = host.pid(self.daemon).context("the daemon runs")?;
+        let clock = ClockId::pid_cpu_clock_id(outer_pid(host, pid)?)?;
+        Ok(Duration::from(clock.now()?).as_secs_f64())
     }
 
-    /// Memory of the daemon in MB.
+    /// Resident memory (RSS) of the host's orchd, or of its dockerd in a Docker swarm, in MB.
     pub(super) fn memory(&self, host: Host) -> Result<f64> {
         let status = self.proc(host, "status")?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -255,6 +223,22 @@ impl Swarm {
         }
         Ok(Summary::of(times).context("there are lists")?.median)
     }
+}
+
+/// This machine's number for the process that has the number `inner` on a host.
+fn outer_pid(host: Host, inner: u32) -> Result<Pid> {
+    let namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
+    let of_host = namespace(host.first_process()?.try_into()?);
+    let is_it = |pid: &i32| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        // The line has the process's number in each namespace, the innermost one last.
+        let numbers = status.lines().find(|line| line.starts_with("NSpid:"));
+        numbers.is_some_and(|numbers| numbers.ends_with(&format!("\t{inner}")))
+    };
+    let pids = fs::read_dir("/proc")?.flatten();
+    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let found = pids.filter(|pid| namespace(*pid) == of_host).find(is_it);
+    found.map(Pid::from_raw).context("the daemon has ended")
 }
 
 /// Makes a swarm: the first three hosts are managers, the others workers. Returns the seconds that

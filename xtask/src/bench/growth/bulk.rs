@@ -1,0 +1,133 @@
+//! Much data in few objects: long logs and large configs.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use serde_json::json;
+
+use super::client::{Client, ROUNDS, median, service, soon};
+use super::{Metric, Point, metric};
+use crate::bench::swarm::{Kind, Swarm};
+use crate::lab::Daemon;
+use crate::lab::http::Api;
+
+pub const ENGINE_LOG: Metric = metric("log of 200,000 lines, from the task's engine", "s");
+pub const LEADER_LOG: Metric = metric("log of its service, from the leader", "s");
+pub const FOLLOWER_LOG: Metric = metric("log of its service, from a follower", "s");
+pub const BESIDE_ENGINE: Metric = metric("create a service beside ten readers at the engine", "ms");
+pub const BESIDE_READERS: Metric =
+    metric("create a service beside ten readers at the leader", "ms");
+pub const START: Metric = metric("a new task runs", "s");
+pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 1,000 KiB", "s");
+
+const LINES: usize = 200_000;
+const READERS: usize = 10;
+const CONFIGS: u32 = 80;
+/// The largest config has one byte less than 1,000 KiB. Base64 has four letters for three bytes.
+const CONFIG_LETTERS: usize = (1_000 * 1_024 - 1) / 3 * 4;
+
+pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
+    let client = Client::prepare(swarm)?;
+    let mut point = Point::at(1);
+    point.add(START, client.starts()?);
+    logs(swarm, &client, &mut point)?;
+    // This goal compares orchd only with itself.
+    if kind == Kind::Orchd {
+        add_configs(&client)?;
+        point.add(BESIDE_CONFIGS, client.starts()?);
+    }
+    Ok(point)
+}
+
+/// One way to read the log.
+struct Log(Api, String);
+
+impl Log {
+    /// Reads all lines, and returns the seconds.
+    fn read(&self) -> Result<f64> {
+        let began = Instant::now();
+        let log = self.0.text("GET", &self.1, "")?;
+        let seconds = began.elapsed().as_secs_f64();
+        ensure!(
+            log.ends_with(&format!("{LINES}\n")),
+            "{}: the end is missing",
+            self.1
+        );
+        Ok(seconds)
+    }
+
+    /// Fails unless it has each line once.
+    fn check(&self) -> Result<()> {
+        let lines = self.0.text("GET", &self.1, "")?.matches("line ").count();
+        ensure!(lines == LINES, "{}: {lines} of {LINES} lines", self.1);
+        Ok(())
+    }
+}
+
+fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
+    let mut spec = service("talking");
+    let script = format!("seq {LINES} | sed 's/^/line /'; sleep 1000000");
+    spec["TaskTemplate"]["ContainerSpec"]["Command"] = json!(["sh", "-c", script]);
+    let (container, _) = client.start(spec)?;
+    let worker = swarm.hosts().last().context("a lab has hosts")?;
+    let path = format!("/containers/{container}/logs?stdout=1&stderr=1");
+    let at_engine = Log(worker.api(Daemon::Engine), path);
+    soon("the whole log", || at_engine.check())?;
+    // Docker's client asks for the details, which have the ids of task and node.
+    let path = "/services/talking/logs?stdout=1&stderr=1&details=1";
+    let follower = swarm.hosts().iter().find(|host| **host != client.leader);
+    let follower = *follower.context("a lab has hosts")?;
+    let [at_leader, at_follower] =
+        [client.leader, follower].map(|host| Log(swarm.api(host), path.to_owned()));
+    for (metric, log) in [
+        (ENGINE_LOG, &at_engine),
+        (LEADER_LOG, &at_leader),
+        (FOLLOWER_LOG, &at_follower),
+    ] {
+        log.check()?;
+        point.add(metric, median((0..3).map(|_| log.read()))?);
+    }
+    point.add(BESIDE_ENGINE, beside_readers(client, &at_engine)?);
+    point.add(BESIDE_READERS, beside_readers(client, &at_leader)?);
+    Ok(())
+}
+
+/// Median milliseconds to create a service while many clients read a log again and again.
+fn beside_readers(client: &Client, log: &Log) -> Result<f64> {
+    let is_over = AtomicBool::new(false);
+    let read = || -> Result<()> {
+        while !is_over.load(Ordering::Relaxed) {
+            log.read()?;
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let readers: Vec<_> = (0..READERS).map(|_| scope.spawn(read)).collect();
+        let rounds = (0..ROUNDS).map(|round| client.round(&format!("beside{round}")));
+        let created = median(rounds.map(|round| Ok(round?[0])));
+        is_over.store(true, Ordering::Relaxed);
+        for reader in readers {
+            reader.join().map_err(|_| anyhow!("a reader panicked"))??;
+        }
+        created
+    })
+}
+
+/// Starts a task with many large configs on the worker.
+fn add_configs(client: &Client) -> Result<()> {
+    let mut mounts = Vec::new();
+    for number in 0..CONFIGS {
+        let name = format!("large{number}");
+        let data = format!("{number:04}{}", "A".repeat(CONFIG_LETTERS - 4));
+        let config = format!(r#"{{"Name":"{name}","Data":"{data}"}}"#);
+        let (status, answer) = client.api.post("/configs/create", &config)?;
+        ensure!(status == 201, "{name}: {status} {answer}");
+        let file = json!({ "Name": format!("/{name}"), "UID": "0", "GID": "0", "Mode": 0o444 });
+        mounts.push(json!({ "ConfigID": answer["ID"], "ConfigName": name, "File": file }));
+    }
+    let mut spec = service("configured");
+    spec["TaskTemplate"]["ContainerSpec"]["Configs"] = json!(mounts);
+    client.start(spec).map(drop)
+}

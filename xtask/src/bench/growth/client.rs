@@ -1,0 +1,187 @@
+//! The requests whose time the benchmark of growth measures.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{Metric, Point, metric};
+use crate::bench::statistics::Summary;
+use crate::bench::swarm::{LONG, SLEEP, Swarm};
+use crate::interrupt;
+use crate::lab::Host;
+use crate::lab::http::Api;
+
+pub const CREATE: Metric = metric("create a service", "ms");
+pub const UPDATE: Metric = metric("update a service", "ms");
+pub const SCALE: Metric = metric("scale a service", "ms");
+pub const REMOVE: Metric = metric("remove a service", "ms");
+/// The changes of one round, in their order.
+pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
+/// Number of rounds of which the median is taken.
+pub const ROUNDS: u32 = 200;
+
+/// The network of the services that are changed.
+const NETWORK: &str = "changing";
+/// A constraint that no node meets, so that no container starts.
+pub const NOWHERE: &str = "node.labels.none==here";
+
+/// A client of the leader's API.
+pub struct Client {
+    pub leader: Host,
+    pub api: Api,
+}
+
+impl Client {
+    /// Finds the leader.
+    pub fn of(swarm: &Swarm) -> Result<Self> {
+        let managers = swarm.hosts().iter().take(3);
+        let leads = |host: &&Host| {
+            let info = swarm.api(**host).want("/info").unwrap_or_default();
+            let id = info["Swarm"]["NodeID"].as_str().unwrap_or_default();
+            let node = swarm.api(**host).want(&format!("/nodes/{id}"));
+            node.is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
+        };
+        let (leader, _) = soon("a leader", || managers.clone().find(leads).context("none"))?;
+        Ok(Self {
+            leader: *leader,
+            api: swarm.api(*leader),
+        })
+    }
+
+    /// Finds the leader of a new swarm, and creates the network for [`Self::round`].
+    pub fn prepare(swarm: &Swarm) -> Result<Self> {
+        swarm.make_network(NETWORK)?;
+        Self::of(swarm)
+    }
+
+    /// Sends a request that must succeed. Returns the milliseconds until its answer had arrived.
+    pub fn timed(&self, method: &str, path: &str, body: &Value) -> Result<f64> {
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let began = Instant::now();
+        let answer = self.api.text(method, path, &body)?;
+        let took = began.elapsed().as_secs_f64() * 1e3;
+        let status = answer.split(' ').nth(1).unwrap_or_default();
+        ensure!(status.starts_with('2'), "{method} {path}: {answer}");
+        Ok(took)
+    }
+
+    /// Creates an object of a kind, such as `services`. Returns the milliseconds.
+    pub fn create(&self, kind: &str, spec: &Value) -> Result<f64> {
+        self.timed("POST", &format!("/{kind}/create"), spec)
+    }
+
+    /// Removes an object of a kind. Returns the milliseconds.
+    pub fn remove(&self, kind: &str, name: &str) -> Result<f64> {
+        self.timed("DELETE", &format!("/{kind}/{name}"), &Value::Null)
+    }
+
+    /// Creates a service with a virtual address, gives it a label, scales it to one task that
+    /// waits, and removes it. Returns the milliseconds of each of these [`CHANGES`].
+    pub fn round(&self, name: &str) -> Result<[f64; CHANGES.len()]> {
+        let created = self.create("services", &on_network(name))?;
+        let updated = self.update(name, |spec| spec["Labels"] = json!({ "changed": "yes" }))?;
+        let scaled = self.update(name, |spec| {
+            spec["Mode"]["Replicated"]["Replicas"] = json!(1)
+        })?;
+        Ok([created, updated, scaled, self.remove("services", name)?])
+    }
+
+    /// Adds the median time of each of the [`CHANGES`] to a point.
+    pub fn changes(&self, point: &mut Point) -> Result<()> {
+        let rounds = (0..ROUNDS).map(|round| self.round(&format!("changing{round}")));
+        let rounds: Vec<_> = rounds.collect::<Result<_>>()?;
+        for (index, metric) in CHANGES.into_iter().enumerate() {
+            point.add(metric, median(rounds.iter().map(|round| Ok(round[index])))?);
+        }
+        Ok(())
+    }
+
+    /// Returns the milliseconds of the update, without those for reading the spec. Docker Swarm
+    /// refuses an update if it has given the service an address meanwhile; that one does not count.
+    fn update(&self, name: &str, change: impl Fn(&mut Value)) -> Result<f64> {
+        let updated = soon("an update", || {
+            let mut service = self.api.want(&format!("/services/{name}"))?;
+            change(&mut service["Spec"]);
+            let version = &service["Version"]["Index"];
+            let path = format!("/services/{name}/update?version={version}");
+            self.timed("POST", &path, &service["Spec"])
+        });
+        Ok(updated?.0)
+    }
+
+    /// Creates a service with one task on the worker. Returns the id of its container, and the
+    /// seconds until it ran.
+    pub fn start(&self, mut spec: Value) -> Result<(String, f64)> {
+        spec["Mode"]["Replicated"]["Replicas"] = json!(1);
+        spec["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.role==worker"] });
+        let path = tasks_of(spec["Name"].as_str().unwrap_or_default());
+        let created = self.create("services", &spec)? / 1e3;
+        let (container, waited) = soon("a task to run", || {
+            let tasks = self.api.want(&path)?;
+            let mut statuses = tasks.as_array().into_iter().flatten().map(|t| &t["Status"]);
+            let running = statuses.find(|status| status["State"] == "running");
+            let id = running.and_then(|status| status["ContainerStatus"]["ContainerID"].as_str());
+            id.map(str::to_owned).with_context(|| tasks.to_string())
+        })?;
+        Ok((container, created + waited))
+    }
+
+    /// The median of the seconds until a new small task runs on the worker.
+    pub fn starts(&self) -> Result<f64> {
+        median((0..7).map(|_| {
+            let (_, seconds) = self.start(service("starting"))?;
+            self.remove("services", "starting")?;
+            // The next container does not start while this one is removed.
+            thread::sleep(Duration::from_secs(1));
+            Ok(seconds)
+        }))
+    }
+}
+
+/// The spec of a service without tasks. If it gets some, they wait.
+pub fn service(name: &str) -> Value {
+    let container = json!({ "Image": "busybox:1.35", "Command": SLEEP, "StopSignal": "SIGKILL" });
+    json!({
+        "Name": name,
+        "TaskTemplate": { "ContainerSpec": container, "Placement": { "Constraints": [NOWHERE] } },
+        "Mode": { "Replicated": { "Replicas": 0 } },
+    })
+}
+
+/// Like [`service`], on a network. Every host must learn its name and its virtual address.
+pub fn on_network(name: &str) -> Value {
+    let mut spec = service(name);
+    spec["TaskTemplate"]["Networks"] = json!([{ "Target": NETWORK }]);
+    spec
+}
+
+/// The path of the list of a service's tasks.
+pub fn tasks_of(service: &str) -> String {
+    format!("/tasks?filters=%7B%22service%22%3A%7B%22{service}%22%3Atrue%7D%7D")
+}
+
+pub fn median(figures: impl Iterator<Item = Result<f64>>) -> Result<f64> {
+    let figures: Vec<f64> = figures.collect::<Result<_>>()?;
+    Ok(Summary::of(figures).context("nothing was measured")?.median)
+}
+
+/// Repeats an attempt until it succeeds, more often than `wait::until`. Returns its result, and the
+/// seconds until then.
+pub fn soon<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Ok(result) => return Ok((result, began.elapsed().as_secs_f64())),
+            Err(error) if began.elapsed() > LONG || interrupt::raised() => {
+                return Err(error.context(format!("waited for {what}")));
+            }
+            Err(_) => thread::sleep(Duration::from_millis(10)),
+        }
+    }
+}

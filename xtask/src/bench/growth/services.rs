@@ -1,0 +1,208 @@
+//! Changes, lists and restarts beside more and more services, which have no tasks.
+
+use std::net::Ipv4Addr;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::client::{CHANGES, Client, ROUNDS, median, on_network, service, soon};
+use super::{Metric, Point, metric};
+use crate::bench::swarm::Swarm;
+use crate::lab::Host;
+
+pub const PUBLISH: Metric = metric("create a service with a published port", "ms");
+pub const NETWORK: Metric = metric("create a network", "ms");
+const SLOWEST: Metric = metric("slowest creation while the cluster grew", "ms");
+pub const LIST: Metric = metric("list all services", "ms");
+pub const LEADER: Metric = metric("processor of the leader for each change", "ms");
+const FOLLOWER: Metric = metric("processor of a follower for each change", "ms");
+pub const WORKER: Metric = metric("processor of the worker for each change", "ms");
+const SINGLE: Metric = metric(
+    "processor of the worker for a change that comes alone",
+    "ms",
+);
+pub const MEMORY: Metric = metric("memory of the leader", "MB");
+const FOLLOWER_MEMORY: Metric = metric("memory of a follower", "MB");
+const WORKER_MEMORY: Metric = metric("memory of the worker", "MB");
+const START: Metric = metric("a new task runs", "s");
+pub const RESTART: Metric = metric("restart of a manager, until its list is complete", "s");
+const WORKER_RESTART: Metric = metric("restart of the worker, until a new task runs", "s");
+const ELECTION: Metric = metric("the leader is killed, until a write is accepted", "s");
+
+/// Numbers of services at which everything is measured.
+const SIZES: [u32; 4] = [10, 100, 1_000, super::LARGEST];
+/// This number of services shares one network, one secret and one config. Two of these services
+/// publish a port.
+const GROUP: u32 = 10;
+/// The first published port. The ports that the cluster chooses are searched from there on.
+const FIRST_PORT: u32 = 30_000;
+/// Prefix length of the groups' subnets. With it, each network has enough addresses for its
+/// services, and all networks fit into the default address pool.
+const PREFIX: u32 = 26;
+/// Time for the hosts to finish the work that follows from changes.
+const SETTLING: Duration = Duration::from_secs(1);
+/// Pause between changes that come alone. Managers send hosts those within 20 ms together.
+const APART: Duration = Duration::from_millis(25);
+
+pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
+    let mut client = Client::prepare(swarm)?;
+    let mut points: Vec<Point> = Vec::new();
+    for size in SIZES.into_iter().filter(|size| *size <= largest) {
+        let mut slowest = 0.0_f64;
+        for number in points.last().map_or(0, |last| last.size)..size {
+            slowest = slowest.max(add_service(&client, number)?);
+        }
+        thread::sleep(SETTLING);
+        let mut point = Point::at(size);
+        let mut managers = swarm.hosts().iter().copied();
+        let follower = managers.find(|host| *host != client.leader);
+        let worker = swarm.hosts().last().copied();
+        let (follower, worker) = follower.zip(worker).context("a lab has hosts")?;
+        let hosts = [client.leader, follower, worker];
+        changes(swarm, &client, hosts, &mut point)?;
+        point.add(SLOWEST, slowest);
+        point.add(LIST, swarm.list(client.leader, "/services", 21)?);
+        for (metric, host) in [MEMORY, FOLLOWER_MEMORY, WORKER_MEMORY]
+            .into_iter()
+            .zip(hosts)
+        {
+            point.add(metric, swarm.memory(host)?);
+        }
+        point.add(START, client.starts()?);
+        point.add(RESTART, restart_manager(swarm, follower, size)?);
+        point.add(WORKER_RESTART, restart_worker(swarm, &client, worker)?);
+        point.add(
+            ELECTION,
+            replace_leader(swarm, client.leader, follower, size)?,
+        );
+        client = Client::of(swarm)?;
+        points.push(point);
+    }
+    Ok(points)
+}
+
+/// Creates the service with this number, and returns the milliseconds. Before the first service of
+/// each group, creates the network, secret and config that the group shares.
+fn add_service(client: &Client, number: u32) -> Result<f64> {
+    let group = number / GROUP;
+    if number.is_multiple_of(GROUP) {
+        let first = Ipv4Addr::new(10, 128, 0, 0).to_bits() + (group << (32 - PREFIX));
+        let subnet = format!("{}/{PREFIX}", Ipv4Addr::from(first));
+        let network = json!({
+            "Name": format!("n{group}"), "Driver": "overlay",
+            "IPAM": { "Config": [{ "Subnet": subnet }] },
+        });
+        client.create("networks", &network)?;
+        for kind in ["secrets", "configs"] {
+            let file = json!({ "Name": format!("{kind}{group}"), "Data": "Y29udGVudA==" });
+            client.create(kind, &file)?;
+        }
+    }
+    let mut spec = service(&format!("service{number}"));
+    spec["TaskTemplate"]["Networks"] = json!([{ "Target": format!("n{group}") }]);
+    if number % GROUP < 2 {
+        let port = FIRST_PORT + group * 2 + number % GROUP;
+        spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": port }] });
+    }
+    client.create("services", &spec)
+}
+
+/// Measures the time of changes, and their cost on the leader, a follower and the worker.
+fn changes(swarm: &Swarm, client: &Client, hosts: [Host; 3], point: &mut Point) -> Result<()> {
+    let used = processor(swarm, hosts, || client.changes(point))?;
+    let count = f64::from(ROUNDS) * CHANGES.len() as f64;
+    let publish = |number| {
+        let name = format!("published{number}");
+        let mut spec = on_network(&name);
+        spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
+        let created = client.create("services", &spec)?;
+        client.remove("services", &name).map(|_| created)
+    };
+    point.add(PUBLISH, median((0..ROUNDS).map(publish))?);
+    let network = |number| {
+        let name = format!("more{number}");
+        let created = client.create("networks", &json!({ "Name": name, "Driver": "overlay" }))?;
+        client.remove("networks", &name).map(|_| created)
+    };
+    point.add(NETWORK, median((0..ROUNDS).map(network))?);
+    for (metric, used) in [LEADER, FOLLOWER, WORKER].into_iter().zip(used) {
+        point.add(metric, used / count);
+    }
+    const PAIRS: u32 = 40;
+    let [.., used] = processor(swarm, hosts, || {
+        (0..PAIRS).try_for_each(|_| {
+            thread::sleep(APART);
+            client.create("services", &on_network("alone"))?;
+            thread::sleep(APART);
+            client.remove("services", "alone").map(drop)
+        })
+    })?;
+    point.add(SINGLE, used / f64::from(2 * PAIRS));
+    Ok(())
+}
+
+/// Milliseconds of processor time that the daemons of hosts use for some work and what follows from
+/// it.
+fn processor(
+    swarm: &Swarm,
+    hosts: [Host; 3],
+    work: impl FnOnce() -> Result<()>,
+) -> Result<[f64; 3]> {
+    let mut used = [0.0; 3];
+    thread::sleep(SETTLING);
+    for (used, host) in used.iter_mut().zip(hosts) {
+        *used -= swarm.used(host)? * 1e3;
+    }
+    work()?;
+    thread::sleep(SETTLING);
+    for (used, host) in used.iter_mut().zip(hosts) {
+        *used += swarm.used(host)? * 1e3;
+    }
+    Ok(used)
+}
+
+/// Seconds until a manager that was killed lists all services again.
+fn restart_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
+    swarm.kill(manager)?;
+    start_manager(swarm, manager, services)
+}
+
+fn start_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
+    let began = Instant::now();
+    swarm.start(manager)?;
+    let (answered, _) = soon("a complete list", || {
+        let list = swarm.api(manager).text("GET", "/services", "")?;
+        let answered = began.elapsed();
+        let listed = list.matches(r#""Name":"service"#).count();
+        ensure!(listed == services as usize, "{listed} of {services}");
+        Ok(answered)
+    })?;
+    Ok(answered.as_secs_f64())
+}
+
+/// Seconds until a worker that was killed runs a new task.
+fn restart_worker(swarm: &Swarm, client: &Client, worker: Host) -> Result<f64> {
+    swarm.kill(worker)?;
+    let began = Instant::now();
+    swarm.start(worker)?;
+    client.start(service("restarted"))?;
+    let seconds = began.elapsed().as_secs_f64();
+    client.remove("services", "restarted").map(|_| seconds)
+}
+
+/// Seconds until a follower accepts a write after the leader was killed. Then starts the old leader
+/// again.
+fn replace_leader(swarm: &Swarm, leader: Host, follower: Host, services: u32) -> Result<f64> {
+    swarm.kill(leader)?;
+    let (api, spec) = (swarm.api(follower), service("elected").to_string());
+    let ((), seconds) = soon("a write", || {
+        // After an attempt without an answer, the service may exist.
+        let (status, words) = api.post("/services/create", &spec)?;
+        ensure!(matches!(status, 201 | 409), "{status} {words}");
+        Ok(())
+    })?;
+    swarm.remove(follower, "elected")?;
+    start_manager(swarm, leader, services).map(|_| seconds)
+}
