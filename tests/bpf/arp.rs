@@ -1,4 +1,6 @@
-//! ARP requests of tasks. The BPF programs answer them with the gateway's link-layer address.
+//! Tests ARP requests of tasks. The BPF programs answer with the gateway's link-layer address if a
+//! task asks for an address in a subnet of its network. A request for the task's own address gets
+//! no answer, because the task may be checking whether that address is already in use.
 
 use std::net::Ipv4Addr;
 

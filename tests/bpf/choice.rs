@@ -134,8 +134,8 @@ fn affinity_ends_when_its_time_is_over_or_its_backend_is_gone() {
     let (by_table, _) = BACKENDS[entry % BACKENDS.len()];
     let (other, _) = BACKENDS[(entry + 1) % BACKENDS.len()];
     let gone = Ipv4Addr::new(10, 0, 10, 77);
-    // How long affinity lasts. Must be less than the machine's uptime: `now` counts from the start
-    // of the machine, and `now - age` must not be negative.
+    // How many seconds affinity lasts. Must be less than the machine's uptime: `now` counts from
+    // the start of the machine, and `now - age` must not be negative.
     const SECONDS: u32 = 2;
     for (last, age, expected) in [
         (other, SECONDS, other),

@@ -61,18 +61,19 @@ impl Addresses {
     }
 }
 
-/// The type of a packet.
+/// The protocol of a packet, and its kind of message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carries {
     /// The first TCP segment of a connection.
     Syn,
     /// The answer to a SYN.
     SynAck,
-    /// Any later segment.
+    /// A TCP segment after the handshake, with only the flag ACK.
     Segment,
     /// A UDP datagram.
     Udp,
-    /// A UDP datagram without a checksum, which only IPv4 allows.
+    /// A UDP datagram without a checksum. Only IPv4 allows that, so between IPv6 addresses the
+    /// datagram is built with a checksum.
     UdpUnchecked,
     /// An ICMP echo request. ICMP has no ports, so its identifier is kept as the sender's port.
     EchoRequest,
@@ -89,11 +90,12 @@ pub struct Datagram {
     pub from: SocketAddr,
     /// The receiver.
     pub to: SocketAddr,
-    /// The type of the packet.
+    /// The packet's protocol and kind of message, such as a TCP SYN or an echo request.
     pub carries: Carries,
-    /// Its payload.
+    /// The bytes after the transport header. With SCTP, they are the content of the chunk.
     pub payload: Vec<u8>,
-    /// Identification of its fragments.
+    /// The identification in the IPv4 header, or in IPv6's fragment header. All fragments of the
+    /// packet have the same one.
     pub id: u16,
     /// The hop limit: the number of routers that the packet may still pass.
     pub hops: u8,

@@ -39,7 +39,7 @@ fn query(name: &str, kind: u16) -> Vec<u8> {
     message
 }
 
-/// The answer to [`query`].
+/// The DNS message that answers [`query`], with one record for each of `addresses`, in their order.
 fn answer(name: &str, kind: u16, addresses: &[IpAddr]) -> Vec<u8> {
     let count = u8::try_from(addresses.len()).unwrap();
     let mut message = vec![0xbe, 0xef, 0x85, 0x80, 0, 1, 0, count, 0, 0, 0, 0];

@@ -18,7 +18,8 @@ const CLIENT_SIDE: (Ipv4Addr, u16) = (CLIENT, 40000);
 const TO_HOST: Link = Link(HOST_MAC, GATEWAY_MAC);
 const FROM_HOST: Link = Link(HOST_MAC, HOST_MAC);
 
-/// The source port that the programs gave to the flow of a task. There must be only one such flow.
+/// The source port (or ping identifier) of a task's flow after translation. Takes the first flow of
+/// the network [`VNI`] that it finds, so the test must have opened only one.
 pub fn translated_port(world: &World) -> u16 {
     let flows = world.flows();
     let (_, flow) = flows
@@ -122,13 +123,14 @@ fn tasks_of_an_internal_network_cannot_send_packets_to_the_host_or_outside() {
         let frame = syn(FROM_CLIENT, CLIENT_SIDE, (to, 443));
         world.assert_drop("task_ingress", &frame, DropReason::InternalNetwork);
     }
-    // DNS queries for names outside the cluster are refused, too. A task could hide data in such a
-    // name, and so send it out.
+    // In an internal network, the gateway answers DNS queries for names outside the cluster with
+    // "port unreachable". A task could hide data in such a name, and so send it out.
     let question = udp(FROM_CLIENT, CLIENT_SIDE, (GATEWAY, 53), b"secret.example?");
     let refused = world.run("task_ingress", &question);
     assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &question, 3)));
-    // Queries to port 1053 are not refused. orchd passes them on to Docker Engine's own resolver,
-    // which knows whether it may ask name servers outside.
+    // Even in an internal network, queries to port 1053 of the gateway reach orchd's name server.
+    // orchd passes them on to Docker Engine's own resolver, which knows whether it may ask name
+    // servers outside.
     let led = udp(FROM_CLIENT, CLIENT_SIDE, (GATEWAY, 1053), b"other.example?");
     let (verdict, frame) = world.run("task_ingress", &led);
     let port = translated_port(&world);

@@ -40,7 +40,8 @@ fn now(world: &World) -> u32 {
     seen.max().expect("a flow that was just opened")
 }
 
-/// The time `seconds` before `now`, on the programs' clock, which starts when the machine boots.
+/// The time `seconds` before `now`, in seconds on the programs' clock. That clock starts when the
+/// machine boots, so this panics if the machine has been up for less than `seconds`.
 fn before(now: u32, seconds: u32) -> u32 {
     let earlier = now.checked_sub(seconds);
     earlier.expect("a machine that has been up for two minutes")
@@ -306,7 +307,8 @@ const FROM_OUTSIDE: Link = Link([2; 6], [4; 6]);
 const CONNECTION: ((Ipv4Addr, u16), (Ipv4Addr, u16)) = ((OUTSIDE, 50000), (NODE, 8080));
 const TASK_SIDE: (Ipv4Addr, u16) = (CLIENT, 80);
 
-/// Both keys of the connection.
+/// The keys of both flows of [`CONNECTION`]: first that of the client's packets, then that of the
+/// task's answers.
 fn connection() -> [FlowKey; 2] {
     let (from, to) = CONNECTION;
     [key(Vni::HOST, 6, from, to), key(VNI, 6, TASK_SIDE, from)]

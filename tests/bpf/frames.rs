@@ -17,9 +17,9 @@ pub struct Link(pub [u8; 6], pub [u8; 6]);
 /// Link-layer addresses of frames that the client's container sends. All of them go to the gateway,
 /// which is the container's only neighbour.
 pub const FROM_CLIENT: Link = Link(GATEWAY_MAC, CLIENT_MAC);
-/// An answer to the client.
+/// Link-layer addresses of frames that the programs deliver to the client's container.
 pub const TO_CLIENT: Link = Link(CLIENT_MAC, GATEWAY_MAC);
-/// Link-layer addresses of frames that a program sends to another host through the tunnel.
+/// Link-layer addresses of the inner frame that a program sends to another host through the tunnel.
 pub const TUNNEL: Link = Link(GATEWAY_MAC, GATEWAY_MAC);
 
 /// Link-layer addresses of frames from the other host's network card to the one of this host.

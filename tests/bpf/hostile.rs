@@ -150,7 +150,8 @@ fn with_extensions(frame: &[u8]) -> Vec<u8> {
     changed
 }
 
-/// Corrects the length in the IP header of a frame whose end was cut off.
+/// A copy of a frame whose end was cut off, with the length field of its IP header set to the
+/// length that is left. The IPv4 header's checksum is not adapted.
 fn shortened(frame: &[u8]) -> Vec<u8> {
     let mut frame = frame.to_vec();
     let (at, before) = if frame[12..14] == [0x08, 0x00] {

@@ -25,16 +25,16 @@ const CLIENT_SIDE: Side = (CLIENT, 40000);
 const OUTSIDE_SIDE: Side = (OUTSIDE, 50000);
 const NODE_SIDE: Side = (NODE, 8080);
 const VIP_SIDE: Side = (VIP, 6379);
-/// "Port unreachable".
+/// Type, code and next four bytes of the ICMP error "port unreachable".
 const PORT: (u8, u8, [u8; 4]) = (3, 3, [0; 4]);
 /// Type, code and next four bytes of the ICMP error "fragmentation needed", with an MTU of 1400.
 const TOO_BIG: (u8, u8, [u8; 4]) = (3, 4, [0, 0, 0x05, 0x78]);
-/// "Time exceeded".
+/// Type, code and next four bytes of the ICMP error "time exceeded".
 const EXPIRED: (u8, u8, [u8; 4]) = (11, 0, [0; 4]);
 
 type BuildUdp = fn(Link, Side, Side, &[u8]) -> Vec<u8>;
 
-/// The packet in a frame.
+/// The IP packet in a frame: all bytes after the Ethernet header.
 fn packet(frame: &[u8]) -> &[u8] {
     &frame[14..]
 }
@@ -112,8 +112,8 @@ fn client_gets_a_backends_port_unreachable_from_the_virtual_address() {
     }
 }
 
-/// A world whose published UDP port 8080 leads to port 80 of [`CLIENT`]. Also returns the frame of
-/// a datagram that an outside client has sent there.
+/// A world whose published UDP port 8080 leads to port 80 of [`CLIENT`], and has a flow for one
+/// datagram of an outside client. Also returns that datagram's frame, as the client sent it.
 fn asked_from_outside() -> (World, Vec<u8>) {
     let mut world = World::new();
     let port = FrontendKey::published(true, 17, Be16::new(8080));
@@ -182,7 +182,8 @@ fn icmp_errors_that_match_no_flow_of_a_task_pass_to_the_host_unchanged() {
     redirect.0 = 5;
     for error in [
         // In this order: an error about the host's own packet, one about a later fragment, one that
-        // quotes too little, and a message that is not an error.
+        // quotes too little, and an ICMP redirect, which does not count as an error. Each passes to
+        // the host unchanged.
         unreachable(FROM_OUTSIDE, &own, 3),
         unreachable(FROM_OUTSIDE, &fragment, 3),
         icmp_error(FROM_OUTSIDE, OUTSIDE, NODE, PORT, &packet(&sent)[..27]),

@@ -14,7 +14,8 @@ const CLIENT_SIDE: (Ipv4Addr, u16) = (CLIENT, 40000);
 /// as its sequence number.
 const EXPECTED: u32 = 5001;
 
-/// Removes a task from the maps, as orchd does when the task's host is lost.
+/// Removes the task [`REMOTE`] from the map `ENDPOINTS`, as orchd does when the task's host is
+/// lost.
 fn lose_task(world: &mut World) {
     let address = REMOTE.into();
     world.delete::<_, Endpoint>("ENDPOINTS", EndpointKey { vni: VNI, address });

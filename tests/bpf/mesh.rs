@@ -193,7 +193,8 @@ fn a_task_reaches_published_ports_of_its_own_host() {
     world.serve(published(8080), 1, &[(LOCAL, Some(80))]);
     let frame = syn(FROM_CLIENT, (CLIENT, 40000), NODE_SIDE);
     let (verdict, forwarded) = world.run("task_ingress", &frame);
-    // The programs replace the client's address by the host's, and keep the client's port.
+    // The task connects to a published port of its own host. The backend sees the host's address in
+    // place of that task's, but the task's own source port.
     let source = (NODE, 40000);
     assert_eq!(
         (verdict, forwarded),

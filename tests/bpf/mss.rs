@@ -53,8 +53,8 @@ fn clients_mss_is_lowered_towards_a_task_of_another_host() {
         let [high, low] = most(&at);
         let mut world = world(&at, at.remote);
         for (options, expected) in [
-            // The programs lower the maximum segment size in the options that Linux sends, at an
-            // odd offset, and after many other options.
+            // Three cases in which the programs lower the maximum segment size: in the options that
+            // Linux sends, at an odd offset, and after many other options.
             (
                 vec![
                     2, 4, 5, 180, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7,
@@ -103,7 +103,8 @@ fn mss_of_a_remote_tasks_syn_ack_is_lowered_where_it_leaves_the_tunnel() {
         let asked = syn(FROM_OUTSIDE, client, node, false, &[2, 4, 5, 180]);
         assert_eq!(world.run("uplink_ingress", &asked).0, REDIRECT);
         // Lets the client's container send the remote task's answer, because a test run has no
-        // tunnel. With `vxlan_ifindex` 1, the programs take this answer for one from the tunnel.
+        // tunnel. With `vxlan_ifindex` 1, the programs take this answer for one from the tunnel,
+        // and lower its maximum segment size. With 1001, they leave the size unchanged.
         world.also_has(VNI, at.remote);
         for (vxlan_ifindex, expected) in [(1, [high, low]), (1001, [0x22, 0xce])] {
             world.change_config(|config| config.vxlan_ifindex = vxlan_ifindex);

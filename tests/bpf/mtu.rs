@@ -12,7 +12,7 @@ const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
 const TO_OUTSIDE: Link = Link(FROM_OUTSIDE.1, FROM_OUTSIDE.0);
 
-/// A UDP packet of `len` bytes, headers included.
+/// A UDP packet of `len` bytes, with its IP and UDP headers, but without an Ethernet header.
 fn packet(
     at: &Addresses,
     from: std::net::IpAddr,
@@ -23,7 +23,8 @@ fn packet(
     Datagram::new((from, 40000), to, Carries::Udp, &vec![7; len - headers])
 }
 
-/// The ICMP error that the sender of the frame `refused` gets. It names the tunnel's MTU.
+/// Builds the ICMP error "fragmentation needed" (in IPv6: "packet too big") that the sender of the
+/// frame `refused` gets. It names the tunnel's MTU. `sides` are the error's source and destination.
 fn told(
     at: &Addresses,
     link: Link,
@@ -170,8 +171,8 @@ fn path_mtu_of_the_hosts_route_limits_packets_to_outside() {
     let size = 1300_u32.to_be_bytes();
     let expected = icmp_error(TO_CLIENT, at.outside, at.client, (3, 4, size), quoted);
     assert_eq!(refused, (REDIRECT, expected));
-    // The route to `OUTSIDE` alone has priority over the one to its range, and has no limit of its
-    // own.
+    // Adds a route to `OUTSIDE` alone, without a size limit (0). It has priority over the route to
+    // the whole range, so the packet that was too big now passes.
     world.limit(OUTSIDE, 32, 0);
     let (sent, frame) = send(&mut world, 1301);
     assert_eq!((sent.0, sent.1.len()), (REDIRECT, frame.len()));
@@ -192,7 +193,8 @@ fn packet_too_big_for_outside_leaves_in_fragments_if_it_may_be_fragmented() {
             let to = (at.outside, port);
             let mut asked = Datagram::new((at.client, 5060), to, carries, &vec![7; len - 28]);
             asked.id = 0x1234;
-            // In one piece, but without "don't fragment".
+            // Builds one frame with the whole packet, but without the flag "don't fragment": the
+            // fragment size of 4000 bytes is larger than the packet.
             let whole = asked.fragments(FROM_CLIENT, 4000).remove(0);
             let (verdict, last) = world.run("task_ingress", &whole);
             assert_eq!(verdict, REDIRECT, "{carries:?} {len}");

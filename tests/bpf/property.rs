@@ -24,7 +24,7 @@ const CROSSING_PORT: u16 = 8081;
 const TARGET_PORT: u16 = 80;
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
 const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
-/// Number of random lists to test. Each has up to eleven conversations.
+/// Number of random test cases. Each is a list of one to eleven conversations.
 const CASES: u32 = 60;
 
 /// The kinds of client and of destination that a conversation has.
@@ -84,15 +84,16 @@ fn conversations() -> impl Strategy<Value = Vec<Conversation>> {
         |(way, protocol, (family, port), fragment, question, answer)| Conversation {
             family,
             way: match (way, protocol) {
-                // Pings always go to a server outside. Pings to a service or to the host would not
-                // reach a task.
+                // A conversation of pings always goes to a server outside, whichever way was drawn.
+                // Pings to a service or to the host would not reach a task.
                 (_, Protocol::Echo) => Way::Egress,
                 (Way::Crossing, Protocol::UdpUnchecked | Protocol::Sctp) => Way::Published,
                 _ => way,
             },
             protocol,
             port,
-            // The programs do not translate fragments between IPv6 and IPv4.
+            // Conversations between IPv6 and IPv4 are sent whole, because the programs do not
+            // translate fragments between these families.
             fragment: fragment.filter(|_| way != Way::Crossing),
             question,
             answer,
@@ -113,7 +114,7 @@ impl Conversation {
         Addresses::BOTH[self.family]
     }
 
-    /// The client's view.
+    /// The addresses and ports of client and server, as the client sees them.
     fn asked(&self) -> Sides {
         let at = self.addresses();
         match self.way {
@@ -233,7 +234,7 @@ impl Conversation {
     }
 }
 
-/// All flows so far.
+/// The addresses and ports of all conversations so far, as their clients and servers see them.
 #[derive(Default)]
 struct Model {
     /// For each conversation, the addresses and ports that the server sees. The key is the

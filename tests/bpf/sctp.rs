@@ -118,7 +118,7 @@ fn sctp_fragments_are_translated_only_if_their_ports_stay_the_same() {
             assert_eq!(world.run("task_ingress", fragment), (REDIRECT, expected));
         }
         // This packet would get another port, and so another checksum. The programs cannot compute
-        // the checksum, because the first fragment has only a part of the packet.
+        // the checksum from the first fragment alone, so they drop the fragment.
         let changed = question.between((at.outside, 50000), (at.node, 8080));
         let first = &changed.fragments(FROM_OUTSIDE, 48)[0];
         world.assert_drop("uplink_ingress", first, DropReason::RewriteFailed);

@@ -106,8 +106,8 @@ fn two_tasks_cannot_take_all_source_ports_towards_an_outside_server() {
         let taken = (32_768..=60_999).filter(|port| connect(heavy, *port));
         assert!(taken.count() > 15_000);
     }
-    // The programs only try some ports at random, so one connection in a few thousand may find
-    // none.
+    // The programs only try some ports at random, so one connection in a few thousand may find no
+    // free port. The test therefore accepts that a few of the third task's connections fail.
     let connected = (40_000..40_000 + TRIES).filter(|port| connect(LIGHT, *port));
     assert!(connected.count() > usize::from(TRIES) * 19 / 20);
 }

@@ -10,15 +10,16 @@ use aya_obj::generated::bpf_insn;
 
 use crate::world::object;
 
-/// `MAX_BPF_STACK`.
+/// The bytes of stack that the kernel allows for a whole chain of calls (`MAX_BPF_STACK`).
 const STACK: i32 = 512;
-/// `BPF_PSEUDO_CALL`.
+/// The value in the source register field of a call instruction that calls another function of the
+/// program, not a helper of the kernel (`BPF_PSEUDO_CALL`).
 const CALL_OF_FUNCTION: u8 = 1;
 /// The register that points to the end of the current function's stack frame.
 const FRAME: u8 = 10;
 
-/// How many bytes of stack a function uses, and which functions it calls. These are named by the
-/// index of their first instruction.
+/// How many bytes of stack a function itself uses, and which functions it calls. `calls` has the
+/// index of the first instruction of each called function.
 #[derive(Debug, Default)]
 struct Function {
     bytes: i32,

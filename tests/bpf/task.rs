@@ -164,8 +164,8 @@ fn packet_with_a_source_address_of_the_tasks_other_network_belongs_to_that_netwo
     let mut world = World::new();
     let (other, address) = (Vni::new(4099), Ipv4Addr::new(10, 0, 30, 7));
     world.also_has(other, address);
-    // The source address puts the packet into the network 4099. `LOCAL` has no address there, so
-    // the packet does not reach it.
+    // The source address puts the packet into the network 4099, not into that of `LOCAL`. The maps
+    // do not describe the network 4099, so the packet is dropped.
     let frame = ping(FROM_CLIENT, address, LOCAL, 1);
     world.assert_drop("task_ingress", &frame, DropReason::UnknownNetwork);
 }

@@ -48,7 +48,8 @@ const LOCAL_PAIR_V6: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x101),
     Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x102),
 ];
-/// Two published ports, each of which leads to the other one.
+/// Two published ports, each of which is the other's backend. So the program can translate the same
+/// packet again and again.
 const PORT_PAIR: [u16; 2] = [8080, 8081];
 /// The name of the path with the least work, which serves to measure the overhead of a cold run.
 const CHEAPEST: &str = "uplink: not ours";
@@ -238,14 +239,14 @@ fn endpoint(world: &mut World, address: impl Into<IpAddr>, node: Ipv4Addr, ifind
     world.set("ENDPOINTS", key, endpoint);
 }
 
-/// Mean time of many runs in a row with one packet. Each run gets the packet as the previous one
-/// left it.
+/// Mean time in nanoseconds of [`WARM`] runs in a row with one packet. Each run gets the packet as
+/// the previous one left it.
 fn warm(world: &mut World, path: &Path) -> f64 {
     time(world, path, 0, WARM)
 }
 
-/// Median time of single runs, each with its own packet. The packets get the numbers from `first`
-/// on, which no earlier packet may have had.
+/// Median time in nanoseconds of [`COLD`] single runs, each with its own packet. The packets get
+/// the numbers from `first` on, which no earlier packet of this path may have had.
 fn cold(world: &mut World, path: &Path, first: u16) -> f64 {
     let mut times: Vec<f64> = (first..first + COLD)
         .map(|number| time(world, path, number, 1))
@@ -254,7 +255,8 @@ fn cold(world: &mut World, path: &Path, first: u16) -> f64 {
     times[times.len() / 2]
 }
 
-/// Nanoseconds of one run.
+/// Runs the path's program `repeat` times in a row on the frame with this `number`. Returns the
+/// mean time of one run, in nanoseconds.
 fn time(world: &mut World, path: &Path, number: u16, repeat: u32) -> f64 {
     let options = TestRunOptions {
         data_in: Some(&(path.frame)(number)),

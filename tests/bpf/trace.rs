@@ -326,7 +326,8 @@ fn trace_matches_programs_for_spoofed_sources() {
 #[test]
 fn trace_matches_programs_for_packets_from_outside() {
     for of in Addresses::BOTH {
-        // The programs can also lead IPv6 clients to tasks with IPv4 addresses.
+        // The IPv4 tasks are backends for both families, because the programs can also lead IPv6
+        // clients to tasks with IPv4 addresses.
         let v4 = Addresses::V4;
         for backend in [
             None,

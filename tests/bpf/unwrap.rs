@@ -103,8 +103,9 @@ fn outside_clients_packets_bypass_the_tunnel_device_once_their_flow_exists() {
     let named = wrapped_in([0x88, 0, 0x1f, 0x90, 0, 0x10, 1, 0], OTHER_NODE, &frame);
     let expected = segment(TO_LOCAL, (OUTSIDE, 50_000), (LOCAL, 80), b"GET /");
     assert_eq!(receive(&mut world, &named), (REDIRECT, expected));
-    // The client now also has a connection through this host. Only the program of the tunnel's
-    // device can tell the two connections apart, so the packet is left to that device.
+    // The client now also has a connection through this host, with the same addresses and ports.
+    // Only the program of the tunnel's device can tell the two connections apart, so
+    // `uplink_ingress` passes the packet on to that device, still wrapped.
     let [forward, _] = conversation(NODE);
     world.set("FLOWS", forward.0, forward.1);
     assert_eq!(receive(&mut world, &named), (PASS, named));
@@ -261,8 +262,10 @@ fn packets_do_not_overtake_earlier_ones_that_wait_for_the_tunnel_device() {
     let mut world = world();
     let datagram = |link| udp(link, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
     let single = wrapped(&datagram(TUNNEL));
-    // The second packet of each pair has to wait behind the first one. But the programs remember a
-    // waiting packet for at most two ticks of their clock, so this may fail for some pairs.
+    // Sends 50 pairs of packets of one flow. The first of each pair is left to the tunnel's device.
+    // Counts how often the second is left to that device too, so that it cannot overtake the first.
+    // Only more than half of the pairs must do so, because the programs forget a waiting packet
+    // after at most two ticks of the kernel's clock (jiffies, 1 to 10 ms each).
     let behind = (0..50).filter(|_| {
         let merged = world.run_segmented("uplink_ingress", &single, 32);
         assert_eq!(merged, (PASS, single.clone()));

@@ -148,7 +148,8 @@ fn an_open_connection_stays_with_its_backend_until_the_backend_is_gone() {
     let moved = world.run("task_ingress", &syn(FROM_CLIENT, CLIENT_SIDE, VIP_SIDE));
     assert_eq!(moved, (REDIRECT, syn(TUNNEL, CLIENT_SIDE, (REMOTE, 6379))));
 
-    // When a task is removed, its open connections end at once.
+    // When a task is removed, the next segment of an open connection to it is answered with a
+    // reset.
     let key = EndpointKey {
         vni: VNI,
         address: REMOTE.into(),

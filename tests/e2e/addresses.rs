@@ -25,8 +25,8 @@ fn form(stage: &Stage, hosts: &[Host; 3]) -> Result<()> {
     await_managers(stage, *first, hosts)
 }
 
-/// Waits until the manager `asked` lists the address with this number for `host`, both as that of
-/// the node and as that of the manager.
+/// Waits until the manager `asked` lists `host` as ready, and with the IPv4 address that ends in
+/// `number`, both as its node address and as its manager address.
 fn await_address(stage: &Stage, asked: Host, host: Host, number: u8) -> Result<()> {
     let format = "{{.Status.State}} {{.Status.Addr}} {{.ManagerStatus.Addr}}";
     let wanted = format!("ready {0} {0}:2377", address(number));
@@ -71,8 +71,8 @@ fn all_reach_all(stage: &Stage) -> Result<()> {
 #[test]
 fn managers_stay_in_their_swarm_when_their_addresses_change() -> Result<()> {
     in_watched_lab(Options::daemons(3), |stage, watch| {
-        // The watch keeps connections open between the hosts. They would break when the addresses
-        // change, so the watch ends first.
+        // `watch` is the harness's monitor, which keeps connections open between the hosts and
+        // fails the test if one breaks. New addresses would break them, so the test ends it first.
         watch.end()?;
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, n2, n3] = all;

@@ -207,8 +207,8 @@ fn nothing_is_left_of_the_swarm(terminal: &Terminal<'_>) -> Result<()> {
     terminal.run("docker stop customer && docker rm customer")?;
     for host in HOSTS.iter().rev() {
         let type_in = |line: &str| terminal.reader.shell(host, line)?.ok();
-        // An engine that leaves the Swarm too early keeps the containers that it has not removed
-        // yet.
+        // Waits until the Swarm's containers on this host are gone. An engine that leaves the Swarm
+        // earlier keeps the containers that it has not removed yet.
         let ended = wait::until("the removal of the Swarm's containers", SOON, || {
             let left = type_in(CONTAINERS)?;
             ensure(left.is_empty(), left)

@@ -83,8 +83,8 @@ fn on(stage: &Stage, tasks: &[Task], host: Host) -> Result<Task> {
 #[test]
 fn swarm_that_lost_its_only_manager_continues_from_its_backup() -> Result<()> {
     in_watched_lab(Options::swarm(3), |stage, watch| {
-        // When the manager is lost, its tasks end, and so do their connections. The watch reports
-        // broken connections, so it ends first.
+        // `watch` is the harness's monitor, which fails the test for unexpected packet drops and
+        // errors in orchd's logs. Losing the manager may cause these, so the test ends it first.
         watch.end()?;
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
@@ -121,8 +121,8 @@ fn swarm_that_lost_its_only_manager_continues_from_its_backup() -> Result<()> {
         let held = wait::until("it", SOON, || {
             let now = stage.cluster.running("web")?;
             ensure!(now.len() == 3, "{now:?}");
-            // According to the backup, all three tasks run. But only the one on n2 still does, so
-            // only this one may be kept.
+            // According to the backup, all three tasks run. But only the task on n2 still does. So
+            // that task must be kept, and the other two must be replaced.
             let mut known = now
                 .iter()
                 .filter(|now| before.iter().any(|b| b.id == now.id));

@@ -1,4 +1,6 @@
-//! Invalid commands and requests: each gets a clear message, and changes nothing.
+//! Invalid commands and requests: each gets a clear message, and changes nothing. A service whose
+//! image is missing, or whose network has too few addresses, is created, and its tasks show why
+//! they do not run.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

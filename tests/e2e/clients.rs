@@ -15,8 +15,8 @@ use xtask::story::stage::{SOON, Stage};
 use xtask::wait::{self, secs};
 
 /// A client removes its services again, except for those whose number is a multiple of this. A
-/// service's number counts the client's writes before it, not its services. So one service in three
-/// stays.
+/// service's number counts the client's writes before it: three for a removed service, and two for
+/// one that stays. So one service in three stays, as long as no write fails.
 const ONE_STAYS: u64 = 8;
 /// The values that client number N writes begin at N times this, so that no two clients write the
 /// same value.
@@ -24,7 +24,8 @@ const VALUES: u64 = 1_000_000;
 /// Parts of managers' messages which mean that a write has certainly changed nothing.
 const NOTHING_CHANGED: [&str; 2] = ["does not have a leader", "the swarm takes no changes"];
 
-/// The progress of the clients.
+/// The state that a scenario shares with its clients: when they began, whether they must stop, and
+/// how many of their writes each host has acknowledged.
 pub struct Progress {
     started: Instant,
     over: AtomicBool,
@@ -211,8 +212,8 @@ impl<'p> Writer<'p> {
         outcome
     }
 
-    /// Waits until orchd answers. Otherwise, the client would record thousands of failed writes
-    /// while orchd is off.
+    /// Waits until orchd answers, or until the scenario is over. Otherwise, the client would record
+    /// thousands of failed writes while orchd is off.
     fn await_daemon(&self) {
         let ping = || self.api.get("/_ping").map(drop);
         while !self.progress.is_over() && wait::until("it to answer", secs(1), ping).is_err() {}
@@ -261,7 +262,8 @@ fn outcome(answer: &Result<Answer>) -> Outcome {
     }
 }
 
-/// Reads the services on one host after the other. Hosts that do not answer are skipped.
+/// Lists the services on one host after the other, again and again until the scenario is over.
+/// Returns all reads that succeeded.
 fn read_in_turn(hosts: &[Host], progress: &Progress) -> Vec<Read> {
     let turns = hosts.iter().cycle().take_while(|_| !progress.is_over());
     turns

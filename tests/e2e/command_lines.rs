@@ -145,8 +145,8 @@ fn parts(said: &str) -> impl Iterator<Item = &str> {
         .filter(|part| !part.is_empty())
 }
 
-/// Runs the same command with `docker` and with `orchctl`. The parts of their output that `part`
-/// selects must be equal.
+/// Runs the same command with `docker` and with `orchctl`, both against orchd. Fails unless the
+/// parts of their output that `part` selects are equal. Returns the output of `orchctl`.
 fn same<T: PartialEq>(
     stage: &Stage,
     host: Host,

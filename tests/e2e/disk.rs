@@ -60,8 +60,8 @@ const FILL_UP: &str = "dd if=/dev/zero of=$1/filler bs=4k 2>/dev/null || true";
 #[test]
 fn manager_that_cannot_write_its_raft_log_reports_it_and_continues_with_free_space() -> Result<()> {
     in_watched_lab(three_managers(), |stage, watch| {
-        // A manager that cannot write its raft log logs an error. The watch reports all errors in
-        // orchd's logs, so it ends first.
+        // `watch` is the harness's monitor, which fails the test if orchd logs an error. A manager
+        // that cannot write its raft log logs one, so the test ends the monitor first.
         watch.end()?;
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, _, n3] = all;
@@ -109,8 +109,8 @@ fn manager_that_cannot_write_its_raft_log_reports_it_and_continues_with_free_spa
 #[test]
 fn host_that_cannot_save_its_tasks_rejects_new_ones_with_the_reason() -> Result<()> {
     in_watched_lab(Options::swarm(1), |stage, watch| {
-        // orchd logs an error in this scenario. The watch reports all errors in orchd's logs, so it
-        // ends first.
+        // `watch` is the harness's monitor, which fails the test if orchd logs an error. Here orchd
+        // must log that it cannot save its tasks, so the test ends the monitor first.
         watch.end()?;
         let n1 = stage.host(1)?;
         n1.kill(Daemon::Orchd)?;

@@ -29,7 +29,8 @@ fn create(stage: &Stage, name: &str, host: Host, options: &str) -> Result<Task> 
     stage.cluster.only(name)
 }
 
-/// The targets at this address that a client connects to, one for each protocol.
+/// Three arguments for the test program `probe`, which keeps sending requests to check that a
+/// server stays reachable. Each is `PROTOCOL,ADDRESS,PORT`, for TCP, UDP and ICMP.
 fn targets(address: &str, port: u16) -> Vec<String> {
     let protocols = ["tcp", "udp", "icmp"];
     let targets = protocols.map(|protocol| format!("{protocol},{address},{port}"));
@@ -43,7 +44,8 @@ fn times_away(host: Host) -> Result<usize> {
     Ok(text.matches("the container engine is away").count())
 }
 
-/// Ends the engine, waits until orchd has noticed that, and starts the engine again.
+/// Ends the engine with this signal, waits until orchd has noticed that, and starts the engine
+/// again.
 fn restart_engine(host: Host, signal: &str) -> Result<()> {
     let before = times_away(host)?;
     host.end(Daemon::Engine, signal)?;

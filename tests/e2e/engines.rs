@@ -11,7 +11,8 @@ use xtask::wait;
 use crate::harness::in_watched_lab;
 use crate::names::loses_engine_rules;
 
-/// Number of the demo's steps without the last two, which kill orchd and remove everything.
+/// How many steps of `cargo xtask demo`, a scripted tour of orchd's features, this test runs: all
+/// of [`STEPS`] but the last two, which kill orchd and remove everything.
 const STEPS_WITH_ENGINES: usize = STEPS.len() - 2;
 
 #[test]

@@ -123,7 +123,7 @@ fn trouble(asked: Host, node: Host) -> Result<String> {
 }
 
 /// Replaces the swarm's authority by CFSSL, while clients write. CFSSL is down for a while, just
-/// when n3 needs its new certificate.
+/// when n3 needs its new certificate. Returns the output of `swarm ca --rotate`.
 fn take_over(stage: &Stage, authority: &mut Authority) -> Result<Output> {
     let (manager, late) = (stage.host(1)?, stage.host(3)?);
     late.kill(Daemon::Orchd)?;
@@ -195,7 +195,7 @@ fn external_authority_signs_certificates_and_nodes_wait_while_it_is_down() -> Re
         let shown = docker(manager, "swarm ca").ok()?;
         ensure!(shown.trim() == root.trim(), "{shown}");
         ensure!(trouble(manager, stage.host(3)?)?.is_empty());
-        // A user may also ask for the authority that is already in use.
+        // A rotation to the authority that is already in use must succeed, too.
         let again = docker(manager, "swarm ca --rotate --ca-cert").arg(authority.file("ca.crt"));
         again.arg("--external-ca").arg(authority.option()).ok()?;
         let update = docker(manager, "swarm update --external-ca");

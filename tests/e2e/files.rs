@@ -1,4 +1,5 @@
-//! Secrets and configs. They are only on hosts whose tasks use them, and services get new content.
+//! Secrets and configs. Their files are only on hosts whose tasks use them. New content of a secret
+//! reaches its services, and can be rolled back.
 
 use std::collections::BTreeSet;
 use std::fs;

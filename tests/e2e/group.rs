@@ -8,7 +8,7 @@ use xtask::lab::{Daemon, Host, Options};
 use xtask::story::stage::{SOON, Stage};
 use xtask::wait;
 
-/// A swarm of three hosts, all of them managers.
+/// The options for a lab with a swarm of three hosts, all of them managers.
 pub fn three_managers() -> Options {
     Options {
         managers: 3,
@@ -37,7 +37,8 @@ pub fn managers(host: Host) -> Result<BTreeSet<(String, String)>> {
     Ok(managers.collect())
 }
 
-/// The host that leads the swarm, according to the host `asked`.
+/// The host that leads the swarm, according to the host `asked`. Fails at once if `asked` lists no
+/// leader.
 pub fn leader(stage: &Stage, asked: Host) -> Result<Host> {
     let managers = managers(asked)?;
     let (name, _) = managers

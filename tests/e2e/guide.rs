@@ -134,7 +134,8 @@ pub fn play(stage: &Stage, reader: &Reader, name: &str) -> Result<()> {
     stage.holds(&format!("all commands of {name} work"), Ok(()))
 }
 
-/// Runs a command, and compares its output with what the page shows.
+/// Runs a command, which must succeed and print the lines that the page shows. Returns its standard
+/// output. For `systemctl`, nothing is compared and the result is empty.
 fn type_in(reader: &Reader, step: &Step, command: &str) -> Result<String> {
     if let Some(words) = command.strip_prefix("systemctl ") {
         reader.systemctl(&step.place, words)?;

@@ -14,17 +14,18 @@ use crate::watch::Watch;
 /// the machine.
 static ONE_LAB: Mutex<()> = Mutex::new(());
 
-/// Plays a scenario on hosts whose daemons run but are in no swarm.
+/// Like [`in_lab`], on `count` hosts whose daemons run but are in no swarm.
 pub fn on_hosts(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     in_lab(Options::daemons(count), play)
 }
 
-/// Plays a scenario in a swarm with one manager.
+/// Like [`in_lab`], in a swarm of `count` hosts with one manager.
 pub fn in_swarm(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     in_lab(Options::swarm(count), play)
 }
 
-/// Plays a scenario in a lab with these options.
+/// Starts a lab with these options, runs the scenario `play` in it, and removes the lab. Also fails
+/// if the [`Watch`] finds unexpected drops, broken connections or errors in orchd's log.
 pub fn in_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     in_watched_lab(options, |stage, watch| {
         play(stage)?;

@@ -189,7 +189,8 @@ fn tasks_of_a_lost_host_are_not_replaced_before_host_loss_delay() -> Result<()> 
 }
 
 /// Checks a host that is cut off. The task `client` on it must still reach the task `server` by
-/// name, and the host itself on the published port. `server` must still run in the same container.
+/// name, and a process of the host must reach `server` at its published port. The container of
+/// `server` must still run.
 fn serves_alone(stage: &Stage, client: &Task, server: &Task, host: Host) -> Result<()> {
     let pong = |words: &str, output: Output| {
         ensure!(

@@ -55,7 +55,8 @@ fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes() -> Res
 fn events_report_changes_of_services_and_tasks() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
-        // The time limit ends the command if there are no events.
+        // `events` never ends by itself. The time limit keeps the test from hanging if an expected
+        // event does not come.
         let mut follower = lab::orchctl_for(n1, Duration::from_secs(60))
             .words("events --since 1m --filter scope=swarm --format json")
             .background()?;

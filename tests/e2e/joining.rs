@@ -111,8 +111,8 @@ fn host_with_a_copied_state_folder_reports_that_and_the_original_keeps_working()
                 await_managers(stage, n1, &[n1, n2])?;
             }
             copy_state(original, n3)?;
-            // The copied state has the address of the original. If the user sets the right one,
-            // this is refused with the reason.
+            // The copied state has the address of the original. An attempt to set n3's own address
+            // must be refused, with the message that two hosts have the same identity.
             let words = format!("swarm set-address --advertise-addr {}", n3.address());
             let refused = stage.refused(n3, &words)?;
             ensure!(refused.contains(COPY), refused);

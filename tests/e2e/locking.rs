@@ -32,7 +32,8 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Searches every file of the hosts' state folders for secrets in plain text.
+/// Fails if a file in the hosts' state folders has a join token, the unlock key, [`PASSWORD`] or a
+/// private key in plain text.
 fn no_disk_tells(stage: &Stage, hosts: &[Host]) -> Result<()> {
     let swarm = hosts[0].api(Daemon::Orchd).want("/swarm")?;
     let key = hosts[0].api(Daemon::Orchd).want("/swarm/unlockkey")?;

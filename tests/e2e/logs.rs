@@ -89,14 +89,15 @@ fn service_logs_come_from_every_host_and_name_their_task() -> Result<()> {
             },
         )?;
         let one = &tasks[0];
-        // The task has printed one line to each of its two outputs. `--tail 2` counts both lines,
-        // but `raw` has only the standard output.
+        // The task has printed one line to each of its two outputs. `--tail 2` selects both lines,
+        // but the variable `raw` gets only the command's standard output.
         let raw = stage.orchctl(n2, &format!("service logs --raw --tail 2 {}", one.id))?;
         ensure!(raw == "said\n", "one task's last lines: {raw:?}");
         let none = stage.orchctl(n3, "service logs --since 2100-01-01T00:00:00Z talk")?;
         ensure!(none.is_empty(), "there are lines from the future: {none}");
 
-        // The time limit ends the command if there are no lines.
+        // `--follow` never ends by itself. The time limit keeps the test from hanging if the
+        // expected line does not come.
         let mut follower = lab::orchctl_for(n3, Duration::from_secs(60))
             .words("service logs --follow talk")
             .background()?;

@@ -161,8 +161,8 @@ fn nodes_keep_their_containers_when_they_are_promoted_and_demoted() -> Result<()
                 Err(anyhow::anyhow!("{now:?}"))
             }
         })?;
-        // n3 must leave the managers' raft group before it stops. Otherwise, n1 could not continue
-        // alone.
+        // `swarm leave --force` must take n3 out of the raft group before its manager stops.
+        // Otherwise, n1 would be one of two voters, and could not continue alone.
         stage.orchctl(n3, "swarm leave --force")?;
         await_managers(stage, n1, &[n1])?;
         stage.orchctl(n1, "node rm n3").map(drop)
@@ -246,7 +246,7 @@ fn last_of_three_managers_continues_after_force_new_cluster() -> Result<()> {
             lost.kill(Daemon::Orchd)?;
         }
         // Until n1 notices that the other managers are gone, it still accepts changes, but can
-        // never commit them.
+        // never commit them. The next change must be refused, so this waits until n1 notices.
         wait::until("the end of its lead", SOON, || {
             ensure!(leader(stage, n1).is_err(), "n1 still leads");
             Ok(())

@@ -15,7 +15,8 @@ fn docker(host: Host, words: &str) -> Result<String> {
     lab::docker(host, Daemon::Orchd).words(words).ok()
 }
 
-/// Waits until the service runs on this number of hosts, with one task on each.
+/// Waits until the service has `hosts` running tasks, and returns them. Fails if two of them run on
+/// the same host.
 fn covers(stage: &Stage, service: &str, hosts: usize) -> Result<Vec<Task>> {
     let tasks = stage.running(service, hosts)?;
     let nodes: BTreeSet<&String> = tasks.iter().map(|task| &task.node).collect();

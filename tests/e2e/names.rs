@@ -19,8 +19,8 @@ use crate::harness::in_swarm;
 
 /// The address with which the host's resolver answers for every name.
 const OUTSIDE: [u8; 4] = [192, 0, 2, 7];
-/// Sets firewall rules like those of `ufw enable`. They drop incoming packets that are neither
-/// allowed nor part of a connection that the host has opened.
+/// Sets firewall rules like those of `ufw enable`. They drop incoming packets, except for those
+/// from `lo` and `eth0` and those of connections that already exist.
 const FIREWALL: &str = "iptables -A INPUT -i lo -j ACCEPT && \
     iptables -A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT && \
     iptables -A INPUT -i eth0 -j ACCEPT && iptables -P INPUT DROP";
@@ -33,7 +33,8 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Starts the resolver.
+    /// Starts a thread that answers DNS queries at UDP 127.0.0.1:53 of the host, until the returned
+    /// value is dropped.
     pub fn start(host: Host) -> Result<Self> {
         let first = host.first_process()?;
         let namespace = Namespace::at(Path::new(&format!("/proc/{first}/ns/net")))?;
@@ -79,7 +80,8 @@ fn answer(question: &[u8]) -> Vec<u8> {
     reply
 }
 
-/// Looks a name up in a container that a user has started, until the answer has `count` addresses.
+/// Looks a name up in the container `tool` of `docker run`, until the answer has `count` IPv4
+/// addresses.
 fn finds(stage: &Stage, host: Host, name: &str, count: usize) -> Result<()> {
     let ask = || {
         let docker = lab::docker(host, Daemon::Engine);

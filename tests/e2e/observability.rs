@@ -103,7 +103,8 @@ fn orchctl_flows_follows_opened_and_refused_connections() -> Result<()> {
         let client = &stage.running("client", 1)?[0];
         let web = &stage.running("web", 1)?[0];
         let host = stage.cluster.host_of(client)?;
-        // The time limit ends the command if there are no flows.
+        // `--follow` never ends by itself. The time limit keeps the test from hanging if an
+        // expected flow does not come.
         let mut follower = lab::orchctl_for(host, Duration::from_secs(60))
             .words("flows --service web --follow --format json")
             .background()?;
@@ -277,8 +278,8 @@ fn doctor_on_a_member_tests_tunnels_and_compares_clocks() -> Result<()> {
 fn doctor_names_a_clock_that_was_wrong_when_orchd_started() -> Result<()> {
     in_swarm(2, |stage| {
         let n2 = stage.host(2)?;
-        // The second clock is three years slow. By this clock, the host's certificate is not valid
-        // yet.
+        // The offsets of n2's clock are in seconds. With the second offset, the clock is three
+        // years slow, so the host's certificate is not valid yet.
         for (offset, wanted) in [("+1000", "s behind"), ("-100000000", "not valid")] {
             n2.kill(Daemon::Orchd)?;
             set_clock(n2, offset)?;
@@ -298,7 +299,8 @@ fn doctor_on_a_member_names_the_fix_for_a_firewall_rule_that_blocks_orchd() -> R
         for words in ["127.0.0.11 answers", "127.0.0.1 and ::1 lead to them"] {
             ensure!(told.contains(words), "{words:?} is not in {told}");
         }
-        // A firewall rule that drops packets from orchd's device, replies included.
+        // Adds a firewall rule that drops all packets from orchd's device to the host, replies
+        // included. `orchctl doctor` must then fail, and print a command that repairs this.
         stage.on("n1", "iptables -A INPUT -i orch0 -j DROP")?;
         let told = stage.refused(n1, "doctor")?;
         ensure!(told.contains("no answer at 127.0.0.1"), told);

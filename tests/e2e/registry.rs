@@ -31,15 +31,15 @@ fn start(host: Host) -> Result<Background> {
         "auth": {"htpasswd": {"realm": "lab", "path": users}},
     });
     let file = folder.join("config.yml");
-    // JSON is valid YAML.
+    // The registry reads its configuration as YAML, and JSON is valid YAML.
     fs::write(&file, config.to_string())?;
     let quiet = r#"exec docker-registry serve "$1" >/dev/null 2>&1"#;
     let registry = host.cmd("sh")?.args(["-c", quiet, "sh"]).arg(&file);
     registry.background()
 }
 
-/// Runs `docker` with a configuration folder of its own, so that no other client has the login that
-/// is stored there.
+/// A `docker` command with a configuration folder of its own, so that no other client has the login
+/// that is stored there.
 fn docker(host: Host, daemon: Daemon) -> Cmd {
     let home = host.state().join("registry/home");
     lab::docker(host, daemon).env("DOCKER_CONFIG", home)
@@ -54,7 +54,7 @@ fn show_progress(stage: &Stage, host: Host) -> Result<()> {
         context.join("Dockerfile"),
         "FROM busybox:1.35\nCOPY data /\n",
     )?;
-    // Random data cannot be compressed.
+    // Random data cannot be compressed, so the pull has to transfer all 30 MB.
     let mut noise = File::open("/dev/urandom")?.take(30_000_000);
     io::copy(&mut noise, &mut File::create(context.join("data"))?)?;
     let build = docker(host, Daemon::Engine).words("build --quiet --tag");

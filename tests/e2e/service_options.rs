@@ -1,5 +1,10 @@
-//! Options of a service's endpoint, addresses of tasks that have ended, names of containers of
-//! `docker run`, and ports that processes on the hosts use.
+//! Tests of how clients reach services and containers:
+//!
+//! - The options of `--endpoint-opt`: a client stays with one task, only some clients may connect,
+//!   and a task stops only after its connections have ended.
+//! - With DNS round robin, the address of a stopped task leads to another task of its service.
+//! - Tasks resolve the names of containers of `docker run`.
+//! - If a host's process already holds a published port, `service ps` names that process.
 
 use std::collections::BTreeSet;
 
@@ -251,7 +256,7 @@ fn task_with_a_drain_time_runs_while_a_connection_is_open_and_then_stops() -> Re
         )?;
         stage.running("redis", 1)?;
         answers(stage, CLIENT, &n2.address())?;
-        // Keeps a connection open until the standard input of redis-cli is closed.
+        // Keeps a connection open: `subscribe` waits for messages until `talk` is dropped.
         let talk = host::cmd_on(CLIENT, "redis-cli")?.words("-h");
         let talk = talk.arg(n2.address()).words("subscribe news");
         let mut talk = talk.background()?;

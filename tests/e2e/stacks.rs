@@ -9,7 +9,8 @@ use xtask::story::stage::{Stage, contains};
 
 use crate::harness::in_swarm;
 
-/// A part of the file [`SHOP`]. A later deployment leaves out this part and [`WAITS`].
+/// The lines of the job `prepare` in the compose file [`SHOP`]. A later deployment leaves out these
+/// lines and [`WAITS`].
 const PREPARE: &str = "  prepare:
     image: busybox:1.35
     command: sleep 1
@@ -113,7 +114,7 @@ fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
     })
 }
 
-/// A compose file with most of the keys that services can have for both `docker` and `orchctl`.
+/// A compose file that uses most of the service keys which both `docker` and `orchctl` support.
 const RICH: &str = r#"
 version: "3.13"
 x-log: &log {driver: json-file, options: {max-size: 1m, max-file: 3}}

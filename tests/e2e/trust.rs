@@ -24,7 +24,8 @@ fn managers_and_a_worker() -> Options {
     }
 }
 
-/// Waits until `count` nodes have a certificate from the new authority.
+/// Waits until the host `asked` shows a rotation in progress, in which exactly `count` nodes have a
+/// certificate from the new authority.
 pub fn await_renewed(asked: Host, count: usize) -> Result<()> {
     wait::until("the certificates", SOON, || {
         let swarm = asked.api(Daemon::Orchd).want("/swarm")?;
@@ -54,8 +55,9 @@ fn nobody_was_refused(hosts: &[Host]) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the swarm's certificate authority while n4 is off and the leader is killed. Returns the
-/// output of the command.
+/// Runs `swarm ca --rotate` while clients write, and returns its output. n4 must already be off.
+/// During the rotation, kills and restarts the leader `killed`, and then starts n4, so that the
+/// rotation can end.
 fn rotate_through_trouble(stage: &Stage, killed: Host, others: &[Host]) -> Result<Output> {
     let (worker, asked) = (stage.host(4)?, others[0]);
     let mut rotated = None;

@@ -50,7 +50,8 @@ fn by_device(host: Host) -> Result<u64> {
     packets.with_context(|| format!("no tunnel: {shown}"))
 }
 
-/// The BPF map of the hosts to which the BPF programs send packets without the tunnel's device.
+/// Opens a host's BPF map `TUNNELS`. Its keys are the addresses of the hosts to which the BPF
+/// programs send packets without the tunnel's device, and its values are the uplinks to use.
 fn direct(host: Host) -> Result<HashMap<MapData, Address, u32>> {
     let pin = host.path(&format!(
         "{}/v{LAYOUT_VERSION}/maps/TUNNELS",
@@ -59,8 +60,8 @@ fn direct(host: Host) -> Result<HashMap<MapData, Address, u32>> {
     Ok(Map::HashMap(MapData::from_pin(pin)?).try_into()?)
 }
 
-/// Creates a service whose only task runs this script on a host. Its TCP does not use BBR, because
-/// BBR also retransmits segments that are not lost.
+/// Creates a service whose only task runs this script on a host, and returns the task's container
+/// and the task. Its TCP does not use BBR, because BBR also retransmits segments that are not lost.
 fn create(
     stage: &Stage,
     name: &str,
@@ -90,8 +91,8 @@ fn more(receiver: &Place) -> Result<()> {
     })
 }
 
-/// Lets packets from `host` to `other` take the tunnel's device and the BPF programs in turn,
-/// several times.
+/// Switches the packets from `host` to `other` to the tunnel's device and back to the BPF programs,
+/// [`CHANGES`] times. After each switch, waits until `receiver` has got more segments.
 fn change_ways(host: Host, other: Host, receiver: &Place) -> Result<()> {
     let mut direct = direct(host)?;
     let other = Address::from(other.address().parse::<IpAddr>()?);

@@ -51,8 +51,9 @@ fn service_updates_interrupt_no_client() -> Result<()> {
 
         update_under_load(stage, "stop-first")?;
         update_under_load(stage, "start-first")?;
-        // After this, the tasks of the next updates get addresses that other containers have used.
-        // If anything is still stored for the earlier use of an address, connections may fail.
+        // Uses every address of the network, so that the tasks of the next updates get addresses
+        // that other containers had. Their connections may fail if anything is still stored for the
+        // earlier use of an address.
         use_all_addresses(stage)?;
         update_under_load(stage, "stop-first")?;
         update_under_load(stage, "start-first")
@@ -77,7 +78,8 @@ fn use_all_addresses(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// Updates both services in turn while clients connect to them. No request may fail.
+/// Updates the services `vip` and `names` in turn, with this `--update-order`, for at least
+/// [`LOADED`]. Clients connect to them meanwhile, and no request may fail.
 fn update_under_load(stage: &Stage, order: &str) -> Result<()> {
     let client = stage.cluster.only("client")?;
     let inside = Place::container(stage.cluster.host_of(&client)?, &client.container)?;

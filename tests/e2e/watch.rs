@@ -101,8 +101,8 @@ impl Watch {
     }
 }
 
-/// The number of packets that a host has dropped, by reason. All are 0 while the host is in no
-/// swarm, or has just become a member and is still starting its data plane.
+/// The number of packets that a host has dropped, in the order of [`DropReason::ALL`]. All are 0
+/// unless orchd answers that the host is an active member of a swarm, and the BPF map exists.
 fn drops(host: Host) -> Result<Vec<u64>> {
     let info = host.api(Daemon::Orchd).get("/info");
     let active = info.is_ok_and(|(_, info)| info["Swarm"]["LocalNodeState"] == "active");

@@ -13,8 +13,8 @@ use orch_tests::sim::{self, Options, Violation};
 /// to cause a violation.
 const SEEDS: u64 = 300;
 
-/// Runs the simulation of a seed, and returns the violation that it found, if any. A panic of the
-/// raft crate is a violation too, because that crate checks its own state.
+/// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
+/// as a violation too, because the raft crate panics when its own checks fail.
 fn violated(seed: u64) -> Option<String> {
     let run = AssertUnwindSafe(|| sim::run(Options::of_seed(seed)));
     match panic::catch_unwind(run) {

@@ -75,7 +75,7 @@ fn measure(state: &State, tasks: u32) -> f64 {
     f64::from(tasks) / best.as_secs_f64()
 }
 
-/// The process's peak memory since its start, as counted by the kernel.
+/// The process's peak resident memory since its start, as a text such as `120 MB`.
 fn peak() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -15,8 +15,8 @@ use orch_tests::sim::{self, Options, Report, Violation};
 
 /// Number of seeds of an ordinary run.
 const SEEDS: u64 = 300;
-/// The number of voters in the largest raft group of an ordinary run. If no run has such a group,
-/// the test fails, because it did not test large groups.
+/// The number of voters that the largest raft group must have if at least [`SEEDS`] seeds are run.
+/// With any other number the test fails, so that large groups are sure to be tested.
 const MOST_VOTERS: usize = 7;
 /// Number of events to print for a seed that fails.
 const TRACE: usize = 60;
@@ -131,8 +131,8 @@ fn messages_to_a_host_stay_below_200_kb_unless_it_needs_its_whole_assignment() {
     };
     for chapter in scale::play(size, 1).expect("no violation") {
         println!("{chapter:?}");
-        // Only in these chapters may a message be large: hosts get their whole assignment, and not
-        // only its changes.
+        // A message may have 200 kB or more only in these two phases of the simulation, in which
+        // hosts get their whole assignment and not only its changes.
         let whole = ["services are created", "another manager leads"];
         assert!(chapter.largest < 200_000 || whole.contains(&chapter.what));
     }

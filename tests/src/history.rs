@@ -27,9 +27,9 @@ pub enum Outcome {
 /// The time from a request to its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// The moment before the request was sent.
+    /// The moment just before the request was sent, as time since the start of the clients.
     pub begun: Duration,
-    /// The moment after the answer came.
+    /// The moment just after the answer came, as time since the start of the clients.
     pub ended: Duration,
 }
 
@@ -40,9 +40,9 @@ pub struct Write {
     pub name: String,
     /// The new value of the name. Every write has a different one. `None` removes the name.
     pub value: Option<u64>,
-    /// The time of the write.
+    /// When the request of the write was sent, and when its answer came.
     pub span: Span,
-    /// The result.
+    /// Whether the write was acknowledged or refused, or whether this is unknown.
     pub outcome: Outcome,
     /// The error message of a write that failed, for the report of a contradiction.
     pub said: String,
@@ -53,7 +53,7 @@ pub struct Write {
 pub struct Read {
     /// The host that answered.
     pub asked: String,
-    /// The time of the read.
+    /// When the request of the read was sent, and when its answer came.
     pub span: Span,
     /// Whether the answer was marked as possibly stale.
     pub may_be_old: bool,
@@ -66,7 +66,7 @@ pub struct Read {
 pub struct History {
     /// All writes. Writes of the same name are in the order in which they were made.
     pub writes: Vec<Write>,
-    /// In any order.
+    /// All reads, in any order.
     pub reads: Vec<Read>,
 }
 
@@ -75,21 +75,21 @@ pub struct History {
 #[derive(Debug, Default)]
 struct Line<'h> {
     writes: Vec<&'h Write>,
-    /// Pairs of a time and a place: at that time, the name had reached this place or a later one.
-    /// This is known because a write was acknowledged by then, or because a read had returned its
-    /// result.
+    /// Pairs of a time and a place (a number of writes): by that time, at least so many writes of
+    /// the name had taken effect. This is known because a write was acknowledged by then, or
+    /// because a read had returned its result.
     reached: Vec<(Duration, usize)>,
 }
 
 impl Line<'_> {
-    /// The value at a place.
+    /// The name's value after its first `place` writes. `None` if the name does not exist then.
     fn value(&self, place: usize) -> Option<u64> {
         place
             .checked_sub(1)
             .and_then(|last| self.writes[last].value)
     }
 
-    /// Notes that, at a certain time, the name had reached this place or a later one. There are
+    /// Notes that at least `place` writes of the name had taken effect by the time `at`. There are
     /// thousands of names and reads, so entries that say nothing beyond another entry are removed.
     fn reach(&mut self, at: Duration, place: usize) {
         if self
@@ -104,8 +104,9 @@ impl Line<'_> {
         self.reached.push((at, place));
     }
 
-    /// The first place at which the read may have found this value. `None` if there is no such
-    /// place, which is a contradiction.
+    /// The earliest state of the name that has the value `found` and that the read may have seen,
+    /// as a place: the number of writes that led to this state. `None` if there is no such state,
+    /// which is a contradiction.
     fn place(&self, found: Option<u64>, read: &Read) -> Option<usize> {
         let known = self.reached.iter().filter(|(at, _)| *at <= read.span.begun);
         let least = match read.may_be_old {
@@ -135,7 +136,8 @@ pub fn contradictions(history: &History) -> Vec<String> {
         }
     }
     let mut reads: Vec<&Read> = history.reads.iter().collect();
-    // A read that ended before another one began comes first.
+    // Sorts by beginning, so that each read is checked after all reads that had ended before it
+    // began.
     reads.sort_by_key(|read| (read.span.begun, read.span.ended));
     let mut wrong = Vec::new();
     for read in reads {

@@ -93,7 +93,8 @@ fn play(stage: &Stage, old: &Release) -> Result<()> {
     stage.running("new", 1).map(drop)
 }
 
-/// Makes a Debian package of the current build, with the same programs that the other tests run.
+/// Makes a Debian package of the current build of orchd and orchctl, without compiling them again.
+/// Returns the path of the package.
 fn package() -> Result<PathBuf> {
     let file = workspace::target().join("lab/upgrade.deb");
     package::deb(&Programs::built_last(), Size::Any, &file)?;
@@ -117,8 +118,8 @@ fn go(stage: &Stage, host: Host, version: &str, install: impl Fn() -> Result<()>
     nodes.map(drop)
 }
 
-/// Creates two services with a task on every host: `web` for the servers, and `client` for their
-/// clients. [`Load::begin`] starts both in the containers.
+/// Creates the services `web` and `client` with a task on every host, and returns the running tasks
+/// of each. The tasks only sleep: [`Load::begin`] starts servers and clients in their containers.
 fn services(stage: &Stage) -> Result<[Vec<Task>; 2]> {
     let n1 = stage.host(1)?;
     stage.orchctl(n1, "network create --driver overlay --attachable net")?;

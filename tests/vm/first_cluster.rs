@@ -51,7 +51,8 @@ fn first_guide_page_works_before_and_after_a_reboot() -> Result<()> {
     play(&machines, &page.steps[begin..])
 }
 
-/// Runs commands of the page, and compares their output with the output that the page shows.
+/// Runs commands of the guide's page `first-cluster.md`, and checks that their output has the lines
+/// that the page shows.
 fn play<'a>(machines: &Machines, steps: impl IntoIterator<Item = &'a Step>) -> Result<()> {
     let mut printed = String::new();
     for typed in steps {

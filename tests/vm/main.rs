@@ -37,7 +37,7 @@ fn run(machines: &Machines, place: &str, line: &str) -> Result<String> {
     })
 }
 
-/// Repeats a command until it succeeds, and returns its standard output.
+/// Repeats a command until it succeeds, and returns its standard output. Fails after 15 minutes.
 fn until(machines: &Machines, place: &str, line: &str) -> Result<String> {
     step(&format!("{place}$ {line}"), || {
         machines.until("it", place, line)

@@ -11,7 +11,8 @@ use xtask::vm::machine::Machines;
 
 use crate::{install, run, step, until};
 
-/// Each answer takes a second, so that some requests are always open, also when the port moves.
+/// The command that creates the service `web` in Docker Swarm. The service takes a second for each
+/// answer, so that some requests are always open, also when the port moves.
 const WEB: &str = "docker service create --detach=false --no-resolve-image --name web \
      --replicas 2 --publish 8080:80 busybox:1.35 \
      nc -ll -p 80 -e sh -c 'read line; sleep 1; echo \"$line\"'";
@@ -31,8 +32,8 @@ fn published_port_moves_from_docker_swarm_to_orchd_and_back_without_a_lost_reque
     let join = format!("docker swarm join --token {} {first}:2377", token.trim());
     run(&machines, "n2", &join)?;
     run(&machines, "n1", WEB)?;
-    // Emulated hosts need longer to join than this command waits. If the command is run again, it
-    // continues.
+    // Repeats `swarm adopt` until it succeeds: emulated hosts need longer to join than the command
+    // waits, and each run continues the work of the one before.
     until(&machines, "n1", "orchctl swarm adopt")?;
     let targets = [first, second].map(|host| format!("tcp,{host},8080"));
     for (command, there) in [

@@ -9,7 +9,8 @@ use xtask::vm::machine::Machines;
 
 use crate::{JOINS_LATER, install, run, step, until};
 
-/// A command that stores a large value. It needs many packets of full size.
+/// The start of a command that pipes 1 MB into `redis-cli`, which takes many packets of full size.
+/// The caller appends the server's address and the Redis command.
 const BIG: &str = "head -c 1000000 /dev/zero | tr '\\0' x | redis-cli -h";
 
 #[test]

@@ -17,8 +17,8 @@ const HEADER: usize = 8;
 /// Sequence number of the next request. It distinguishes the requests of one process.
 static SEQUENCE: AtomicU16 = AtomicU16::new(1);
 
-/// Sends one echo request and waits for its reply. Raw sockets receive the replies to all
-/// processes, so others are skipped.
+/// Sends one echo request, and fails unless its reply arrives within `limit`. Skips all other ICMP
+/// messages: a raw socket also receives the replies to other requests and processes.
 pub fn ask(address: IpAddr, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let socket = open(address)?;
@@ -77,7 +77,8 @@ fn request(address: IpAddr, identifier: u16, sequence: u16) -> Vec<u8> {
     message
 }
 
-/// A reply has the request's identifier, sequence number and payload, and the reply's type.
+/// Whether `message` is an echo reply with the identifier, sequence number and payload of
+/// `request`.
 fn is_reply(message: &[u8], request: &[u8]) -> bool {
     let kind = match request[0] {
         8 => 0,

@@ -98,8 +98,8 @@ pub fn all(targets: &[Target]) -> Result<()> {
     Ok(())
 }
 
-/// Exchanges lines until the end, and counts them. An answer contains the server's name and the
-/// client's address as the server sees it, so a different answer is an error.
+/// Exchanges lines until `OVER` is set, and returns their number. Fails if an answer differs from
+/// the first one, because then the server or the client's address that it sees has changed.
 fn keep(connection: &mut Connection) -> Result<u64> {
     let first = connection.exchange()?;
     let mut count = 1;

@@ -2,7 +2,8 @@
 //!
 //! It runs in the network namespaces of hosts, tasks and machines outside the cluster, so that none
 //! of them needs a client library. A server answers with its name and the client's address. A
-//! client prints the answers of many targets at once. It must not know which answers are right.
+//! client prints the answers of many targets at once. The tests judge these answers: `probe` must
+//! not know which ones are right.
 
 #![allow(clippy::print_stdout, reason = "its output is its result")]
 
@@ -39,14 +40,14 @@ enum Args {
     /// Send one request to each target, all at the same time; print one line for each, in their
     /// order
     Ask {
-        /// PROTOCOL,HOST[,PORT[,v4|v6]]
+        /// Targets of the requests, each as PROTOCOL,HOST[,PORT[,v4|v6]]
         #[arg(required = true)]
         targets: Vec<Target>,
     },
     /// Keep a conversation with each target until the standard input ends; then print one line for
     /// each
     Hold {
-        /// PROTOCOL,HOST[,PORT[,v4|v6]]
+        /// Targets of the conversations, each as PROTOCOL,HOST[,PORT[,v4|v6]]
         #[arg(required = true)]
         targets: Vec<Target>,
     },
@@ -57,7 +58,7 @@ enum Args {
         per_second: u32,
         /// Time limit in seconds for connecting, and again for the answer
         limit: u64,
-        /// tcp,HOST,PORT
+        /// Servers to connect to, each as tcp,HOST,PORT
         #[arg(required = true)]
         targets: Vec<Target>,
     },
@@ -66,11 +67,13 @@ enum Args {
     Compare {
         /// What to measure
         what: What,
-        /// Duration in seconds
+        /// Duration in seconds, for both routes together
         seconds: u32,
-        /// Route to compare with: CLIENT,SERVER,PORT,ADDRESS:PORT
+        /// Route to compare with, as CLIENT,SERVER,PORT,ADDRESS:PORT: two files of network
+        /// namespaces, the server's port, and where the client connects to
         baseline: Route,
-        /// Route to measure, in the same format
+        /// Route to measure, as CLIENT,SERVER,PORT,ADDRESS:PORT: two files of network namespaces,
+        /// the server's port, and where the client connects to
         measured: Route,
     },
 }

@@ -47,7 +47,8 @@ impl What {
 }
 
 /// A route from a client to a server: `CLIENT,SERVER,PORT,ADDRESS:PORT`. CLIENT and SERVER are
-/// files of network namespaces, PORT is the server's, and the client connects to ADDRESS:PORT.
+/// files of network namespaces. The server listens on PORT, and the client connects to
+/// ADDRESS:PORT.
 #[derive(Debug, Clone)]
 pub struct Route {
     client: PathBuf,
@@ -73,8 +74,9 @@ impl FromStr for Route {
     }
 }
 
-/// Prints one line for each figure: its name, the ratio of the routes (for the median, the median
-/// ratio of neighbouring turns), and both values.
+/// Measures both routes in turns for `seconds` in total. Prints `median RATIO BASELINE MEASURED`,
+/// and for round trips also such a line for `p99`. RATIO is measured / baseline; in the first line
+/// it is the median of the ratios of neighbouring turns.
 pub fn compare(what: What, seconds: u32, baseline: &Route, measured: &Route) -> Result<()> {
     // The servers start before this thread is pinned: `available_parallelism` counts only the
     // processors that the calling thread may use.
@@ -122,7 +124,8 @@ struct Turn {
 enum Client {
     /// The client's end, and also the server's end if the same thread answers there.
     Trips(TcpStream, Option<TcpStream>),
-    /// The client's end, the number of bytes sent, and the number of bytes received.
+    /// The client's end, the bytes that the client has sent, and the bytes that the server's thread
+    /// has received.
     Stream(TcpStream, u64, Arc<AtomicU64>),
     Connections(Route),
 }
@@ -161,7 +164,8 @@ impl Client {
         Ok(Self::Trips(client, None))
     }
 
-    /// Uses the route for `length`.
+    /// Sends traffic over the route for `length`. Returns the turn's figure: the median round trip
+    /// in µs, Gbit/s, or connections per second.
     fn take_turn(&mut self, length: Duration) -> Result<Turn> {
         let started = Instant::now();
         let per_second = |count: f64| Turn {
@@ -200,8 +204,8 @@ impl Client {
                     let mut client = connect(route.target)?;
                     client.write_all(&[0; MESSAGE])?;
                     client.read_exact(&mut [0; MESSAGE])?;
-                    // A closed connection would keep its port for a minute. The kernel's search for
-                    // a free port would then dominate the figure.
+                    // Ends with a reset, because a normal close keeps the port in `TIME_WAIT` for a
+                    // minute. The kernel's search for a free port would then dominate the figure.
                     reset_when_dropped(&client)?;
                     count += 1;
                 }
@@ -232,7 +236,8 @@ fn echo(stream: &mut TcpStream) -> std::io::Result<()> {
     stream.write_all(&message)
 }
 
-/// Runs `work` on its own thread in a network namespace. Sockets that it opens stay in there.
+/// Runs `work` on its own thread in a network namespace, and waits for its result. Sockets that
+/// `work` opens stay in that namespace.
 fn within<T: Send>(network: &PathBuf, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let ended = thread::scope(|scope| {
         let inside = scope.spawn(|| enter(network).and_then(|()| work()));
@@ -262,7 +267,7 @@ fn pin(processor: usize) -> Result<()> {
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }
 
-/// The percentile `share` of the values.
+/// The percentile `share` (0 to 99) of the values: 50 gives the median. NaN without values.
 fn percentile(values: impl Iterator<Item = f64>, share: usize) -> f64 {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);

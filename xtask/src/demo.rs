@@ -12,7 +12,7 @@ use crate::workspace;
 
 /// Plays the steps of the user's story in a new lab, and then ends the lab. Fails if a step fails
 /// or if anything of the lab is left behind. With `keep`, leaves out the last step, which dissolves
-/// the swarm, and keeps the lab, so that the user can look around.
+/// the swarm, and keeps the lab for the user to look around, even after a failed step.
 pub fn run(keep: bool) -> Result<()> {
     setup::lab()?;
     println!("demo: building");

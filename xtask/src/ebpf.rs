@@ -22,10 +22,10 @@ const TARGET: &str = "bpfel-unknown-none";
 /// Advice for the developer if the prebuilt object file does not match its sources.
 const SAVE: &str = "run `cargo xtask build-ebpf --save` and commit it";
 
-/// Finds the object file with the BPF programs, and returns its path. If the variable
-/// `ORCH_BPF_OBJECT` names a file, this file is used. Otherwise, the last build or the file in
-/// ebpf/prebuilt is used, if one of them belongs to the current sources. If none does, the programs
-/// are built. Only this installs the toolchain.
+/// Returns the path of the object file with the BPF programs. If the variable `ORCH_BPF_OBJECT` is
+/// set, it must name a file, and this file is used. Otherwise, the last build is used, or else a
+/// copy of the file in ebpf/prebuilt, if it belongs to the current sources. If neither does, the
+/// programs are built. The BPF toolchain is installed only in this last case.
 pub fn object() -> Result<PathBuf> {
     if let Some(named) = std::env::var_os("ORCH_BPF_OBJECT") {
         let named = PathBuf::from(named);
@@ -57,8 +57,8 @@ pub fn build() -> Result<PathBuf> {
     Ok(object)
 }
 
-/// Builds the BPF programs and saves the object file in ebpf/prebuilt. Machines without the BPF
-/// toolchain use that file.
+/// Builds the BPF programs, saves the object file in ebpf/prebuilt, and returns its path there.
+/// Machines without the BPF toolchain use that file.
 pub fn save() -> Result<PathBuf> {
     let object = build()?;
     let prebuilt = prebuilt();
@@ -87,8 +87,8 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
-/// Runs clippy on the BPF programs, which do not belong to the cargo workspace. Clippy must have
-/// the same version as the compiler of these programs.
+/// Runs clippy on the BPF programs, which do not belong to the cargo workspace. Fails on any
+/// warning. Clippy must have the same version as the compiler of these programs.
 pub fn lint() -> Result<()> {
     setup::bpf_lints()?;
     let clippy = match setup::debian_rustc() {
@@ -167,8 +167,8 @@ fn put(object: &[u8], to: &Path, digest: &str) -> Result<()> {
     Ok(fs::write(digest_file, record)?)
 }
 
-/// Builds the object file. If `llvm-objcopy` is installed, also removes the debug information and
-/// everything that depends on the folder of the sources.
+/// Builds the object file and returns its content. If `llvm-objcopy` is installed, also removes the
+/// debug information and everything that depends on the folder of the sources.
 fn compile() -> Result<Vec<u8>> {
     cargo("build")
         .args(["--release", "--quiet"])

@@ -35,7 +35,7 @@ pub const VARIABLE: &str = "ORCH_ENGINE";
 static CHOSEN: OnceLock<Engine> = OnceLock::new();
 
 /// Sets the release of Docker Engine for all labs of this process that do not ask for a certain
-/// one.
+/// one. Does nothing for `None`, or if an earlier call has set a release.
 pub fn choose(engine: Option<Engine>) {
     if let Some(engine) = engine {
         CHOSEN.get_or_init(|| engine);
@@ -97,7 +97,8 @@ impl Engine {
         self.release
     }
 
-    /// The path of one of this engine's programs, such as `dockerd`.
+    /// The path of one of this engine's programs, such as `dockerd`, in the unpacked `usr/bin` or
+    /// `usr/sbin`. If neither has the program, returns the path that it would have in `usr/bin`.
     pub fn program(self, name: &str) -> PathBuf {
         let folders = self.folders();
         let found = folders

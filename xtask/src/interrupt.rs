@@ -16,8 +16,9 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 static FLAG: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
-/// After SIGINT, SIGTERM or SIGHUP, all waits end with an error. Only cleaning up continues, which
-/// takes a second or two, even if further signals arrive.
+/// Installs handlers for SIGINT, SIGTERM and SIGHUP that only set a flag, so these signals do not
+/// end the process. Waits that check the flag then fail. Cleaning up continues, even if further
+/// signals arrive; it takes a second or two.
 pub fn install() -> Result<()> {
     let flag = Arc::clone(FLAG.get_or_init(Arc::default));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
@@ -27,7 +28,7 @@ pub fn install() -> Result<()> {
     Ok(())
 }
 
-/// Whether a signal has arrived.
+/// Whether SIGINT, SIGTERM or SIGHUP has arrived at any time since [`install`] was called.
 pub fn raised() -> bool {
     FLAG.get().is_some_and(|flag| flag.load(Ordering::Relaxed))
 }

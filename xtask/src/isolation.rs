@@ -27,8 +27,9 @@ use crate::workspace;
 /// twice: first for [`enter`], then for [`arrange`].
 pub const TASK: &str = "isolated";
 
-/// A command that runs a program isolated. The caller adds the program and its arguments. Programs
-/// of one checkout that run at the same time need different names.
+/// A command that runs a program isolated. The caller adds the program and its arguments. `name`
+/// names the program's cgroups and its lab folder, so programs of one checkout that run at the same
+/// time need different names.
 pub fn cmd(name: &str) -> Result<Cmd> {
     let xtask = std::env::current_exe()?;
     Ok(Cmd::new(xtask).args([TASK, name, "--"]).hide())
@@ -129,8 +130,9 @@ fn own_disk() -> Result<()> {
     mount(Some(disk), old, none, MsFlags::MS_MOVE, none).context("cannot move the disk")
 }
 
-/// Gives the program its own `target/lab`, for example for logs. Two folders in it are shared by
-/// all programs: the images, and the command lines that a scenario writes for the developer.
+/// Gives the program its own `target/lab`, for example for logs. All programs share two folders in
+/// it: `images`, and `command_lines`. In the second one, a test saves a transcript of commands and
+/// their output if it differs from the expected transcript.
 fn own_lab_folder(name: &str) -> Result<()> {
     let (own, all) = (lab_folder(name), workspace::target().join("lab"));
     for shared in ["images", "command_lines"] {

@@ -85,7 +85,7 @@ enum Task {
 enum LabTask {
     /// Start hosts n1..nN and make a swarm of them
     Up {
-        /// How much of a real machine each host has
+        /// Kind of the hosts: thin ones start quickly, full ones boot Debian with systemd
         #[arg(long, value_enum, default_value_t)]
         kind: Kind,
         /// Number of hosts
@@ -117,7 +117,7 @@ enum LabTask {
     },
     /// Print `export` lines for a shell, so that docker and orchctl connect to a host
     Env {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
     },
     /// Run a command on a host; `client` is a machine outside the cluster
@@ -130,35 +130,35 @@ enum LabTask {
     },
     /// Disconnect a host from the network
     Cut {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
     },
     /// Connect a host to the network again
     Heal {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
     },
     /// Kill a daemon of a host with SIGKILL
     Kill {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
         /// Daemon to kill
         daemon: Daemon,
     },
     /// Start a daemon that was killed
     Start {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
         /// Daemon to start
         daemon: Daemon,
     },
-    /// Reboot a full host, which loses its network interfaces, BPF programs, maps and processes,
-    /// but not its disk
+    /// Reboot a host of a lab started with `--kind full`; the host loses its network interfaces,
+    /// BPF programs, maps and processes, but not its disk
     Reboot {
-        /// n1, n2, ...
+        /// Name of the host: n1, n2, ...
         node: String,
     },
-    /// Cut the power of all full hosts at once, then boot them again
+    /// Cut the power of all hosts at once, then boot them again; needs `lab up --kind full`
     PowerCut,
     /// Stop the lab and remove everything that it created
     Down,
@@ -272,8 +272,9 @@ fn run_lab(task: LabTask) -> Result<u8> {
     Ok(0)
 }
 
-/// Runs a command on a host. On a thin host, the command gets the variables that `lab env` prints.
-/// A full host does not need them, because its programs and sockets are at the usual paths.
+/// Runs a command on a host, on `client` or on the switch, and returns its exit status. On a thin
+/// host, the command gets the variables that `lab env` prints. A full host does not need them,
+/// because its programs and sockets are at the usual paths.
 fn exec(node: &str, command: &[String]) -> Result<u8> {
     let Some((program, args)) = command.split_first() else {
         return Ok(0);

@@ -51,7 +51,8 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// The programs that were built last. The lab runs the same ones.
+    /// The programs that the lab runs: debug builds, unless [`workspace::use_released`] was called.
+    /// Builds nothing, and does not check that they exist.
     pub fn built_last() -> Self {
         let orchctl = workspace::binary("orchctl");
         Self {
@@ -62,7 +63,7 @@ impl Programs {
         }
     }
 
-    /// Builds the programs for users.
+    /// Builds the programs that users install, with optimisation, for the architecture `arch`.
     pub fn for_users(arch: Arch) -> Result<Self> {
         Ok(Self {
             folder: target::build(arch)?,
@@ -72,8 +73,8 @@ impl Programs {
         })
     }
 
-    /// The path of the package or tarball with these programs. `kind` is the ending of the file's
-    /// name.
+    /// The path for the package or tarball with these programs: `orchd_VERSION_ARCH.KIND` in
+    /// `target/package`. `kind` is `deb` or `tar.gz`. The file is not made here.
     fn file(&self, kind: &str) -> PathBuf {
         let Self { version, arch, .. } = self;
         let name = format!("orchd_{version}_{arch}.{kind}");
@@ -111,7 +112,7 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Makes the Debian package.
+/// Makes the Debian package with these programs, and writes it to `file`.
 pub fn deb(programs: &Programs, size: Size, file: &Path) -> Result<()> {
     let root = installed(programs, file)?;
     deb::describe(programs, &root)?;
@@ -145,7 +146,7 @@ fn readable(root: &Path) -> Result<()> {
 }
 
 /// Makes a folder beside `file` that contains all files to install, in the same places as on a
-/// host.
+/// host. Returns the path of this folder.
 fn installed(programs: &Programs, file: &Path) -> Result<PathBuf> {
     let root = file.with_extension("tree");
     if root.exists() {

@@ -127,7 +127,8 @@ impl Release {
         install.env("DESTDIR", installed).ok().map(drop)
     }
 
-    /// Installs this release on a full host. It replaces any other release of orchd there.
+    /// Installs this release on a full host, in place of any other release, and waits until its
+    /// orchd answers. [`Self::prepare`] must have built the release.
     pub fn install(&self, host: Host) -> Result<()> {
         if self.has_package {
             return lab::install_package(host, &self.package());

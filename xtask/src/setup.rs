@@ -143,7 +143,8 @@ const FOR_AMD64: &[Need] = &[
     ),
 ];
 
-/// Installs everything that tests need.
+/// Installs the programs that the lab and its scenarios need, and every release of Docker Engine
+/// that they use. Tools for BPF, full hosts and emulated machines are installed only when needed.
 pub fn run() -> Result<()> {
     let tests = LAB.iter().chain(REGISTRY).chain(SDK);
     bring(tests.chain(AUTHORITIES).chain(SSH).chain(COMPILERS))?;
@@ -196,14 +197,14 @@ pub fn cross(arch: Arch) -> Result<()> {
     tools::rust_target(&arch.triple())
 }
 
-/// Installs the programs that `cargo xtask bench datapath` needs in addition to those that [`run`]
-/// installs.
+/// Installs the programs that `cargo xtask bench datapath` needs. Does not install those of
+/// [`run`], which are needed too.
 pub fn bench() -> Result<()> {
     bring(BENCH)
 }
 
-/// Installs the programs that are needed to boot other kernels, in addition to those that [`run`]
-/// installs.
+/// Installs the programs that are needed to boot other kernels in emulated machines. Does not
+/// install those of [`run`], which are needed too.
 pub fn vm() -> Result<()> {
     bring(VM)
 }

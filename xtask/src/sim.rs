@@ -17,10 +17,10 @@ pub struct Options {
     /// Number of seeds [default: 300, or 1 with --seed]
     #[arg(long, value_name = "N")]
     runs: Option<u64>,
-    /// Continue with further seeds for this number of minutes
+    /// Run one seed after the other for this number of minutes, instead of a fixed number of seeds
     #[arg(long, value_name = "N", conflicts_with = "runs", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     minutes: Option<u64>,
-    /// Number of events to print for a seed that fails [default: 60]
+    /// Print this number of the last events before a seed's failure [default: 60]
     #[arg(long, value_name = "N")]
     trace: Option<u64>,
 }

@@ -44,8 +44,8 @@ impl Suite {
         Ok(found.to_owned())
     }
 
-    /// Downloads packages and unpacks them below the folder `root`. Returns the names of the
-    /// package files.
+    /// Downloads packages and unpacks them below the folder `root`, together with those that
+    /// earlier calls have downloaded. Returns the names of all these package files.
     pub fn unpack(&self, packages: &[&str], root: &Path) -> Result<Vec<String>> {
         self.apt("apt-get", "download").args(packages).ok()?;
         let mut names = Vec::new();
@@ -76,8 +76,8 @@ impl Suite {
     }
 }
 
-/// The address of the server from which this machine gets its Debian packages. If the machine does
-/// not run Debian, returns the address of Debian's own server.
+/// The URL of the first Debian mirror in this machine's apt sources. If these name none, as on
+/// other distributions, returns the URL of Debian's own server.
 pub fn mirror() -> String {
     let files = [
         "/etc/apt/sources.list",

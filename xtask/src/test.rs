@@ -25,7 +25,7 @@ use programs::Program;
 /// A part of the test suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// Libraries and binaries, including property tests
+    /// Unit and property tests, and the integration tests that belong to no other part
     Unit,
     /// Simulated clusters
     Sim,
@@ -46,16 +46,16 @@ pub enum Part {
 pub const SIMULATOR: &str = "--features orch-tests/planted \
      --config profile.dev.package.orch-core.opt-level=1 \
      --config profile.dev.package.orch-tests.opt-level=1";
-/// Names of the integration tests that belong to the part `sim`. The lists below are for the other
-/// parts. Tests that are in none of the lists belong to the part `unit`.
+/// Names of the integration tests that belong to the part `sim`. [`BPF`], [`E2E`], [`VM`] and
+/// [`UPGRADE`] are such lists for other parts. Tests that are in no list belong to the part `unit`.
 const SIM: &[&str] = &["sim", "planted"];
 const BPF: &[&str] = &["bpf", "namespaces"];
 const E2E: &[&str] = &["e2e"];
 const VM: &[&str] = &["vm"];
 const UPGRADE: &[&str] = &["upgrade"];
 
-/// Runs one part of the test suite. If `part` is `None`, runs all parts except for the slow ones.
-/// Fails if a test fails.
+/// Runs one part of the test suite. If `part` is `None`, runs all parts except for `vm` and
+/// `upgrade`. Fails if a test fails, or if no test ran.
 pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
     let parts: &[Part] = match &part {
         Some(part) => std::slice::from_ref(part),
@@ -206,7 +206,8 @@ fn targets(part: Part) -> Result<Vec<String>> {
     let test = |name: &str| format!("--test {name}");
     let chosen = |names: &[&str]| names.iter().copied().map(test).collect();
     Ok(match part {
-        // The simulator is built separately, see [`SIMULATOR`].
+        // No arguments: the simulator needs its own call of cargo, with [`SIMULATOR`], so that the
+        // bugs that are built into it on purpose get into no other program.
         Part::Sim => Vec::new(),
         Part::Bpf => chosen(BPF),
         Part::E2e => chosen(E2E),

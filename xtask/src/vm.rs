@@ -29,9 +29,10 @@ pub const LOADS: &str = "kernel_verifier_processes_a_limited_number_of_instructi
 /// limit, it counts as hanging.
 const LIMIT_SECONDS: u64 = 3600;
 
-/// Runs tests on Debian 12's kernel in an emulated machine, if their names contain the filter.
-/// Passes each line of the machine's console to `on_line`. Returns whether all tests passed. Fails
-/// if the machine did not get to the end of the tests.
+/// Runs the tests whose names contain the filter on Debian 12's kernel, in an emulated machine.
+/// Passes each line of the machine's console to `on_line`. Returns whether all of them passed; if
+/// none matches, returns `true` without booting. Fails if the machine did not get to the end of the
+/// tests.
 pub fn run(tests: &[PathBuf], filter: &str, on_line: impl FnMut(&str)) -> Result<bool> {
     let mut chosen = Vec::new();
     for test in tests {

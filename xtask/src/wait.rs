@@ -9,11 +9,12 @@ use anyhow::{Context, Result, anyhow};
 use crate::interrupt;
 
 const PAUSE: Duration = Duration::from_millis(50);
-/// Environment variable with a factor for slow machines. All time limits are multiplied by this
-/// factor.
+/// Environment variable with a whole number for slow machines. [`patient`] multiplies the time
+/// limits of waits and commands by this factor.
 const SLOWNESS: &str = "ORCH_SLOWNESS";
 
-/// Turns a time limit for a usual machine into one for this machine, which may be slower.
+/// Returns `limit` multiplied by the whole number in the variable `ORCH_SLOWNESS`, which is set on
+/// slow machines. Without a valid number above 1 there, returns `limit` unchanged.
 pub fn patient(limit: Duration) -> Duration {
     static FACTOR: LazyLock<u32> = LazyLock::new(|| {
         let told = std::env::var(SLOWNESS).ok();
@@ -22,8 +23,9 @@ pub fn patient(limit: Duration) -> Duration {
     limit.saturating_mul((*FACTOR).max(1))
 }
 
-/// Repeats `attempt` until it succeeds. If that takes longer than `limit`, returns the error of the
-/// last attempt, together with the text `what`.
+/// Repeats `attempt` until it succeeds, and returns its value. After `limit`, scaled by
+/// [`patient`], returns the error of the last attempt together with the text `what`. Fails before
+/// the next attempt after Ctrl-C.
 pub fn until<T>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     until_always(what, limit, || {
         if interrupt::raised() {
@@ -33,7 +35,7 @@ pub fn until<T>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result
     })?
 }
 
-/// Like [`until`], but continues after Ctrl-C. Used for cleaning up.
+/// Repeats `attempt` like [`until`], but Ctrl-C does not end the waiting. Used for cleaning up.
 pub fn until_always<T>(
     what: &str,
     limit: Duration,

@@ -20,16 +20,17 @@ const CLIENT_SIDE: Side<Ipv6Addr> = (CLIENT_V6, 40000);
 const OUTSIDE_SIDE: Side<Ipv6Addr> = (OUTSIDE_V6, 50000);
 const NODE_SIDE: Side<Ipv6Addr> = (NODE_V6, 8080);
 const VIP_SIDE: Side<Ipv6Addr> = (VIP_V6, 6379);
-/// "Port unreachable".
+/// Type, code and next four bytes of the ICMPv6 error "port unreachable".
 const PORT: (u8, u8, [u8; 4]) = (1, 4, [0; 4]);
 /// Type, code and next four bytes of the ICMPv6 error "packet too big", with an MTU of 1400.
 const TOO_BIG: (u8, u8, [u8; 4]) = (2, 0, [0, 0, 0x05, 0x78]);
-/// "Time exceeded".
+/// Type, code and next four bytes of the ICMPv6 error "time exceeded".
 const EXPIRED: (u8, u8, [u8; 4]) = (3, 0, [0; 4]);
-/// "Parameter problem", at byte 40.
+/// Type, code and next four bytes of the ICMPv6 error "parameter problem", which points at byte 40
+/// of the quoted packet.
 const PROBLEM: (u8, u8, [u8; 4]) = (4, 0, [0, 0, 0, 40]);
 
-/// The packet in a frame.
+/// The IP packet in a frame: all bytes after the Ethernet header.
 fn packet(frame: &[u8]) -> &[u8] {
     &frame[14..]
 }

@@ -377,8 +377,8 @@ fn port_unreachable_of_an_ipv4_task_reaches_its_ipv6_client() {
     let expected = error(FROM_CLIENT, (NODE_V6, OUTSIDE_V6), (1, 4, [0; 4]), &asked);
     assert_eq!(world.run("task_ingress", &refused), (REDIRECT, expected));
 
-    // The programs do not translate "protocol unreachable". ICMPv6 has no such error, only one that
-    // points at a field of a header.
+    // The programs drop the task's "protocol unreachable" instead of translating it. ICMPv6 has no
+    // such error, only one that points at a field of a header.
     let refused = error(FROM_CLIENT, (CLIENT, NODE), (3, 2, [0; 4]), &met);
     world.assert_drop("task_ingress", &refused, DropReason::FamilyNotChanged);
 }

@@ -1,4 +1,4 @@
-//! Virtual addresses of services.
+//! IPv6 virtual addresses of services.
 
 use std::net::Ipv6Addr;
 

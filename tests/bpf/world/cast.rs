@@ -7,7 +7,7 @@ use orch_ebpf_common::{Be16, FrontendKey, MacAddress, Vni};
 
 /// The network of most tests.
 pub const VNI: Vni = Vni::new(4097);
-/// Its gateway.
+/// The IPv4 gateway of the network [`VNI`].
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 0, 10, 1);
 /// The task that sends the packets in most tests. Its device is the loopback device, because the
 /// frames of test runs arrive there.
@@ -66,12 +66,12 @@ pub const PASS: i32 = -1;
 pub const SHOT: i32 = 2;
 pub const REDIRECT: i32 = 7;
 
-/// The frontend of [`VIP`].
+/// The key of the frontend of [`VIP`], which is for all protocols and ports.
 pub fn vip() -> FrontendKey {
     FrontendKey::vip(VNI, VIP.into())
 }
 
-/// The frontend of [`VIP_V6`].
+/// The key of the frontend of [`VIP_V6`], which is for all protocols and ports.
 pub fn vip_v6() -> FrontendKey {
     FrontendKey::vip(VNI, VIP_V6.into())
 }

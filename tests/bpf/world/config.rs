@@ -19,8 +19,8 @@ impl World {
             outside_v4: NODE.into(),
             outside_v6: NODE_V6.into(),
             vxlan_ifindex: 1001,
-            // Test runs do not carry out redirects, so no packet is sent to this device. The
-            // programs also use it to look up routes.
+            // The loopback device stands in for `orch0`. Test runs do not carry out redirects, so
+            // no packet is sent there. But route lookups need a device that exists.
             host_ifindex: LOOPBACK,
             uplink_ifindex: LOOPBACK,
             overlay_mtu: 1450,
@@ -32,14 +32,15 @@ impl World {
         });
     }
 
-    /// Writes `CONFIG`.
+    /// Writes the programs' configuration into the BPF map `CONFIG`.
     fn set_config(&mut self, value: Config) {
         let mut config = Array::try_from(self.ebpf.map_mut("CONFIG").unwrap()).unwrap();
         config.set(0, value, 0).unwrap();
     }
 
-    /// Gives this host a device and an address in the network of [`OTHER_NODE`]. The programs may
-    /// then wrap packets to that host themselves.
+    /// Gives this host a device and an address in the network of [`OTHER_NODE`], and enters the
+    /// device in the map `TUNNELS`. The programs then add the tunnel's headers to packets for that
+    /// host themselves, without the VXLAN device.
     pub fn reach_other_node(&mut self) {
         for words in [
             "link add out type veth peer name neighbour",
@@ -55,14 +56,15 @@ impl World {
         self.set("TUNNELS", Address::from(OTHER_NODE), ifindex);
     }
 
-    /// Sets a mark by which the programs know that tasks use ports from the range of the host's own
-    /// sockets.
+    /// Sets the flag in the map `LENT_PORTS`, as the programs do once they have given a task a port
+    /// of the host's ephemeral range. They then also look up flows for packets to such ports.
     pub fn lend_ports(&mut self) {
         let mut lent = Array::try_from(self.ebpf.map_mut("LENT_PORTS").unwrap()).unwrap();
         lent.set(0, 1u32, 0).unwrap();
     }
 
-    /// Limits the size of packets to a range of addresses, like an MTU on one of the host's routes.
+    /// Limits packets to the addresses in `range`/`prefix` to `size` bytes, like an MTU on one of
+    /// the host's routes. With a `size` of 0, only the device limits the size.
     pub fn limit(&mut self, range: impl Into<IpAddr>, prefix: u8, size: u32) {
         let range = range.into();
         self.let_forget();

@@ -59,7 +59,8 @@ impl Drop for PinDirectory {
 pub struct World {
     ebpf: Ebpf,
     pins: PinDirectory,
-    /// Whether a program has run since a map was last changed. It may still remember old entries.
+    /// Whether a program may have run since the last call of `let_forget`. If so, the programs may
+    /// still remember what they found in the maps.
     has_run: bool,
 }
 
@@ -224,8 +225,8 @@ impl World {
         self.set("ENDPOINTS", endpoint_key(VNI, address), endpoint);
     }
 
-    /// If a program has run, waits for the next tick of the kernel's clock. The programs remember
-    /// for one tick what they found in the maps.
+    /// If a program has run since the last wait, waits for the next tick of the kernel's clock. The
+    /// programs remember for one tick what they found in the maps, and would miss a change.
     fn let_forget(&mut self) {
         let tick = || clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).unwrap();
         let now = tick();
@@ -249,7 +250,8 @@ impl World {
         map.remove(&key).unwrap();
     }
 
-    /// Gives the client's container another address, in the network `vni`.
+    /// Lets the client's container also send packets from `address`, which then belong to the
+    /// network `vni`. Adds no endpoint, so packets to `address` are delivered as before.
     pub fn also_has(&mut self, vni: Vni, address: impl Into<Address>) {
         let key = SandboxAddressKey {
             sandbox: SANDBOX,
@@ -259,7 +261,9 @@ impl World {
         self.set("SANDBOXES", SANDBOX, sandbox(&[VNI, vni]));
     }
 
-    /// Replaces the backends of a frontend. Writes the maps in the same order as orchd does.
+    /// Replaces the backends of a frontend. Each is an IPv4 address and a port, or `None` to keep
+    /// the port that the client used. Writes the maps in the same order as orchd does: first the
+    /// backends under `generation`, then the frontend that refers to this generation.
     pub fn serve(
         &mut self,
         frontend: FrontendKey,
@@ -269,7 +273,7 @@ impl World {
         self.serve_with(frontend, generation, backends, Frontend::default());
     }
 
-    /// Like [`Self::serve`], but for IPv6 backends.
+    /// Replaces the backends of a frontend like [`Self::serve`], but with IPv6 backends.
     pub fn serve_v6(
         &mut self,
         frontend: FrontendKey,
@@ -279,7 +283,7 @@ impl World {
         self.serve_with(frontend, generation, backends, Frontend::default());
     }
 
-    /// Like [`Self::serve`], but for backends of any family.
+    /// Replaces the backends of a frontend like [`Self::serve`], but they may be IPv4 or IPv6.
     pub fn lead(
         &mut self,
         frontend: FrontendKey,
@@ -289,7 +293,8 @@ impl World {
         self.serve_with(frontend, generation, backends, Frontend::default());
     }
 
-    /// Like [`Self::serve`], but for backends of any family, and with options for the frontend.
+    /// Replaces the backends of a frontend like [`Self::serve`], but they may be IPv4 or IPv6. The
+    /// frontend gets the fields of `options`, except for `generation` and `count`.
     pub fn serve_with<A: Into<Address> + Copy>(
         &mut self,
         frontend: FrontendKey,
@@ -417,7 +422,8 @@ impl World {
         keys.len()
     }
 
-    /// All flows.
+    /// The flows of both connection tables, sorted by key. If both tables have a key, only the
+    /// entry of `FLOWS` is returned.
     pub fn flows(&self) -> Vec<(FlowKey, Flow)> {
         let maps = ["OPENING", "FLOWS"].map(|map| self.connections(map));
         let entries = maps.iter().flat_map(HashMap::iter);
@@ -425,7 +431,9 @@ impl World {
         entries.into_iter().collect()
     }
 
-    /// Allows or denies a published port to a range of client addresses.
+    /// Allows or denies a published port to the clients in `client`/`prefix`. `value` is
+    /// [`SourceKey::ALLOW`] or [`SourceKey::DENY`]. The rule has an effect only if the frontend has
+    /// the flag [`Frontend::SOURCES`].
     pub fn range(&mut self, frontend: FrontendKey, client: Ipv4Addr, prefix: u8, value: u32) {
         let mut sources = LpmTrie::try_from(self.ebpf.map_mut("SOURCES").unwrap()).unwrap();
         let client = client.into();

@@ -26,7 +26,7 @@ impl World {
         self.name_all(vni, name, &addresses);
     }
 
-    /// Like [`Self::name`], but for addresses of both families.
+    /// Lets a name resolve to these IPv4 and IPv6 addresses in the network `vni`.
     pub fn name_all(&mut self, vni: Vni, name: &str, addresses: &[IpAddr]) {
         let mut value = NameAddresses::default();
         for address in addresses {

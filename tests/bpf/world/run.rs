@@ -10,20 +10,23 @@ impl World {
         self.run_with(program, frame, None)
     }
 
-    /// The same for a frame that the kernel will split into segments with this payload.
+    /// Runs a program on a large frame that the kernel would later split into segments (GSO), each
+    /// with `payload` bytes of payload. The program runs once, on the whole frame.
     pub fn run_segmented(&mut self, program: &str, frame: &[u8], payload: u32) -> Fate {
         const GSO_SIZE: usize = 176;
         self.run_with(program, frame, Some((GSO_SIZE, payload)))
     }
 
-    /// The same for a frame that another program has marked.
+    /// Runs a program on a frame whose packet mark (`skb->mark`) is `mark`, as if another program
+    /// had set it.
     pub fn run_marked(&mut self, program: &str, frame: &[u8], mark: u32) -> Fate {
         const MARK: usize = 8;
         self.run_with(program, frame, Some((MARK, mark)))
     }
 
-    /// The same for a frame with a property: its offset in `struct __sk_buff` of
-    /// `include/uapi/linux/bpf.h`, and its value. All others are zero.
+    /// Runs a program on a frame. `property` sets one field of the packet's `struct __sk_buff`
+    /// (`include/uapi/linux/bpf.h`): its offset in bytes, and its value. The other fields are
+    /// passed as zero.
     fn run_with(&mut self, program: &str, frame: &[u8], property: Option<(usize, u32)>) -> Fate {
         let context = property.map(|(at, value)| {
             let mut context = [0; 192];

@@ -1,4 +1,5 @@
-//! A device in the place of the VXLAN device.
+//! A veth device that stands in for the VXLAN device, so that tests can read the frames which the
+//! programs pass to it.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::process::Command;
@@ -8,11 +9,12 @@ use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType
 
 use super::World;
 
-/// Shows what programs let the device receive.
+/// A packet socket that reads the frames which the programs pass to the tunnel's device.
 pub struct Tunnel(OwnedFd);
 
 impl World {
-    /// Makes the device.
+    /// Creates a veth device, and configures the programs to use it as their VXLAN device. Returns
+    /// a socket that reads the frames which the programs pass to that device.
     pub fn plug_tunnel(&mut self) -> Tunnel {
         for words in [
             "link add orch-vx type veth peer name other",
@@ -29,7 +31,7 @@ impl World {
 }
 
 impl Tunnel {
-    /// The next frame that the device has received.
+    /// The next frame that the device has received. Does not wait, and panics if there is none.
     pub fn receive(&self) -> Vec<u8> {
         let mut frame = vec![0; 4096];
         let len = recv(self.0.as_raw_fd(), &mut frame, MsgFlags::empty()).unwrap();

@@ -1,11 +1,11 @@
-//! Runs the same command lines of the stock `docker` client on Docker's own Swarm and on orchd. The
-//! output must be the same, except for recorded differences.
+//! Runs the same command lines of the stock `docker` client on Docker's own Swarm and on orchd.
+//! Both must print the same lines, in any order, except for recorded differences.
 //!
-//! These are in transcripts. A transcript has command lines for a shell. Below each command line
-//! are the output lines that only one side prints: `-` for Docker's Swarm, `+` for orchd. Most
-//! command lines have none. A line with `=` has the exit status of a command that fails on both
-//! sides. All command lines run one after the other in the same two swarms, so the effects of each
-//! one last.
+//! The differences are recorded in transcripts. A transcript has command lines for a shell. Below
+//! each command line are the output lines that only one side prints: `-` for Docker's Swarm, `+`
+//! for orchd. Most command lines have none. A line with `=` has the exit status of a command that
+//! fails on both sides. All command lines run one after the other in the same two swarms, so the
+//! effects of each one last.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -51,7 +51,8 @@ struct Side {
 fn docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded() -> Result<()> {
     let options = Options {
         bystanders: 1,
-        // The oldest engine, because transcripts also try options that it does not support.
+        // All four hosts run the oldest release of Docker Engine that the lab has, because the
+        // compared command lines also try options that this release does not support.
         engines: Engine::oldest(),
         ..Options::daemons(4)
     };
@@ -111,8 +112,9 @@ fn play(written: &str, ours: Side, swarms: Side) -> Result<String> {
     Ok(played)
 }
 
-/// Runs a command line on one of the swarms. Returns its output, in which the parts that differ
-/// each time are replaced.
+/// Runs a command line on one of the swarms. Returns its output lines, with placeholders for the
+/// parts that differ each time, such as ids. If the command fails, the last line is
+/// `exit <status>`.
 fn said(command: &str, side: Side) -> Result<Vec<String>> {
     let Side { host, other, .. } = side;
     let socket = |host: Host| format!("unix://{}", host.socket(side.daemon).display());
@@ -162,7 +164,7 @@ static VARIABLE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         // Ids of objects and containers, long and short. Other words of twelve letters are
         // replaced, too, which does no harm because it happens on both sides.
         (r"\b([0-9a-f]{64}|[0-9a-z]{25}|[0-9a-z]{12})\b", "ID"),
-        // orchd may give the reason of a refusal in other words than Docker.
+        // Replaces the reason of a refusal by `WHY`, because orchd may use other words than Docker.
         (r"(Error response from daemon): .*", "$1: WHY"),
         (r"(?i)\d{4}-\d\d-\d\d[t ][\d:.]+( \+0000 utc|z)", "TIME"),
         (
@@ -201,8 +203,8 @@ fn compared(swarms: &[String], ours: &[String]) -> Result<String> {
     Ok(text)
 }
 
-/// The lines of `some` that are not in `others`. A line that is repeated in `some` must be in
-/// `others` equally often.
+/// The lines of `some` that are not in `others`, in whatever order. Repeated lines count singly: a
+/// line that is three times in `some` and once in `others` is returned twice.
 fn without<'a>(some: &'a [String], others: &[String]) -> Vec<&'a String> {
     let mut others: Vec<&String> = others.iter().collect();
     let mut left = Vec::new();

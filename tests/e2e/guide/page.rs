@@ -35,7 +35,7 @@ impl Page {
     fn parse(text: &str) -> Result<Self> {
         let prompt = Regex::new(r"^(n\d|client)\$ (.+)$")?;
         let mut page = Self::default();
-        // Text and blocks alternate.
+        // The page is split at its code fences: even parts are text, and odd parts are blocks.
         for (place, part) in text.split("\n```").enumerate() {
             if place % 2 == 0 {
                 let comments = part.lines().filter_map(|line| line.strip_prefix("<!-- "));

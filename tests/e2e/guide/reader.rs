@@ -38,7 +38,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Creates the reader's folder on each machine, and sets up ssh on thin hosts.
+    /// Creates the reader's folder on each machine. On thin hosts (those without systemd), also
+    /// starts an ssh server and links `/run/orchd` to the folder of orchd's socket.
     pub fn new(hosts: &[Host]) -> Result<Self> {
         let reader = Self {
             hosts: hosts.to_vec(),
@@ -65,8 +66,8 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The host whose files a machine uses. `client`, the machine outside the cluster, has no disk
-    /// of its own, so it uses that of the last host.
+    /// The host with the name `place`. For `client`, the machine outside the cluster, returns the
+    /// last host: in a lab of thin hosts, `client` uses the files of that host.
     fn host(&self, place: &str) -> Result<Host> {
         match place {
             CLIENT => self.hosts.last().copied().context("a lab has hosts"),
@@ -114,8 +115,9 @@ impl Reader {
         Ok(shell.limit(Duration::from_secs(120)))
     }
 
-    /// Runs `systemctl` with these words. Thin hosts have no systemd, so orchd is started or
-    /// stopped directly there.
+    /// Runs `systemctl` with these words. Thin hosts of the lab have no systemd. There, only
+    /// `start`, `stop` and `restart` of `orchd` work: the test does this itself, with the options
+    /// in `/etc/default/orchd`.
     pub fn systemctl(&self, place: &str, words: &str) -> Result<()> {
         let host = self.host(place)?;
         if host.kind() == Kind::Full {
@@ -139,8 +141,8 @@ impl Reader {
     }
 }
 
-/// The path of the reader's folder on a thin host, or on `client` beside thin hosts, as seen by
-/// that machine.
+/// The path of the reader's folder on the machine `place`, as seen by that machine. Only for labs
+/// of thin hosts, which have no systemd.
 fn home(place: &str) -> String {
     format!("/run/guide/{place}")
 }

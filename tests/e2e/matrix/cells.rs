@@ -10,7 +10,7 @@ use std::fmt;
 pub enum Side {
     /// The clients' host.
     Here,
-    /// The other host.
+    /// The second host, on which no client runs.
     There,
 }
 
@@ -51,20 +51,20 @@ pub enum Ingress {
 /// What a client connects to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Destination {
-    /// The address of a task.
+    /// The address of a task that runs on the given side.
     Task(Side),
     /// The virtual address of the client's own service, whose only task is the client.
     OwnVip,
-    /// The virtual address of a service whose only task runs on this host.
+    /// The virtual address of a service whose only task runs on the given side.
     Vip(Side),
     /// A published port of a service. The client uses the first value as the address, and the
     /// service's only task runs on the host in the second value.
     Published(Ingress, Side),
     /// Like [`Self::Published`], but the service's network has no IPv6.
     PublishedV4(Ingress, Side),
-    /// `tasks.NAME`.
+    /// The DNS name `tasks.NAME` of a service whose only task runs on the given side.
     TasksName(Side),
-    /// The name of a service with DNS round robin (dnsrr).
+    /// The name of a service with DNS round robin (dnsrr), whose only task runs on the given side.
     DnsrrName(Side),
     /// A process on a host, outside of containers.
     HostProcess(Side),
@@ -92,7 +92,8 @@ impl Destination {
         all
     }
 
-    /// The server that should answer.
+    /// The name with which the server at this destination should answer: that of its service or its
+    /// machine.
     pub fn server(self) -> &'static str {
         match self {
             Self::OwnVip => "caller",
@@ -151,7 +152,8 @@ impl fmt::Display for Cell {
     }
 }
 
-/// All valid cells.
+/// All cells to test: every combination of source, destination, protocol and family that
+/// [`makes_sense`] accepts.
 pub fn cells() -> Vec<Cell> {
     let mut all = Vec::new();
     for source in Source::ALL {
@@ -176,8 +178,8 @@ fn makes_sense(cell: &Cell) -> bool {
     match cell.destination {
         // Addresses of an overlay network can be reached from its containers, and from hosts.
         Destination::Task(_) | Destination::Vip(_) => cell.source != Source::Outside,
-        // Names resolve only in containers on the network. Processes of hosts are tested from there
-        // as well, because orchd does not carry the traffic between machines.
+        // Names resolve only in containers on the network. A process of a host is also tested only
+        // from containers, because orchd does not carry the traffic between machines.
         Destination::TasksName(_) | Destination::DnsrrName(_) | Destination::HostProcess(_) => {
             cell.source.is_on_network()
         }
@@ -187,8 +189,8 @@ fn makes_sense(cell: &Cell) -> bool {
             cell.protocol != Protocol::Icmp
                 && (ingress != Ingress::Loopback || cell.source == Source::Host)
         }
-        // Tested only from containers. orchd does not carry the traffic between machines, and every
-        // scenario watches such connections anyway.
+        // The machine outside is tested only from containers. orchd does not carry the traffic
+        // between machines, and most scenarios watch such connections anyway.
         Destination::Outside => cell.source.is_on_network(),
     }
 }

@@ -106,7 +106,7 @@ fn check(scene: &Scene, cell: &Cell, answer: Result<Answer, String>) -> Result<(
     Ok(())
 }
 
-/// One TCP target for every path, by the source that connects to it.
+/// The targets of all TCP cells, grouped by the source that connects to them.
 fn connections(scene: &Scene, cells: &[Cell]) -> Result<BTreeMap<Source, Vec<String>>> {
     let mut targets: BTreeMap<Source, Vec<String>> = BTreeMap::new();
     for cell in cells.iter().filter(|cell| cell.protocol == Protocol::Tcp) {

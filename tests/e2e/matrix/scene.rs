@@ -26,16 +26,16 @@ const GUEST: &str = "guest";
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
 /// The port on which the servers of tasks listen.
 const PORT: u16 = 7000;
-/// The published ports of `near` and `far`.
+/// The published port of the service `near`.
 const NEAR_PUBLISHED: u16 = 8001;
 const FAR_PUBLISHED: u16 = 8002;
-/// The published ports of `near-v4` and `far-v4`.
+/// The published port of the service `near-v4`.
 const NEAR_V4_PUBLISHED: u16 = 8003;
 const FAR_V4_PUBLISHED: u16 = 8004;
 
 type Addresses = BTreeMap<(&'static str, Family), String>;
 
-/// The places and addresses of all cells of the matrix.
+/// The running setup of the matrix: where each client runs, and the addresses of the servers.
 pub struct Scene {
     hosts: [Host; 2],
     places: BTreeMap<Source, Place>,
@@ -136,12 +136,13 @@ impl Scene {
         Ok(())
     }
 
-    /// The place where a cell's client runs.
+    /// The container, host or network namespace in which the client of this source runs.
     pub fn place(&self, source: Source) -> &Place {
         &self.places[&source]
     }
 
-    /// The target that a cell's client connects to.
+    /// The target that a cell's client connects to, as the probe takes it:
+    /// `PROTOCOL,HOST,PORT,FAMILY`.
     pub fn target(&self, cell: &Cell) -> Result<String> {
         let protocol = match cell.protocol {
             Protocol::Tcp => "tcp",
@@ -204,8 +205,8 @@ impl Scene {
         }
     }
 
-    /// The client's address that a cell's server should see. `None` if orchd does not guarantee a
-    /// certain one.
+    /// The client's address that a cell's server should see. `None` if the test does not check the
+    /// address for this cell.
     pub fn seen(&self, cell: &Cell) -> Result<Option<IpAddr>> {
         let seen = match (cell.source, cell.destination) {
             // A task without IPv6 sees an IPv6 client with the IPv4 address of the host to which

@@ -25,7 +25,8 @@ use crate::guide::reader::Reader;
 use crate::harness::in_unwatched_lab;
 
 const FIRST_PAGE: &str = "first-cluster.md";
-/// The port of the test's server on the Internet. No program on the hosts uses this port.
+/// The port of the test's server in the lab's simulated Internet. No program on the hosts uses this
+/// port.
 const PORT: u16 = 7000;
 /// The published port of this scenario's service.
 const PUBLISHED: u16 = 8088;
@@ -71,7 +72,8 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
     })
 }
 
-/// Creates a service with a task on each host.
+/// Creates the network `net` and the global service `web`, which publishes [`PUBLISHED`]. Waits
+/// until its three tasks run, and returns them.
 fn serve(stage: &Stage) -> Result<Vec<Task>> {
     let n1 = stage.host(1)?;
     stage.orchctl(n1, "network create --driver overlay --attachable net")?;
@@ -106,8 +108,8 @@ fn answers_everywhere(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a task reaches a server on the Internet. The server must see the address of the
-/// host's own interface to the Internet.
+/// Checks that a task reaches a server in the lab's simulated Internet. The server must see the
+/// address of the host's uplink to that Internet as the client's address.
 fn reaches_the_outside(stage: &Stage, task: &Task) -> Result<()> {
     let host = stage.cluster.host_of(task)?;
     let place = Place::container(host, &task.container)?;
@@ -141,7 +143,8 @@ fn finds_names(stage: &Stage, task: &Task) -> Result<()> {
     Ok(())
 }
 
-/// Checks that `orchctl doctor` finds no problem for tasks.
+/// Checks that `orchctl doctor` succeeds on a host, and that its report covers published ports on
+/// loopback, the host's DNS resolver and the router.
 fn is_well(stage: &Stage, host: Host) -> Result<()> {
     let told = stage.orchctl(host, "doctor")?;
     for words in [

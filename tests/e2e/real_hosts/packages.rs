@@ -49,7 +49,8 @@ fn package_upgrade_keeps_connections_and_its_removal_leaves_nothing_on_the_host(
         upgrade(stage, host)?;
 
         runs(stage, host)?;
-        // Users may leave out the quotes around this value, because systemd does not need them.
+        // `ORCHD_OPTS` has a space but no quotes, which systemd allows. The removal of the package
+        // must work with such a file.
         let options = "ORCHD_OPTS=--tick 100ms\n";
         fs::write(host.path("/etc/default/orchd")?, options)?;
         stage.on(&host.name(), "apt-get remove --yes orchd")?;
@@ -96,7 +97,8 @@ fn serves_those_who_use_docker(stage: &Stage, host: Host) -> Result<()> {
     )
 }
 
-/// Installs a newer package while a client is connected to the service.
+/// Installs a newer package while a client is connected to the service. The connection and the
+/// container must survive, and networkd must not take over orchd's devices.
 fn upgrade(stage: &Stage, host: Host) -> Result<()> {
     let before = stage.running("web", 1)?.remove(0);
     probe::serve(
@@ -123,8 +125,8 @@ fn upgrade(stage: &Stage, host: Host) -> Result<()> {
     stage.holds("a connection survives the upgrade", held.end())
 }
 
-/// Makes a package of the same programs with a higher version than the installed one. The version
-/// rises with `number`.
+/// Makes a package of the programs that were built last, with `+number` added to their version so
+/// that it counts as newer. Returns the path of the `.deb` file.
 fn newer(number: u8) -> Result<PathBuf> {
     let file = workspace::target().join("lab/newer.deb");
     let programs = Programs {

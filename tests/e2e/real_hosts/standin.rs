@@ -20,9 +20,9 @@ const RESTART: Duration = secs(60);
 /// Time limit for a `docker` command that does not need orchd's driver. If the engine waited for
 /// the driver, the command would take at least 15 s.
 const COMMAND: Duration = secs(10);
-/// Starts four containers on cluster networks, two of which publish a port of the host. Also starts
-/// one without a cluster network, and one that its user then stops. Their stop signal is KILL, so
-/// that the engine need not wait until they end.
+/// Starts six containers. `box0` to `box3` are on cluster networks, and two of them publish a port
+/// of the host. `stopped` is on a cluster network too, and is stopped at once. `alone` is on no
+/// cluster network. Their stop signal is KILL, so that the engine need not wait until they end.
 const START: &str = "
     set -e
     export DOCKER_HOST=unix:///run/orchd/docker.sock
@@ -40,7 +40,8 @@ const START: &str = "
 const RUNNING: &str = "
     docker ps --format '{{.Names}}' | grep --count box
     docker ps --format '{{.Names}}' | grep --invert-match box";
-/// Commands for which Docker Engine asks every driver, and so also orchd's, for its capabilities.
+/// Commands that need no cluster network, but could still wait for orchd. For them, Docker Engine
+/// asks plugins of every kind, and so also orchd's network driver, for their capabilities.
 const COMMANDS: [&str; 4] = [
     "docker ps",
     "docker volume ls",
@@ -155,8 +156,9 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
     })
 }
 
-/// Causes a fault on a host, and restarts the engine or the whole host. Checks which containers run
-/// then, and after the repair.
+/// Causes a fault of a host's orchd, and calls `restart` for the engine or the whole host. The
+/// engine must come back in time and work, and its log and systemd must name the cause. After the
+/// repair, all containers from before must run again.
 fn passes(
     stage: &Stage,
     host: Host,

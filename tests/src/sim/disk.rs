@@ -69,8 +69,8 @@ impl Disk {
         self.0.borrow_mut().applied = Some(applied);
     }
 
-    /// The entry that was applied last, according to the record on the disk. If the host's power
-    /// has failed (`powered` is false), this record is lost.
+    /// The entry that was applied last, according to the record on the disk. Returns `None` if
+    /// `powered` is false, because a power failure loses this record.
     pub(super) fn noted(&self, powered: bool) -> Option<EntryId> {
         self.0.borrow().applied.filter(|_| powered)
     }

@@ -12,9 +12,9 @@ use super::intent::{Intent, Outcome};
 #[derive(Debug)]
 pub(super) enum Effect {
     Send(Box<Message>),
-    /// Write this batch to the disk, and call [`Process::persisted`] afterwards.
+    /// Write this batch to the disk, and call `Process::persisted` afterwards.
     Persist(Batch),
-    /// An entry was applied.
+    /// The manager has applied this committed entry of the raft log to its state.
     Applied {
         index: u64,
         term: u64,

@@ -24,9 +24,10 @@ use super::{Violation, ensure, placement, release};
 /// A service's tasks by slot, without those that are to be removed.
 type Slots<'a> = BTreeMap<SlotId, Vec<&'a Task>>;
 
-/// Checks that every service has the tasks it asks for, that every engine runs these tasks and no
-/// others, and that nothing is in progress. A host that is cut off must count as down. Tasks that
-/// have to stop on such a host may wait for its return.
+/// Checks that every service has the tasks it asks for, that the engine of every reachable host
+/// runs these tasks and no others, and that nothing is in progress. A host must count as ready
+/// exactly if it is not cut off. Tasks that have to stop on a host that is cut off may wait for its
+/// return.
 pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Violation> {
     for host in hosts.iter().filter(|h| !h.gone) {
         let node = state.node(&host.id).map(|n| n.status.state);
@@ -296,7 +297,8 @@ fn size(network: &Network, family: Family) -> u128 {
         .sum()
 }
 
-/// The addresses that a network never assigns.
+/// The addresses that a network never assigns: each subnet's first address, its gateway and, in
+/// IPv4, its broadcast address.
 fn reserved(network: &Network) -> impl Iterator<Item = IpAddr> {
     network.subnets.iter().flat_map(|subnet| {
         let broadcast = subnet

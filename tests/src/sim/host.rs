@@ -33,9 +33,9 @@ pub(super) struct Host {
     /// The level of the host's orchd: a number for the features and data that this orchd
     /// understands.
     pub level: Level,
-    /// Whether its network link works.
+    /// Whether the host's network link is up.
     pub linked: bool,
-    /// Whether its daemon runs.
+    /// Whether the host's orchd runs.
     pub alive: bool,
     /// Whether the host is switched on. Its daemon may be stopped nevertheless.
     pub powered: bool,
@@ -46,8 +46,8 @@ pub(super) struct Host {
     pub daemon: u64,
     /// Number of the host's sessions so far. Messages of earlier sessions are ignored.
     pub session: u64,
-    /// The time at which the last message with an assignment arrives at the host. Later messages
-    /// must not arrive before it.
+    /// The arrival time of the last message that was sent to the host in a session. A later message
+    /// never gets an earlier time, so that messages arrive in order.
     pub told_by: Timestamp,
     /// The manager with which the host has a session: its index, and the number of its process
     /// (`Manager::life`).
@@ -103,7 +103,8 @@ impl Host {
         self.linked && self.powered && !self.gone
     }
 
-    /// Handles a message that the manager sent in the current session.
+    /// Handles a message that the manager sent in the current session, and takes the assignment
+    /// that results from it, if any. Returns the reports to send and the engine actions to begin.
     pub(super) fn hear(&mut self, message: &Message) -> Result<Vec<Wish>, SessionError> {
         let mut wishes = Vec::new();
         for piece in message.pieces() {
@@ -113,7 +114,8 @@ impl Host {
         Ok(wishes)
     }
 
-    /// Takes a new assignment.
+    /// Replaces the host's assignment, and lets the agent decide about every task and container.
+    /// Returns the reports to send and the engine actions to begin.
     pub(super) fn assign(&mut self, assignment: Assignment) -> Vec<Wish> {
         for task in &assignment.tasks {
             let ours = self
@@ -132,7 +134,9 @@ impl Host {
             .collect()
     }
 
-    /// Carries out the agent's decisions for one task, until the agent has to wait.
+    /// Asks the agent for the next steps of one task, until it has to wait, and updates the task's
+    /// status. Returns the reports to send and the engine action to begin; the caller carries them
+    /// out.
     pub(super) fn drive(&mut self, id: &TaskId) -> Vec<Wish> {
         let mut wishes = Vec::new();
         let Some(assignment) = &self.assignment else {
@@ -174,8 +178,9 @@ impl Host {
         wishes
     }
 
-    /// Handles the end of an action of the container engine. `well` says whether the action
-    /// succeeded.
+    /// Ends an action of the container engine. If it succeeded (`well`), applies it to the task's
+    /// container; otherwise, the agent decides whether to report the failure. Returns the reports
+    /// and engine actions that follow.
     pub(super) fn acted(
         &mut self,
         id: &TaskId,
@@ -280,8 +285,8 @@ impl Host {
         }
     }
 
-    /// Begins a new session. Returns reports of the statuses of all tasks, because managers may
-    /// have missed earlier reports.
+    /// Begins a new session, and forgets the assignment of the old one. Returns reports of the
+    /// statuses of all tasks, because managers may have missed earlier reports.
     pub(super) fn register(&mut self) -> Vec<TaskReport> {
         self.heard = SessionReceiver::default();
         self.assignment = None;
@@ -294,13 +299,15 @@ impl Host {
             .collect()
     }
 
-    /// The host's role, according to its last assignment.
+    /// The host's role, according to its last assignment. `None` until the first assignment after a
+    /// start of the daemon or of a session.
     pub(super) fn role(&self) -> Option<Role> {
         self.assignment.as_ref().map(|assignment| assignment.role)
     }
 
-    /// Whether the host's last assignment says that the host is no longer this member of the raft
-    /// group. Assignments from before `since`, when the host became this member, do not count.
+    /// Whether the host's last assignment makes it a manager, but gives it no raft id or another
+    /// one than `member`. This happens if the host was demoted and promoted again. Assignments from
+    /// before the log entry `since`, which gave the host the id `member`, do not count.
     pub(super) fn is_disowned(&self, member: u64, since: u64) -> bool {
         let told = self.assignment.as_ref();
         told.is_some_and(|assignment| assignment.disowns(member, since))

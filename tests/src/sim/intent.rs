@@ -16,7 +16,7 @@ use orch_core::store::Tx;
 use super::dice::Dice;
 use super::{Violation, ensure, user};
 
-/// A write.
+/// A write: a change of the cluster's state that the simulation asks the leader for.
 #[derive(Debug, Clone)]
 pub(super) enum Intent {
     /// Found the cluster.
@@ -25,7 +25,8 @@ pub(super) enum Intent {
     User,
     /// Admit a host that has a join token.
     Admit(NodeId),
-    /// Register a node, and list the endpoints that its engine has.
+    /// Open a node's session. This also removes the node's attachments that are not among
+    /// `endpoints`, the endpoints that its engine still has.
     Open {
         node: NodeId,
         host: usize,
@@ -75,8 +76,9 @@ pub(super) enum Outcome {
 }
 
 impl Intent {
-    /// Whether the simulation repeats the write after this outcome, as users would do. A refused
-    /// write is never repeated.
+    /// Whether the simulation repeats the write after this outcome. It repeats only the writes that
+    /// a run depends on, such as founding and admitting, and only if no leader accepted the write
+    /// or its outcome is unknown.
     pub(super) fn is_tried_again(&self, outcome: Outcome) -> bool {
         let lasting = matches!(
             self,
@@ -90,7 +92,8 @@ impl Intent {
         lasting && matches!(outcome, Outcome::NotLeader | Outcome::Unknown)
     }
 
-    /// Makes the changes of this write in a transaction.
+    /// Makes the changes of this write in `tx`, without committing them. Returns
+    /// [`Outcome::Committed`] if the caller is to commit `tx`, and otherwise [`Outcome::Refused`].
     pub(super) fn decide(
         &self,
         tx: &mut Tx<'_>,
@@ -187,7 +190,7 @@ fn remove_everything(tx: &mut Tx<'_>) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// The request that founds a cluster on its first host.
+/// Builds the request that founds a cluster on its first host.
 pub(super) fn founding(
     cluster: u128,
     spec: ClusterSpec,

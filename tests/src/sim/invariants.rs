@@ -1,4 +1,4 @@
-//! Invariants that hold after every entry of the log.
+//! Invariants of the cluster's state, which the simulation checks after every entry of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -54,8 +54,8 @@ pub(super) fn anytime_moves_are_legal(before: &State, changes: &[Change]) -> Res
     Ok(())
 }
 
-/// Checks that a replacement starts only when no other task of its slot is still stopping. Tasks on
-/// nodes that are down do not count.
+/// Checks that no other task in the slot of `task` is still stopping, now that the desired state of
+/// `task` goes from ready to running. Tasks on nodes that are down do not count.
 fn predecessors_have_stopped(
     before: &State,
     seen: &BTreeMap<ObjectKey, Option<Arc<Task>>>,
@@ -116,8 +116,8 @@ fn move_is_legal(old: &Task, new: &Task) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks the invariants of a state. The invariants of the network are checked for a single node,
-/// and after each entry for another one.
+/// Checks the invariants of a state. The network configuration is checked for one node only. The
+/// state's version selects that node, so that all nodes get their turn.
 pub(super) fn anytime(state: &State) -> Result<(), Violation> {
     for task in state.tasks() {
         task_is_whole(state, task)?;
@@ -157,8 +157,8 @@ fn task_is_whole(state: &State, task: &Task) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that a slot has only one wanted task. It may have more if the update order of its service
-/// is start-first, or the drain order of a node with one of its tasks.
+/// Checks that a slot has at most one wanted task. It may have more if its service is updated
+/// start-first, or if a node with one of the slot's tasks is drained start-first.
 fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
     let mut wanted = BTreeMap::<(&ServiceId, &SlotId), u64>::new();
     for task in state.tasks().filter(|t| t.desired <= DesiredState::Running) {
@@ -192,8 +192,8 @@ fn what_is_done_does_not_run(state: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Whether updates of a service may give a slot two wanted tasks. The update order decides this.
-/// Simulated users never change a service's update order.
+/// Whether updates of a service may give a slot two wanted tasks. True if simulated users choose
+/// the start-first order for the service's name, even if its spec has no update configuration now.
 fn may_overlap(service: &Service) -> bool {
     user::order_of(&service.spec.name) == UpdateOrder::StartFirst
 }

@@ -21,12 +21,12 @@ pub(super) struct Ledger {
     pub last: u64,
     /// Hash of all entries and the times at which they were first applied.
     pub hash: u64,
-    /// Term and hash of every entry.
+    /// Maps the index of each entry to its term and the hash of its data.
     entries: BTreeMap<u64, (u64, u64)>,
     /// Maps the hash of an entry's data to the index of the last entry with this data.
     contents: BTreeMap<u64, u64>,
     states: BTreeMap<u64, State>,
-    /// The leader of each term.
+    /// Maps each term to the raft id of its leader.
     leaders: BTreeMap<u64, u64>,
     /// Raft ids that a node had and no longer has.
     former: BTreeSet<u64>,
@@ -39,7 +39,7 @@ fn raft_ids(state: &State) -> BTreeSet<u64> {
     managers.map(|manager| manager.raft_id).collect()
 }
 
-/// 64-bit FNV-1a.
+/// Continues the 64-bit FNV-1a hash `start` over `bytes`.
 fn fnv(start: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(start, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -119,7 +119,7 @@ impl Ledger {
     }
 
     /// Checks the state of a manager that has loaded a snapshot: it must be the state after the
-    /// entry with this index.
+    /// committed entry `index`. States older than the last `KEPT` entries are not compared.
     pub(super) fn restored(&self, index: u64, state: &State) -> Result<(), Violation> {
         ensure!(
             index <= self.last,

@@ -1,4 +1,4 @@
-//! A manager's place on a host: its disk, and its process while it runs.
+//! The data of a simulated manager: its disk, its clock, and its process while that runs.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(super) struct Manager {
     /// The version of the cluster's state when the manager joined. If an assignment of this version
     /// or a newer one does not name the manager's id, the manager is no longer a member.
     pub since: u64,
-    /// Index of its host.
+    /// Index of the manager's host.
     pub host: usize,
     pub disk: Disk,
     pub process: Option<Process>,
@@ -27,7 +27,7 @@ pub(super) struct Manager {
     pub unsynced: Option<Batch>,
     /// The manager's process is paused until this time. Events for the process wait until then.
     pub paused_until: Option<Timestamp>,
-    /// Whether its disk is slow.
+    /// Whether the manager's disk is slow: during faults, a write then takes up to 1.5 s.
     pub slow: bool,
     pub gone: bool,
     /// Length of the manager's tick. It differs between managers, because their clocks drift.
@@ -39,7 +39,7 @@ pub(super) struct Manager {
     /// The last time at which the leader could reach the manager. While there is no leader, contact
     /// with any other manager counts too.
     pub seen: Timestamp,
-    /// Whether the manager is about to send changed assignments to the nodes.
+    /// Whether an event that sends changed assignments to the nodes is already scheduled.
     pub telling: bool,
 }
 

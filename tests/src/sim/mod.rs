@@ -35,7 +35,7 @@ pub use world::{Options, Report, run};
 #[error("{0}")]
 pub struct Violation(pub String);
 
-/// Returns a violation unless the condition holds.
+/// Returns from the calling function with a [`Violation`] unless the condition holds.
 macro_rules! ensure {
     ($holds:expr, $($words:tt)+) => {
         if !$holds {

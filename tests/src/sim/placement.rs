@@ -66,7 +66,7 @@ impl Load {
     }
 }
 
-/// Whether a task can run nowhere else than on the node that it was made for.
+/// Whether a task's slot is a node, as in global services, so that it can run only on that node.
 fn is_made_for_a_node(task: &Task) -> bool {
     matches!(task.slot(), Some(SlotId::Node(_)))
 }
@@ -136,7 +136,7 @@ pub(super) fn fits_somewhere(state: &State, task: &Task) -> bool {
     nodes.any(|node| Load::of(state, node, task).has_room(state, node, task))
 }
 
-/// Whether a node takes new tasks.
+/// Whether a node is ready and active, as it must be to take new tasks.
 pub(super) fn is_open(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
 }

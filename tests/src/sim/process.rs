@@ -71,7 +71,7 @@ pub(super) struct Process {
     leads_from: u64,
     /// The voters of the raft group, after the last applied entry.
     voters: BTreeSet<u64>,
-    /// Reads that no leader has confirmed, and the tick in which each was last requested.
+    /// Maps the tag of each read that no leader has confirmed to the tick of its last request.
     reads: BTreeMap<u64, u64>,
     /// Confirmed reads: the tag of each, and the index of the entry that has to be applied before
     /// the answer.
@@ -185,7 +185,7 @@ impl Process {
         self.queue.push_back(intent);
     }
 
-    /// Does everything that the process can do now, until it has to wait for an event.
+    /// Runs raft and the leader until both have to wait for an event. Adds their effects to `out`.
     pub(super) fn work(
         &mut self,
         now: Moment,
@@ -211,7 +211,7 @@ impl Process {
         )))
     }
 
-    /// Handles the event that the disk has written a batch.
+    /// Reports to raft that the disk has written a batch. Adds the effects that follow to `out`.
     pub(super) fn persisted(&mut self, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let effects = self.member.persisted().map_err(|e| broken("raft", e))?;
         self.carry_out(effects, out)
@@ -317,8 +317,7 @@ impl Process {
         }
     }
 
-    /// Reports the outcome of the proposed entry for each write in it. The outcome may stay
-    /// unknown.
+    /// Forgets the proposed entry, and adds an [`Effect::Done`] to `out` for each write in it.
     fn land(&mut self, outcome: Outcome, data: Option<Vec<u8>>, out: &mut Vec<Effect>) {
         let Some(flight) = self.flight.take() else {
             return;
@@ -361,15 +360,15 @@ impl Process {
         out.push(Effect::Follows);
     }
 
-    /// Ends the process. Returns the writes that get no answer any more.
+    /// Ends the process. Returns its queued and proposed writes, which get no answer from it.
     pub(super) fn end(self) -> Vec<Intent> {
         let flight = self.flight.into_iter().flat_map(|flight| flight.intents);
         let decided = flight.map(|(intent, _)| intent);
         decided.chain(self.queue).collect()
     }
 
-    /// Makes the leader's next decision or, if there is none, commits queued writes. Returns
-    /// `false` if there is nothing to do, or if an earlier entry is still being committed.
+    /// Takes the leader's next action or, if there is none, proposes queued writes to raft. Returns
+    /// `false` if this manager does not lead, has nothing to do, or waits for an earlier entry.
     fn decide(
         &mut self,
         now: Moment,

@@ -27,7 +27,7 @@ impl<E> Queue<E> {
         self.next += 1;
     }
 
-    /// The next event, if it is due by `end`.
+    /// Removes and returns the earliest event, if its time is not after `end`.
     pub(super) fn pop_until(&mut self, end: Timestamp) -> Option<E> {
         let ((time, _), _) = self.events.first_key_value()?;
         let due = *time <= end;

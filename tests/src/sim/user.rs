@@ -148,7 +148,8 @@ fn restart(dice: &mut Dice) -> Option<RestartPolicy> {
     }
 }
 
-/// Labels of a new service. One service in five gets a progress deadline.
+/// Labels of a new service. One service in five gets a progress deadline: the longest time for
+/// which an update may continue without another new task that runs.
 fn progress_deadline(dice: &mut Dice) -> Labels {
     let deadline = dice
         .percent(20)
@@ -175,8 +176,8 @@ fn resources(dice: &mut Dice) -> Resources {
     }
 }
 
-/// The update order of the service with this name. It depends on the name only, so it never
-/// changes.
+/// The order that users put into the update configuration of the service with this name. It depends
+/// on the name only.
 pub(super) fn order_of(name: &str) -> UpdateOrder {
     match name {
         "s0" | "s1" | "s2" => UpdateOrder::StopFirst,
@@ -229,7 +230,8 @@ fn endpoint(dice: &mut Dice) -> EndpointSpec {
     }
 }
 
-/// Up to two random networks.
+/// A task's attachments to up to two existing networks, chosen at random. Never chooses the ingress
+/// network.
 fn networks(state: &State, dice: &mut Dice) -> Vec<NetworkAttachmentConfig> {
     let all: Vec<NetworkId> = state
         .networks()
@@ -304,8 +306,8 @@ fn set_availability(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(
     control::update_node(tx, &node.id, node.meta.version, node.spec, group)
 }
 
-/// The drain options of a node: its drain order, and perhaps a limit of missing tasks. They depend
-/// on the node's id only, so they never change.
+/// The labels with a node's drain options: a start-first order, a limit of missing tasks, both, or
+/// neither. They depend on the node's id only, so they never change.
 fn drain_options(node: &Node) -> Labels {
     let options: &[(&str, &str)] = match node.id.as_str().bytes().last().unwrap_or_default() % 4 {
         0 => &[(DRAIN_ORDER, "start-first")],

@@ -25,7 +25,7 @@ const SPREAD: u64 = 4;
 const IDLE: Duration = Duration::from_secs(20);
 /// How long writes are counted.
 const WRITING: Duration = Duration::from_secs(3);
-/// Number of list requests.
+/// Number of timed requests for the list of services, and again for the list of tasks.
 const LISTS: u32 = 500;
 
 /// A figure that is measured. `aim` is the highest value that orchd should have.

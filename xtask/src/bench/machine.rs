@@ -31,7 +31,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Describes this machine, and the programs with these names.
+    /// Collects the data of this machine, the versions of the named programs, and the git commit.
     pub fn look(programs: &[&str]) -> Result<Self> {
         let processors = fs::read_to_string("/proc/cpuinfo")?;
         let memory = fs::read_to_string("/proc/meminfo")?;

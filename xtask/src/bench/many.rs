@@ -18,8 +18,8 @@ use crate::workspace;
 
 /// The numbers of services to measure. For each, there is one host with orchd and one with nft.
 pub const COUNTS: [u16; 4] = [1, 100, 1_000, 10_000];
-/// The address of the gateway. This address and the ones below have to be the same as in the
-/// example `fill` of orch-dataplane.
+/// The address of the gateway. `GATEWAY`, `CLIENT`, `SERVER` and `FIRST_SERVICE` have to match the
+/// addresses in the example `fill` of orch-dataplane.
 const GATEWAY: &str = "10.64.0.1";
 const CLIENT: &str = "10.64.0.2";
 const SERVER: &str = "10.64.0.3";

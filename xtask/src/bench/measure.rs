@@ -37,8 +37,8 @@ const RUNS: [(&str, &[Metric]); 4] = [
     ("connections", &[Metric::Rate]),
 ];
 
-/// Compares two routes. Each kind of traffic that the metrics need is measured for this number of
-/// seconds.
+/// Measures two routes alternately, and returns each metric's values and their ratio. Each kind of
+/// traffic that the metrics need runs for `seconds`.
 pub fn compare(
     baseline: &Probe,
     measured: &Probe,
@@ -73,7 +73,7 @@ pub fn ready(probe: &Probe, title: &str) -> Result<()> {
     .map(drop)
 }
 
-/// Reads a line `FIGURE RATIO BASELINE MEASURED`.
+/// Parses a line `FIGURE RATIO BASELINE MEASURED`. `None` if a number is missing or invalid.
 fn read(line: &str) -> Option<Figures> {
     let mut numbers = line.split(' ').skip(1).map(str::parse);
     let mut next = || numbers.next()?.ok();

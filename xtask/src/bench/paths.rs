@@ -63,7 +63,7 @@ pub enum Route {
 }
 
 impl Route {
-    /// Its name in reports.
+    /// The route's name in reports.
     pub fn title(self) -> String {
         let fixed = match self {
             Self::Underlay => "bare underlay",
@@ -175,18 +175,20 @@ const PATH: &[Metric] = &[
 /// Metrics: round trips between two threads, and the rate of new connections.
 const RATES: &[Metric] = &[Metric::P50, Metric::P99, Metric::Rate];
 
-/// Aim: hardly slower than a bare veth.
+/// Aim, as a ratio to a bare veth: the median round trip is hardly longer.
 const SAME_HOST: &[(Metric, f64)] = &[(Metric::P50, 1.05)];
 const OTHER_HOST: &[(Metric, f64)] = &[(Metric::P50, 1.20), (Metric::Throughput, 0.85)];
-/// Aims: faster than Docker's own network, and with no higher 99th percentile.
+/// Aims, as ratios to Docker's own network: a shorter median round trip, and a 99th percentile that
+/// is no higher.
 const THAN_DOCKER: &[(Metric, f64)] = &[(Metric::P50, 0.80), (Metric::P99, 1.00)];
 const AS_STEADY: &[(Metric, f64)] = &[(Metric::P99, 1.00)];
-/// Aims: a VIP costs hardly more than the task's own address.
+/// Aims for a VIP, as ratios to the task's own address: hardly longer round trips, and hardly less
+/// throughput.
 const AS_TASK: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Throughput, 0.98)];
-/// Aims: a service is hardly slower beside many other services than alone.
+/// Aims, as ratios to a host with a single service: a service is hardly slower beside many others.
 const AS_ONE: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Rate, 0.98)];
 const THROUGH: &[(Metric, f64)] = &[(Metric::P50, 1.25)];
-/// Aim: at least as many new connections per second as with Docker's masquerading.
+/// Aim, as a ratio to Docker's masquerading: at least as many new connections per second.
 const AS_MASQUERADED: &[(Metric, f64)] = &[(Metric::Rate, 1.00)];
 const THAN_NFT: &[(Metric, f64)] = &[(Metric::Rate, 1.10)];
 const OWN_LOOPBACK: &[(Metric, f64)] = &[(Metric::Throughput, 0.95)];

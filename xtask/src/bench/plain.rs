@@ -19,7 +19,8 @@ const VETH_LEFT: &str = "pair1";
 const VETH_RIGHT: &str = "pair2";
 const VETH_SERVER: &str = "10.255.1.2";
 const ROUTER: &str = "router";
-/// The first two namespaces, and the addresses at which they reach each other through the router.
+/// The two plain namespaces on the switch, each with a second address. The other namespace reaches
+/// this address only through the router.
 const ROUTED: [(&str, &str); 2] = [(LEFT, "10.255.3.1"), (RIGHT, "10.255.3.2")];
 const GATEWAY: &str = "dnat";
 const BEHIND: &str = "behind";
@@ -50,7 +51,7 @@ pub fn routed() -> Probe {
     Probe::new(at(LEFT), ROUTED[1].1.to_owned(), at(RIGHT))
 }
 
-/// The route from `client`, which is behind a host, to a plain namespace on the switch.
+/// The route from `client`, a container on one of the hosts, to a plain namespace on the switch.
 pub fn outside(client: Place) -> Probe {
     Probe::new(client, address(RIGHT), at(RIGHT))
 }
@@ -65,12 +66,14 @@ pub fn loopback() -> Probe {
     Probe::new(at(LEFT), "127.0.0.1".to_owned(), at(LEFT))
 }
 
-/// The route through the switch and an nft rule to a namespace behind the gateway.
+/// The route from a plain namespace to the namespace `GATEWAY`, whose nft rule forwards the
+/// connection (DNAT) to the server in the namespace `BEHIND`.
 pub fn dnat() -> Probe {
     Probe::new(at(LEFT), address(GATEWAY), at(BEHIND))
 }
 
-/// The route through the switch and HAProxy to the namespace behind the gateway.
+/// The route from a plain namespace to HAProxy in the namespace `GATEWAY`. HAProxy passes the data
+/// on to the server in the namespace `BEHIND`.
 pub fn haproxy() -> Probe {
     dnat().published(HAPROXY_OFFSET)
 }
@@ -140,7 +143,8 @@ fn create_gateway() -> Result<()> {
     start_haproxy()
 }
 
-/// Starts a TCP proxy on the gateway. It ends with the lab.
+/// Starts HAProxy in the namespace `GATEWAY`, as a TCP proxy for the servers in the namespace
+/// `BEHIND`. HAProxy ends with the lab.
 fn start_haproxy() -> Result<()> {
     let mut config = "defaults\n mode tcp\n timeout connect 5s\n timeout client 1h\n \
                       timeout server 1h\n"

@@ -6,14 +6,14 @@ use std::fmt::Write;
 
 use super::statistics::Summary;
 
-/// One line of a picture.
+/// One row of a picture: a label, and a horizontal line from the smallest to the largest value.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// Its name.
+    /// The text that is shown to the left of the line.
     pub label: String,
-    /// The values to draw.
+    /// The line reaches from the smallest to the largest of these values, with a dot at the median.
     pub span: Summary,
-    /// Aim for the median.
+    /// Aim for the median, drawn as a red mark across the line. `None` draws no mark.
     pub aim: Option<f64>,
 }
 
@@ -24,7 +24,8 @@ const TOP: f64 = 34.0;
 /// Approximate number of steps on the axis.
 const STEPS: f64 = 6.0;
 
-/// Draws the lines over a common axis that begins at zero.
+/// Returns the text of an SVG picture with the lines below each other, on a common axis that begins
+/// at zero. `unit` is the label of the axis.
 pub fn svg(unit: &str, lines: &[Line]) -> String {
     let largest = lines
         .iter()
@@ -93,7 +94,7 @@ fn draw(line: &Line, y: f64, x: impl Fn(f64) -> f64) -> String {
     text
 }
 
-/// Escapes text, so that a picture shows its special characters.
+/// Replaces `&` and `<` by their XML entities, so that an SVG picture shows them as text.
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;")
 }

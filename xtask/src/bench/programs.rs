@@ -18,7 +18,8 @@ use crate::workspace;
 /// Highest number of nanoseconds that a packet of a known flow should take.
 const FLOW_HIT_AIM: f64 = 80.0;
 
-/// The times of one path, as the bench target prints them.
+/// The nanoseconds per packet of one path through the BPF programs in each round, as the bench
+/// target prints them.
 #[derive(Debug, Deserialize)]
 struct Times {
     path: String,
@@ -26,26 +27,28 @@ struct Times {
     nanoseconds: Vec<f64>,
 }
 
-/// One path with its summary.
+/// One path through the BPF programs, with its measured times, their summary and its aim.
 #[derive(Debug, Serialize)]
 struct Row {
     path: String,
-    /// `warm` or `cold`.
+    /// How the path was measured: `warm` for many runs in a row on one packet, `cold` for single
+    /// runs, each with its own packet and with the processor's caches as other work left them.
     way: String,
-    /// The time of each round.
+    /// Nanoseconds per packet in each round.
     rounds: Vec<f64>,
     nanoseconds: Summary,
     aim: Option<f64>,
 }
 
-/// A whole run.
+/// The results of a whole run: the machine, and a row for each path through the BPF programs.
 #[derive(Debug, Serialize)]
 struct Report {
     machine: Machine,
     rows: Vec<Row>,
 }
 
-/// Measures all paths.
+/// Builds the BPF programs and measures each path through them. Returns the results without saving
+/// them.
 pub fn run() -> Result<Results> {
     setup::run()?;
     ebpf::build()?;
@@ -63,7 +66,8 @@ pub fn run() -> Result<Results> {
     })
 }
 
-/// The main results as one sentence.
+/// The main results as one sentence: the median nanoseconds of a packet between two tasks of one
+/// host, without and with a virtual address. Fails if one of the two was not measured.
 fn headline(rows: &[Row]) -> Result<String> {
     let median = |path: &str| {
         let row = rows.iter().find(|row| row.path == path);

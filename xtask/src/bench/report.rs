@@ -28,23 +28,24 @@ pub struct PairResult {
     pub measured: String,
     /// Name of the route that is the baseline.
     pub baseline: String,
-    /// In the order of measurement.
+    /// The measurements of each round, in the order in which they were taken.
     pub rounds: Vec<Round>,
-    /// One for each metric.
+    /// The summary of the rounds: one row for each metric of the pair that was measured.
     pub rows: Vec<Row>,
 }
 
 /// One metric of a pair.
 #[derive(Debug, Serialize)]
 pub struct Row {
-    /// The metric.
+    /// The quantity that this row compares, such as throughput.
     pub metric: Metric,
-    /// Its figures.
+    /// The metric's values on both routes and their ratios, each summarised over all rounds.
     #[serde(flatten)]
     pub comparison: Comparison,
-    /// Aim for the median ratio; `None` if this metric has no aim.
+    /// Aim for the median ratio: an upper limit if less is better for this metric, otherwise a
+    /// lower limit. `None` if this metric has no aim.
     pub aim: Option<f64>,
-    /// Whether the aim is met.
+    /// Whether the median ratio meets the aim; `None` if this metric has no aim.
     pub hit: Option<bool>,
 }
 
@@ -106,7 +107,8 @@ impl Report {
         ))
     }
 
-    /// Median ratio of the round trips of two routes.
+    /// The ratio of the round trip time ([`Metric::P50`]) of `measured` to that of `baseline`, as
+    /// the median of all rounds. Fails if this pair of routes was not measured.
     fn round_trip(&self, measured: Route, baseline: Route) -> Result<f64> {
         let (measured, baseline) = (measured.title(), baseline.title());
         let mut results = self.results.iter();
@@ -160,7 +162,7 @@ impl Report {
         text
     }
 
-    /// The ratios of all pairs as a picture.
+    /// An SVG picture of the ratios, with a line for each metric of each pair of routes.
     pub fn plot(&self) -> String {
         let lines = self.results.iter().flat_map(|result| {
             result.rows.iter().map(|row| Line {
@@ -172,7 +174,7 @@ impl Report {
         plot::svg("ratio", &lines.collect::<Vec<_>>())
     }
 
-    /// Number of aims that were hit, and of those that were missed.
+    /// A text that counts the aims, such as `1 of 2 aims hit, 1 missed`.
     pub fn verdict(&self) -> String {
         let verdicts = self.results.iter().flat_map(|result| &result.rows);
         let verdicts: Vec<bool> = verdicts.filter_map(|row| row.hit).collect();

@@ -29,7 +29,8 @@ pub struct Results {
 }
 
 impl Results {
-    /// Writes all files, and then the benchmark's row in the table.
+    /// Writes the page and the other files to docs/benchmarks, and then the benchmark's row to the
+    /// README.md there. If `headline` is an error, writes only the files and returns that error.
     pub fn save(self) -> Result<()> {
         let folder = workspace::root().join("docs/benchmarks");
         for (extension, text) in self.others.into_iter().chain([("md", self.page)]) {
@@ -53,8 +54,8 @@ fn write(file: &Path, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the row of a benchmark in the table "Results" of a page. A missing row is added below
-/// the others.
+/// Returns `page` with a new row for the benchmark `subject` in the table "Results". The row
+/// replaces the benchmark's old one, or else is added below the others. Fails without such a table.
 fn replace_row(page: &str, subject: &str, headline: &str, machine: &str) -> Result<String> {
     let parts = page.split_once(HEADING).and_then(|(before, rest)| {
         let (table, after) = rest.split_once("\n\n")?;

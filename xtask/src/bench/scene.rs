@@ -25,8 +25,8 @@ const OVERLAY_CLIENT: &str = "overlay-client";
 const OVERLAY_SERVER: &str = "overlay-server";
 /// Image and command of every container.
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
-/// The published port of the service `near` is its server's port plus this number. With this number
-/// and the ones below, all published ports are below the ephemeral ports.
+/// The published port of the service `near` is its server's port plus this number. All four
+/// `*_PUBLISHED` offsets are small enough to keep the published ports below the ephemeral ports.
 const NEAR_PUBLISHED: u16 = 10_000;
 const FAR_PUBLISHED: u16 = 20_000;
 const RETURNING_PUBLISHED: u16 = 15_000;
@@ -37,7 +37,7 @@ const DOCKER_PUBLISHED: u16 = 2_000;
 pub struct Probe {
     /// Where the client runs.
     client: Place,
-    /// The address it connects to.
+    /// The IP address to which the client connects, without a port.
     address: String,
     /// Where the server runs.
     server: Place,
@@ -62,7 +62,8 @@ impl Probe {
         Self { offset, ..self }
     }
 
-    /// The route as an argument of `probe compare`, for a server at this port.
+    /// The route as an argument of `probe compare`, for a server at `port`. It has the paths of the
+    /// client's and the server's network namespace, `port`, and the `ADDRESS:PORT` to connect to.
     pub fn route(&self, port: u16) -> Result<String> {
         let (client, server) = (self.client.network()?, self.server.network()?);
         Ok(format!(
@@ -172,7 +173,8 @@ impl Scene {
     }
 }
 
-/// The route between two containers that have the same network, and no other.
+/// The route from the container `client` to the container `server`. Each of them must be attached
+/// to exactly one network, and it must be the same one.
 fn between(hosts: [Host; 2], client: &str, server: &str) -> Result<Probe> {
     let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
     Ok(Probe::new(

@@ -1,6 +1,6 @@
 //! Measures how long a container waits for answers while another one on the same host sends very
-//! many requests. Compares this with the time during the same load from a container on the engine's
-//! own bridge, outside of orchd.
+//! many requests. Both are on an overlay network of orchd. For comparison, the same load comes from
+//! a container outside of orchd, on a bridge network made with `docker network create`.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -22,13 +22,14 @@ use crate::lab::{self, Daemon, Host, Lab, Options};
 use crate::story::cluster::Cluster;
 
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
-/// The DNS resolver in each container.
+/// The address to which containers send DNS queries. In a container on orchd's network, the data
+/// plane redirects them to orchd. In other containers, the engine's resolver gets them.
 const RESOLVER: &str = "127.0.0.11:53";
 const PORT: u16 = 7000;
 /// Number of answers that are measured during each load. `PAUSE` is the time between them.
 const ANSWERS: u32 = 300;
 const PAUSE: Duration = Duration::from_millis(5);
-/// An answer that takes longer counts as lost.
+/// The longest wait for an answer. An answer that has not come by then counts as lost.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a load runs before the measurement begins.
 const BEFORE: Duration = Duration::from_secs(5);
@@ -54,13 +55,15 @@ struct Line {
     /// orchd, and during the same load from a container in orchd's network.
     pairs: Vec<(f64, f64)>,
     /// Number of answers that did not come within [`PATIENCE`], during the load from a container in
-    /// orchd's network.
+    /// orchd's network. It is the sum of all rounds.
     lost: u32,
 }
 
 impl Line {
-    /// Compares the waiting times during the load from orchd's network with those during the load
-    /// from outside of orchd.
+    /// Compares how long the container `light` waits for answers while another container sends many
+    /// requests: from orchd's network (measured), or from a bridge network of the engine
+    /// (baseline). The ratio shows how much more a busy container delays its neighbour when both
+    /// use orchd.
     fn comparison(&self) -> Result<Comparison> {
         let pairs = self.pairs.iter().copied().map(Figures::from);
         Comparison::of(pairs).context("a sample")
@@ -176,9 +179,10 @@ impl Scene {
         Ok(lines.into())
     }
 
-    /// Runs a load in the container `heavy`. Returns the median milliseconds that the light
-    /// container waited for an answer, and the number of answers that did not come within
-    /// [`PATIENCE`].
+    /// Runs the load `what` in the given container (`self.heavy` or `self.outside`), and meanwhile
+    /// times the requests of the container `light`. The argument `service` is the target of the
+    /// load [`What::Conversations`], and is unused otherwise. Returns the median milliseconds that
+    /// `light` waited, and the number of answers that did not come within [`PATIENCE`].
     fn beside(&self, what: What, heavy: &Place, service: SocketAddr) -> Result<(f64, u32)> {
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
@@ -201,7 +205,8 @@ impl Scene {
     }
 }
 
-/// Runs `work` in the network namespace of a place.
+/// Runs `work` on a new thread in the network namespace of a place. Waits for it and returns its
+/// result.
 fn within<T: Send>(place: &Place, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let network = File::open(place.network()?)?;
     let inside = || {
@@ -216,7 +221,8 @@ fn open(place: &Place, address: (&str, u16)) -> Result<UdpSocket> {
     within(place, || Ok(UdpSocket::bind(address)?))
 }
 
-/// Answers every datagram like a name server that does not know the name (NXDOMAIN).
+/// Answers every datagram like a name server that does not know the name (NXDOMAIN), until `stop`
+/// is set.
 fn answer(socket: &UdpSocket, stop: &AtomicBool) -> io::Result<()> {
     socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     let mut message = [0; 512];
@@ -255,8 +261,9 @@ fn converse(service: SocketAddr, stop: &AtomicBool) -> Result<()> {
     Ok(())
 }
 
-/// Sends requests, each from a new socket. Returns the median milliseconds until an answer, and the
-/// number of answers that did not come within [`PATIENCE`].
+/// Sends [`ANSWERS`] requests to the server at `from`, one after the other and each from a new
+/// socket. Returns the median milliseconds of waiting, and the number of answers that did not come
+/// within [`PATIENCE`]. The waits for these lost answers count for the median too.
 fn time_answers(from: SocketAddr) -> Result<(f64, u32)> {
     let mut times = Vec::new();
     let mut lost = 0;
@@ -274,7 +281,8 @@ fn time_answers(from: SocketAddr) -> Result<(f64, u32)> {
     Ok((times[times.len() / 2], lost))
 }
 
-/// The main results as one sentence.
+/// The main results as one sentence: for each kind of load, the median ratio of the waiting time
+/// during the load from orchd's network to that during the load from outside of orchd.
 fn headline(lines: &[Line]) -> Result<String> {
     let [names, conversations] = lines else {
         anyhow::bail!("both kinds of load are needed");
@@ -287,7 +295,8 @@ fn headline(lines: &[Line]) -> Result<String> {
     ))
 }
 
-/// The table as Markdown.
+/// The page of results in Markdown: the machine, an explanation, and a table with a row for each
+/// kind of load.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Shares\n\n{}\n", machine.markdown());
     text += "Milliseconds until a container gets an answer while another one of its host asks a \

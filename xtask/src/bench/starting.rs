@@ -28,7 +28,8 @@ const REPLACED: u64 = 4;
 /// until containers are gone would only show the grace period after which the engine kills them.
 const OBEDIENT: [&str; 3] = ["sh", "-c", "trap exit TERM; sleep 1000000 & wait"];
 
-/// What starts the containers.
+/// The starter of the measured containers: the engines alone (plain containers), Docker Swarm or
+/// orchd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 enum Who {
     Engines,
@@ -39,9 +40,9 @@ enum Who {
 /// The action that is measured, with its number of containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 enum What {
-    /// Start them all.
+    /// Start this number of containers at once, and wait until all of them run.
     Run(u64),
-    /// Stop and remove them all.
+    /// Remove this number of running containers at once, and wait until all of them are gone.
     End(u64),
     /// Stop one container and start another one, until all have been replaced.
     Replace(u64),
@@ -64,7 +65,8 @@ impl Line {
     }
 }
 
-/// Measures everything, in `rounds` rounds.
+/// Measures starting, removing and replacing containers with Docker Swarm and with orchd, in
+/// `rounds` rounds. Returns the results without saving them.
 pub fn run(rounds: u32) -> Result<Results> {
     let machine = Machine::look(&["dockerd"])?;
     let lines = measure(rounds)?;
@@ -140,7 +142,8 @@ fn headline(lines: &[Line]) -> Result<String> {
     ))
 }
 
-/// The table as Markdown.
+/// The page of results in Markdown: the machine, an explanation, and a table with a row for each
+/// action and number of containers.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Containers\n\n{}\n", machine.markdown());
     text += "Seconds until all run, and until all are gone, on three hosts of one machine: plain \
@@ -169,7 +172,8 @@ fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     Ok(text)
 }
 
-/// Seconds until `REPLACED` containers have been replaced, one after the other.
+/// Starts `REPLACED` containers, replaces them one after the other, and removes them. Returns the
+/// seconds that the replacing alone took.
 fn replace(swarm: &Swarm, who: Who) -> Result<f64> {
     let first = *swarm.hosts().first().context("a lab has hosts")?;
     if who != Who::Engines {
@@ -242,7 +246,8 @@ fn start(host: Host) -> Result<String> {
     Ok(id)
 }
 
-/// Calls `act` this number of times, all at the same time. The calls are spread over the hosts.
+/// Calls `act` `times` times, all at the same time, and gives the calls the hosts in turn. Returns
+/// the host and the result of each call. Fails if any call fails.
 fn on_each(
     hosts: &[Host],
     times: u64,

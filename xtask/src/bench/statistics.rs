@@ -8,9 +8,9 @@ use serde::Serialize;
 pub struct Summary {
     /// The middle sample; with an even number of samples, the mean of the middle two.
     pub median: f64,
-    /// The smallest.
+    /// The smallest sample.
     pub min: f64,
-    /// The largest.
+    /// The largest sample.
     pub max: f64,
 }
 
@@ -44,8 +44,8 @@ pub struct Figures {
 }
 
 impl From<(f64, f64)> for Figures {
-    /// From the value of a baseline and the value that is compared with it, measured one after the
-    /// other.
+    /// Takes the value of a baseline and the value that is compared with it. The ratio is
+    /// `measured / baseline`.
     fn from((baseline, measured): (f64, f64)) -> Self {
         Self {
             ratio: measured / baseline,
@@ -58,11 +58,12 @@ impl From<(f64, f64)> for Figures {
 /// Summary of several comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Comparison {
-    /// Values of the baseline.
+    /// Summary of the baseline's values in all rounds.
     pub baseline: Summary,
-    /// The values that are compared with the baseline.
+    /// Summary of the values that are compared with the baseline, in all rounds.
     pub measured: Summary,
-    /// Ratios of the two.
+    /// Summary of the rounds' ratios of the measured value to the baseline. Its median can differ
+    /// from `measured.median / baseline.median`.
     pub ratio: Summary,
 }
 

@@ -135,7 +135,7 @@ impl Environment {
                     run(host, &format!("ufw allow {allowed}"))?;
                 }
                 run(host, "ufw --force enable")?;
-                // Without this command, ufw would be off after a reboot.
+                // Enables ufw's systemd unit. Without it, ufw would be off after a reboot.
                 run(host, "systemctl enable ufw")?;
             }
             Some(Firewall::Firewalld) => {

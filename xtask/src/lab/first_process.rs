@@ -13,7 +13,8 @@ use super::layout::netns_path;
 use crate::wait::{self, secs};
 
 /// Runs a shell script as the first process of a host. The process gets its own mounts, processes
-/// and host name, and enters the host's network namespace. Waits until the file `ready` exists.
+/// and host name, and enters the host's network namespace. Waits until the file `ready` exists, and
+/// then writes the process's number to the host's pid file.
 pub fn start(host: Host, script: &str, variables: &[(&str, String)], ready: &Path) -> Result<()> {
     let logs = host.state().join("log");
     fs::create_dir_all(&logs)?;

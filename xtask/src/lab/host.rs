@@ -128,12 +128,14 @@ impl Host {
         Ok(self.enter()?.hide().arg(program))
     }
 
-    /// Starts a program as a daemon of a thin host.
+    /// Starts a program in the background as a daemon of a thin host, and does not wait until it
+    /// answers. Fails if this daemon runs already.
     pub fn start(self, daemon: Daemon, program: &str, args: &[String]) -> Result<()> {
         thin::start(self, daemon, program, args)
     }
 
-    /// The release of Docker Engine that the host runs.
+    /// The release of Docker Engine that the host runs, according to the lab's description. The
+    /// newest release if the description cannot be read or names none.
     pub fn engine(self) -> Engine {
         let lab = Description::load().ok().flatten();
         let engines = lab.map(|lab| lab.engines).unwrap_or_default();
@@ -152,7 +154,8 @@ impl Host {
         )
     }
 
-    /// Waits until a daemon answers.
+    /// Waits until a daemon answers `/_ping` with status 200. Fails after 30 s (more on slow
+    /// machines).
     pub fn answers(self, daemon: Daemon) -> Result<()> {
         let what = format!("{} on {} to answer", daemon.name(), self.name());
         wait::until(&what, secs(30), || {
@@ -165,8 +168,8 @@ impl Host {
         .with_context(|| format!("its log is {}", self.log(daemon).display()))
     }
 
-    /// Kills a daemon of the host with SIGKILL. On a full host, systemd does not start the daemon
-    /// again.
+    /// Kills a daemon of the host with SIGKILL, and waits until its process is gone. On a full
+    /// host, systemd does not start the daemon again.
     pub fn kill(self, daemon: Daemon) -> Result<()> {
         self.end(daemon, "KILL")
     }
@@ -185,7 +188,8 @@ impl Host {
         })
     }
 
-    /// Sends a daemon a signal.
+    /// Sends a signal such as `TERM` to a daemon, without waiting for its effect. Fails if the
+    /// daemon does not run.
     pub fn signal(self, daemon: Daemon, signal: &str) -> Result<()> {
         let Some(pid) = self.pid(daemon) else {
             bail!("{} does not run on {}", daemon.name(), self.name());
@@ -225,7 +229,7 @@ impl Host {
         Ok(links)
     }
 
-    /// The process number of a running daemon, as seen on the host.
+    /// The process number of a daemon, as seen on the host. `None` if the daemon does not run.
     pub fn pid(self, daemon: Daemon) -> Option<u32> {
         match self.kind {
             Kind::Thin => thin::pid(self, daemon),
@@ -238,7 +242,8 @@ impl Host {
         self.run().join("host.pid")
     }
 
-    /// The process number of the host's first process, as seen on this machine.
+    /// The process number of the host's first process, as seen on this machine. It is read from the
+    /// pid file, without a check that the process still runs.
     pub fn first_process(self) -> Result<u32> {
         let file = self.pid_file();
         let text = fs::read_to_string(&file)
@@ -282,7 +287,7 @@ pub fn cmd_in(namespace: &str, program: impl AsRef<OsStr>) -> Cmd {
     Cmd::new("nsenter").args([&net, "--"]).hide().arg(program)
 }
 
-/// The host with this name.
+/// The host with this name, such as `n1`. Fails if the lab has no such host.
 pub fn find(name: &str) -> Result<Host> {
     let kind = Description::load()?.map_or(Kind::Thin, |lab| lab.kind);
     let index = name
@@ -302,7 +307,8 @@ pub fn set_link(host: Host, up: bool) -> Result<()> {
     }
 }
 
-/// A value of the variable `PATH` for programs that run in the lab, but not on a host.
+/// A value of the variable `PATH` for programs that run in the lab, but not on a host. It is the
+/// search path of the thin host n1, which includes the `sbin` folders.
 pub fn daemon_path() -> String {
     Host::new(1, Kind::Thin).search_path()
 }

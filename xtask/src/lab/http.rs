@@ -50,7 +50,8 @@ impl Api {
         Ok((answer.status, answer.body))
     }
 
-    /// Sends a request with any method. Returns the whole answer.
+    /// Sends a request with any method. Returns the status, the body, and whether the answer is
+    /// marked as possibly stale.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Result<Answer> {
         parse(&self.text(method, path, body)?)
     }

@@ -127,7 +127,7 @@ pub struct Description {
     pub live_restore: bool,
     /// Largest packet on the hosts' network, in bytes.
     pub mtu: u16,
-    /// Special surroundings of the hosts.
+    /// Optional additions to the hosts, such as a second uplink, a VPN, a firewall or a resolver.
     pub environment: Environment,
     /// The releases of Docker Engine on the hosts. The first host has the first release, and so on.
     /// If there are more hosts than releases, the list begins again.

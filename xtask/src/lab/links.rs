@@ -137,7 +137,8 @@ pub fn renumber(name: &str, from: u8, to: u8) -> Result<()> {
     ip(&format!(
         "-n {host} addr add {new}/{PREFIX_LEN} dev {UPLINK}"
     ))?;
-    // The kernel has removed the default route together with the last IPv4 address.
+    // The default route is added again, because the kernel has removed it together with the old
+    // IPv4 address.
     let gateway = address(SWITCH_NUMBER);
     ip(&format!("-n {host} route add default via {gateway}"))
 }

@@ -6,9 +6,9 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 
 use anyhow::{Context, Result};
 
-/// The lock is held until this value is dropped. The lock is the name of an abstract unix socket,
-/// so it leaves no file behind. The kernel releases the name when the process ends, even if the
-/// process is killed.
+/// The lock that lets only one process work with this machine's lab. It is held until this value is
+/// dropped. The lock is the name of an abstract unix socket, so it leaves no file behind. The
+/// kernel releases the name when the process ends, even if the process is killed.
 #[derive(Debug)]
 pub struct Lock {
     _socket: UnixListener,

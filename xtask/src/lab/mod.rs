@@ -66,13 +66,13 @@ pub struct Options {
     /// Whether to start only Docker Engine on each host, without orchd.
     pub engines_only: bool,
     /// Number of hosts that run only Docker Engine and are not in the swarm. These are the last
-    /// hosts of the lab.
+    /// hosts of the lab, and they count towards `nodes`.
     pub bystanders: u8,
     /// Largest packet on the hosts' network, in bytes.
     pub mtu: u16,
     /// Whether containers keep running while their Docker Engine is stopped.
     pub live_restore: bool,
-    /// Special surroundings of the hosts.
+    /// Optional additions to the hosts, such as a second uplink, a VPN, a firewall or a resolver.
     pub environment: Environment,
     /// The releases of Docker Engine on the hosts, taken in turn. If the list is empty, all hosts
     /// run [`Engine::chosen`].
@@ -114,7 +114,8 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Starts a lab. Before that, removes everything that a crashed lab may have left.
+    /// Starts a lab. Before that, removes everything that a crashed lab may have left. Fails if
+    /// another lab is up on this machine.
     pub fn up(options: Options) -> Result<Self> {
         check(options)?;
         let lock = Lock::take()?;
@@ -179,8 +180,9 @@ impl Lab {
     /// Ends the lab. Returns an error if something cannot be removed. Dropping the lab would only
     /// print this error.
     pub fn down(mut self) -> Result<()> {
-        // Keeps the verifier's answer for later labs. If that fails, the error is returned here.
-        // This drops the lab, which also removes it.
+        // orchd test-loads its BPF programs and lists those that the kernel accepts in a file. This
+        // caches the first host's file, so that orchd can skip the slow test in later labs. If
+        // caching fails, `?` drops `self`, which still removes the lab.
         self.hosts.first().copied().map_or(Ok(()), verdicts::keep)?;
         self.keep = true;
         sweep()
@@ -227,13 +229,15 @@ impl Lab {
         Ok(())
     }
 
-    /// Does `work` for all hosts at the same time. Returns the first error.
+    /// Does `work` for all hosts at the same time, and waits for all of them. If some fail, returns
+    /// the error of the one with the lowest number.
     pub fn on_all(&self, work: impl Fn(Host) -> Result<()> + Sync) -> Result<()> {
         on_all(&self.hosts, work)
     }
 }
 
-/// Does `work` for each of `hosts` at the same time. Returns the first error.
+/// Does `work` for each of `hosts` at the same time, and waits for all of them. If some fail,
+/// returns the error of the one that comes first in `hosts`.
 pub fn on_all(hosts: &[Host], work: impl Fn(Host) -> Result<()> + Sync) -> Result<()> {
     thread::scope(|scope| {
         let work = &work;
@@ -261,7 +265,7 @@ impl Drop for Lab {
     }
 }
 
-/// The hosts of the lab that runs on this machine, n1 first.
+/// The hosts of the lab that runs on this machine, n1 first. Fails if there is no lab.
 pub fn hosts() -> Result<Vec<Host>> {
     let lab = Description::load()?.context("there is no lab (`cargo xtask lab up`)")?;
     Ok((1..=lab.nodes)
@@ -282,7 +286,7 @@ pub fn down() -> Result<()> {
     }
 }
 
-/// Starts a daemon of a host again after it was killed.
+/// Starts a daemon of a host again after it was killed, and waits until the daemon answers.
 pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     match host.kind() {
         Kind::Thin => daemons::start(host, daemon),
@@ -290,7 +294,8 @@ pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     }
 }
 
-/// Starts orchd again after it was killed, with additional options.
+/// Starts orchd again after it was killed, with additional options, and waits until it answers. A
+/// full host keeps the options for later starts; a thin host does not.
 pub fn start_with(host: Host, options: &[String]) -> Result<()> {
     match host.kind() {
         Kind::Thin => daemons::start_with(host, options),
@@ -305,7 +310,8 @@ pub fn start_by_clock(host: Host, clock: &Path) -> Result<()> {
     daemons::start_by_clock(host, clock)
 }
 
-/// Environment variables for a shell, so that the programs in it connect to a host's daemons.
+/// Names and values of environment variables for a shell that works with a host: the sockets of its
+/// orchd (also as `DOCKER_HOST`) and its engine, its namespace, its addresses and its `PATH`.
 pub fn variables(host: Host) -> Vec<(&'static str, String)> {
     let unix = |daemon| format!("unix://{}", host.socket(daemon).display());
     vec![
@@ -319,7 +325,8 @@ pub fn variables(host: Host) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A shell script in which the commands `docker` and `orchctl` connect to a host's orchd.
+/// A command that runs `script` with `sh` on this machine, not on the host. In the script, `docker`
+/// and `orchctl` connect to the host's orchd.
 pub fn shell(host: Host, script: &str) -> Cmd {
     let shell = Cmd::new("sh").args(["-c", script]);
     let variables = variables(host);
@@ -329,13 +336,13 @@ pub fn shell(host: Host, script: &str) -> Cmd {
     shell.env_remove("DOCKER_CONTEXT")
 }
 
-/// The command `orchctl`, connected to a host's orchd.
+/// The command `orchctl`, which runs on this machine and connects to the socket of a host's orchd.
 pub fn orchctl(host: Host) -> Cmd {
     towards(host, Cmd::new(workspace::binary("orchctl")))
 }
 
-/// Like [`orchctl`], but ends the command after `time`. This is for commands that do not end by
-/// themselves.
+/// The command `orchctl`, connected to a host's orchd and run by `timeout`, which ends it after
+/// `time` (more on slow machines). This is for commands that do not end by themselves.
 pub fn orchctl_for(host: Host, time: Duration) -> Cmd {
     let time = wait::patient(time).as_secs();
     let timeout = Cmd::new("timeout").arg(time.to_string());

@@ -1,5 +1,5 @@
-//! Turns full hosts off and on. While a host is off, it has no network interfaces, BPF programs,
-//! maps or processes. Its disk stays.
+//! Turns the lab's full hosts, which boot Debian with systemd, off and on. While a host is off, it
+//! has no network interfaces, BPF programs, maps or processes. Its disk stays.
 
 use std::fs;
 

@@ -16,8 +16,8 @@ use crate::workspace;
 /// server ends together with the lab.
 pub fn serve(place: &Place, name: &str, port: u16, addresses: &[String]) -> Result<()> {
     let probe = workspace::binary("probe");
-    // The server must not inherit the pipes of this command, because `ok` returns only when every
-    // process has closed them.
+    // The script sends the server's output to /dev/null. Otherwise the server would keep this
+    // command's output pipes open, and `Cmd::ok`, which reads them to their end, would hang.
     let script = r#""$@" </dev/null >/dev/null 2>&1 &"#;
     place
         .cmd("setsid")?
@@ -44,13 +44,14 @@ pub enum Answer {
     Line {
         /// The server's name.
         server: String,
-        /// The client's address.
+        /// The client's address, as the server sees it.
         client: IpAddr,
     },
 }
 
-/// Sends a request to all targets at the same time. Returns the answer or the error for each
-/// target. A target is written as `PROTOCOL,HOST[,PORT[,v4|v6]]`.
+/// Sends one request from `place` to each target, all at the same time. Returns the answer or the
+/// error for each target, in the order of `targets`. A target is written as
+/// `PROTOCOL,HOST[,PORT[,v4|v6]]`.
 pub fn ask(place: &Place, targets: &[String]) -> Result<Vec<Result<Answer, String>>> {
     let probe = place.cmd(workspace::binary("probe"))?;
     let shown = probe.arg("ask").args(targets).ok()?;
@@ -77,13 +78,16 @@ fn parse(line: &str) -> Result<Answer, String> {
         .ok_or_else(|| format!("a strange answer: {answer:?}"))
 }
 
-/// Conversations with servers that continue in the background.
+/// Conversations that continue in the background. Each sends requests to one server again and
+/// again, to detect an interruption.
 #[derive(Debug)]
 pub struct Held {
     probe: Background,
 }
 
-/// Begins a conversation with each target, and continues all conversations in the background.
+/// Begins a conversation with each target: repeated requests on one TCP connection, over UDP, or as
+/// pings. Returns when every target has answered, and fails if one does not. The conversations
+/// continue in the background until [`Held::end`].
 pub fn hold(place: &Place, targets: &[String]) -> Result<Held> {
     let probe = place.cmd(workspace::binary("probe"))?;
     let mut probe = probe.arg("hold").args(targets).background()?;

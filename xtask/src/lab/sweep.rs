@@ -125,7 +125,8 @@ fn processes() -> Result<Vec<i32>> {
     processes_in(&namespaces()?)
 }
 
-/// The numbers of this machine's processes that are in one of these network namespaces.
+/// The process numbers of this machine's processes that are in one of the network namespaces with
+/// these names. Zombies are left out.
 pub fn processes_in(namespaces: &[String]) -> Result<Vec<i32>> {
     let ours: BTreeSet<u64> = namespaces
         .iter()
@@ -156,7 +157,8 @@ fn is_zombie(pid: i32) -> bool {
         .is_some_and(|rest| rest.trim_start().starts_with('Z'))
 }
 
-/// The lab's cgroups: one in each hierarchy that is mounted on this machine, of version 1 or 2.
+/// The paths of the lab's cgroups that exist now: at most one in each hierarchy that is mounted on
+/// this machine, of version 1 or 2.
 fn cgroups() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let hierarchies = mounts.lines().filter_map(|line| {

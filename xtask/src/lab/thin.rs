@@ -28,7 +28,8 @@ pub fn boot(host: Host, lab: &Description) -> Result<()> {
     first_process::start(host, script, &variables, &host.run().join("ready"))
 }
 
-/// Starts a program in the background as a daemon of the host.
+/// Starts a program in the background as a daemon of the host, and does not wait until it answers.
+/// Fails if this daemon runs already.
 pub fn start(host: Host, daemon: Daemon, program: &str, args: &[String]) -> Result<()> {
     if host.running(daemon) {
         bail!("{} runs on {} already", daemon.name(), host.name());
@@ -45,7 +46,7 @@ pub fn start(host: Host, daemon: Daemon, program: &str, args: &[String]) -> Resu
         .map(drop)
 }
 
-/// The process number of a running daemon, as seen on the host.
+/// The process number of a daemon, as seen on the host; `None` if the daemon does not run.
 pub fn pid(host: Host, daemon: Daemon) -> Option<u32> {
     let pid = fs::read_to_string(pid_file(host, daemon))
         .ok()?

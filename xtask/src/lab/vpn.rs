@@ -1,6 +1,6 @@
 //! A VPN between the hosts and `client`. Its packets have no Ethernet headers and travel inside UDP
-//! packets. An ordinary program carries them, as with OpenVPN. It runs once on each host, and on
-//! the switch once for each host.
+//! packets. The program socat carries them, as OpenVPN would. One socat runs on each host, and one
+//! for each host on the switch. `client` reaches the VPN by a plain route through the switch.
 
 use anyhow::Result;
 
@@ -20,7 +20,9 @@ const MTU: u16 = 1420;
 /// the host's number.
 const PORT: u16 = 7000;
 
-/// Sets up the VPN on the switch, for the hosts 1 to `nodes`, and on `client`.
+/// Sets up the VPN on the switch, with one interface and one carrying process for each of the hosts
+/// 1 to `nodes`. Gives `client` an address in the VPN and a route through the switch. The hosts'
+/// own ends come from [`files`].
 pub fn create(nodes: u8) -> Result<()> {
     let (switch, client) = (netns(SWITCH), netns(CLIENT));
     for number in 1..=nodes {

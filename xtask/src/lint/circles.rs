@@ -17,7 +17,8 @@ const CRATES: [&str; 3] = ["orchestrator", "ebpf", "."];
 /// The name of each module, with the names of the modules that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// The circles of imports in all crates, as text for the user.
+/// One line of text for each circle of imports that is found in any crate, such as
+/// `xtask/src: a → b → a`. A circle is not an error of this function.
 pub fn check(root: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for folder in CRATES {
@@ -56,7 +57,8 @@ fn imports(sources: &Path) -> Result<Imports> {
     Ok(imports)
 }
 
-/// Adds all source files of a crate to `files`, except for its tests and its root.
+/// Adds the Rust files below `folder` to `files`. Skips each file or folder that is called `tests`,
+/// `lib` or `main`, which leaves out a crate's tests and its root.
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -117,8 +119,8 @@ fn first_word(text: &str) -> Option<String> {
     (!word.is_empty()).then(|| word.to_owned())
 }
 
-/// The circles of imports. Each circle is a list of modules that ends with the module where it
-/// began.
+/// The circles of imports, each as a text such as `a → b → a`. Each module that is in any circle
+/// appears at least once, but not every circle is listed.
 fn circles(imports: &Imports) -> Vec<String> {
     let mut named = BTreeSet::new();
     let mut found = Vec::new();
@@ -134,7 +136,8 @@ fn circles(imports: &Imports) -> Vec<String> {
     found
 }
 
-/// The shortest chain of imports that leads from one module to another; `None` if there is none.
+/// The modules on the shortest chain of imports from `from` to `to`, including both; `None` if
+/// there is no chain. If both are the same module, the chain is a circle.
 fn way(imports: &Imports, from: &str, to: &str) -> Option<Vec<String>> {
     let mut ways = vec![vec![from.to_owned()]];
     let mut seen = BTreeSet::new();

@@ -66,8 +66,9 @@ fn copy_file(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Compresses documents, as Debian requires. The compressed files do not contain the time, so they
-/// are the same after every build.
+/// Replaces the file `path`, or each file below the folder `path`, with a `.gz` file, as Debian
+/// requires for documents. These files do not contain the time, so they are the same after every
+/// build.
 fn compress(path: &Path) -> Result<()> {
     let gzip = Cmd::new("gzip").args(["--best", "--no-name", "--recursive"]);
     gzip.arg(path).ok()?;

@@ -65,8 +65,8 @@ Description: container orchestrator that carries service traffic in eBPF
     ))
 }
 
-/// The package's maintainer. This is the person who builds the package, as named by the variables
-/// that Debian's tools read, or else by git's settings.
+/// The package's maintainer as `NAME <EMAIL>`. Each part comes from `DEBFULLNAME` or `DEBEMAIL`, or
+/// else from git's settings. The default is `root <root@localhost>`.
 pub(super) fn maintainer() -> String {
     let stated = |variable: &str, setting: &str| {
         let git = Cmd::new("git").dir(workspace::root());

@@ -84,7 +84,8 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Waits until [`REQUESTS`] more requests have succeeded. Fails if any request has failed.
+    /// Waits up to 30 s until [`REQUESTS`] more requests on new connections have succeeded. Fails
+    /// if they have not, or if any such request has ever failed. Prints `claim` with the result.
     fn goes_on(&self, claim: &str) -> Result<()> {
         let (start, _) = self.counts().unwrap_or_default();
         let went = wait::until(claim, Duration::from_secs(30), || {
@@ -125,7 +126,8 @@ impl Client<'_> {
         })
     }
 
-    /// The number of requests that have succeeded, and the number of requests that have failed.
+    /// The numbers of succeeded and of failed requests of the client that opens a new connection
+    /// for each request. Fails if its first request has not ended yet.
     fn counts(&self) -> Result<(u64, u64)> {
         let text = self.run("cat /tmp/count")?;
         match text.split_whitespace().collect::<Vec<_>>()[..] {

@@ -69,8 +69,8 @@ pub const STEPS: [Step; 9] = [
     },
 ];
 
-/// Plays some steps of the story, and stops at the first one that fails. The first step of the
-/// story needs hosts that are in no swarm.
+/// Plays the steps with these indices in [`STEPS`], so `0..2` plays steps 1 and 2. Returns the
+/// error of the first step that fails. Step 1 needs hosts that are in no swarm.
 pub fn play(hosts: &[Host], steps: Range<usize>) -> Result<()> {
     let stage = Stage::new(hosts);
     let chosen = (1..).zip(&STEPS).skip(steps.start).take(steps.len());

@@ -7,8 +7,9 @@ use anyhow::Result;
 use super::cluster::Task;
 use super::stage::{Stage, ensure};
 
-/// Looks up `name` in a task's container again and again, until exactly the `expected` addresses
-/// are found. If `expected` is empty, waits until the name is unknown.
+/// Looks up `name` in a task's container again and again, until exactly the `expected` IPv4
+/// addresses are found. If `expected` is empty, waits until the name is unknown. Prints `claim`
+/// with the result, and fails at the time limit.
 pub fn resolves(
     stage: &Stage,
     from: &Task,

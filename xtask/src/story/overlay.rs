@@ -89,7 +89,8 @@ pub fn one_off(stage: &Stage) -> Result<()> {
     ran_once(stage)
 }
 
-/// Checks that each one-off container has run only once. Every run has increased a counter.
+/// Checks that each of the three one-off containers has run exactly once. Every run increases a
+/// counter in the service `redis1`, so this counter must be 3.
 pub fn ran_once(stage: &Stage) -> Result<()> {
     let counted = stage.inside(&stage.cluster.only("redis1")?, "redis-cli get one-offs")?;
     stage.holds("each of the three one-offs ran once", {

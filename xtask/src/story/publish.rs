@@ -111,7 +111,8 @@ fn pong(stage: &Stage, place: &str, address: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Checks that the server behind the published port sees the client's address as `expected`.
+/// Connects from `place` to the published port at `address`. Checks that the server sees `expected`
+/// as the client's address.
 fn client_is(stage: &Stage, place: &str, expected: &str, address: &str) -> Result<()> {
     let output = redis_cli(place, address, "client info")?.output()?;
     let words = output.stdout.split_whitespace();

@@ -57,8 +57,9 @@ fn spread(stage: &Stage, from: &Task) -> Result<()> {
 }
 
 /// Kills a task's container with `docker kill` in the host's own engine and not through orchd. Then
-/// checks that the task is replaced. Meanwhile, no ping to the service may be lost. Connections may
-/// fail only until orchd knows that the container is gone, and until the new task's server listens.
+/// checks that the task is replaced, and that no ping to the service is lost. Connections must
+/// succeed from the time when orchd reports the task as ended until the new task runs. Failures
+/// before and after that are ignored.
 fn kill_one(stage: &Stage, from: &Task) -> Result<()> {
     let before = stage.cluster.running("redis2")?;
     let victim = before.first().context("redis2 has tasks")?;
@@ -78,8 +79,8 @@ fn kill_one(stage: &Stage, from: &Task) -> Result<()> {
         let new = now
             .iter()
             .find(|task| task.slot == victim.slot && task.id != victim.id);
-        // Failures also do not count once the new task exists. The new task has no health check, so
-        // it gets connections before its server listens.
+        // A failure does not count once the new task runs. The new task has no health check, so it
+        // gets connections before its server listens.
         if output.stdout.trim() != "PONG" && is_noticed && new.is_none() {
             late_failures.push(output.shown());
         }

@@ -12,7 +12,7 @@ use crate::wait;
 
 /// Time limit for the cluster to reach a desired state.
 pub const SOON: Duration = Duration::from_secs(60);
-/// Highest number of lines that are printed of a command's output.
+/// Only this number of lines at the beginning of a command's output are printed.
 const SHOWN_LINES: usize = 40;
 /// An error message repeats the output of a command only if the output has at most this number of
 /// lines.
@@ -34,7 +34,7 @@ impl Stage {
         }
     }
 
-    /// Host n`number`.
+    /// The host with this number, counted from 1: `host(1)` is n1. Fails if there are fewer hosts.
     pub fn host(&self, number: usize) -> Result<Host> {
         let host = self.cluster.hosts().get(number - 1).copied();
         host.with_context(|| format!("the story needs a host n{number}"))
@@ -60,13 +60,15 @@ impl Stage {
         Ok(output.shown())
     }
 
-    /// Runs a command on a host or on the machine `client`. Any exit status is accepted.
+    /// Runs a command on a host or on the machine `client`. Prints and returns its output, whatever
+    /// the exit status is.
     pub fn on(&self, place: &str, words: &str) -> Result<Output> {
         let (program, args) = words.split_once(' ').unwrap_or((words, ""));
         show(place, host::cmd_on(place, program)?.words(args))
     }
 
-    /// Runs a command in a task's container. Any exit status is accepted.
+    /// Runs a command in a task's container. Prints and returns its output, whatever the exit
+    /// status is.
     pub fn inside(&self, task: &Task, words: &str) -> Result<Output> {
         show(&task.name, self.exec(task)?.words(words))
     }
@@ -77,14 +79,15 @@ impl Stage {
         self.exec(task)?.args(["sh", "-c", script]).output()
     }
 
-    /// Runs `docker`, connected to a host's own Docker Engine and not to orchd. Any exit status is
-    /// accepted.
+    /// Runs `docker`, connected to a host's own Docker Engine and not to orchd. Prints and returns
+    /// its output, whatever the exit status is.
     pub fn engine(&self, host: Host, args: &[&str]) -> Result<Output> {
         show(&host.name(), lab::docker(host, Daemon::Engine).args(args))
     }
 
-    /// Repeats a command until `check` accepts its output. Then prints the last output, and whether
-    /// `claim` has become true.
+    /// Repeats a command until `check` accepts its output, and returns that output. Fails after
+    /// [`SOON`]. In both cases, prints the last output and whether `claim` has become true. `place`
+    /// is only the label that is printed before the command.
     pub fn until(
         &self,
         place: &str,
@@ -107,7 +110,8 @@ impl Stage {
         last.context("the command ran")
     }
 
-    /// Like [`Self::until`], for `orchctl`.
+    /// Repeats an `orchctl` command on a host until `check` accepts its standard output and
+    /// standard error, joined as one text. Prints, returns and fails like [`Self::until`].
     pub fn orchctl_until(
         &self,
         host: Host,
@@ -121,7 +125,8 @@ impl Stage {
         })
     }
 
-    /// Like [`Self::until`], for a command in a task's container.
+    /// Repeats a command in a task's container until `check` accepts its output. Prints, returns
+    /// and fails like [`Self::until`].
     pub fn inside_until(
         &self,
         task: &Task,
@@ -153,7 +158,8 @@ impl Stage {
         self.holds(claim, contains(output, wanted))
     }
 
-    /// Waits until a service has exactly `count` running tasks, and returns them.
+    /// Waits until a service has exactly `count` running tasks, and returns them. Fails after
+    /// [`SOON`].
     pub fn running(&self, service: &str, count: usize) -> Result<Vec<Task>> {
         let plural = if count == 1 { "" } else { "s" };
         let claim = format!("{service} has {count} running task{plural}");

@@ -109,8 +109,8 @@ fn defaults(stage: &Stage, n1: Host) -> Result<()> {
     })
 }
 
-/// Finds the join token in a text and checks its format. A token consists of a version, a digest of
-/// the root certificate, and a secret.
+/// Returns the first join token in a text. Fails if there is none, or if its parts have the wrong
+/// lengths. A token consists of a version, a digest of the root certificate, and a secret.
 fn token_in(text: &str) -> Result<String> {
     let word = text
         .split_whitespace()
@@ -124,8 +124,8 @@ fn token_in(text: &str) -> Result<String> {
     Ok(token.to_owned())
 }
 
-/// Step 9: removes the services, the network and the swarm. Checks that the hosts are as they were
-/// before the story.
+/// Step 9: removes the services, the network and the swarm. Checks that no container, network,
+/// network interface or BPF object of the story is left on the hosts.
 pub fn dissolve(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
     for host in [n1, n2, n3] {

@@ -40,16 +40,16 @@ impl Program {
         })
     }
 
-    /// The command that runs this test program. If `isolated` is given, that command runs the
-    /// program. Each test also prints the time that it took, which needs an unstable option of the
-    /// test runner.
+    /// The command that runs this test program. If `isolated` is given, the program becomes an
+    /// argument of that command, which runs it in namespaces of its own. Each test also prints the
+    /// time that it took, which needs an unstable option of the test runner.
     pub fn cmd(&self, isolated: Option<Cmd>) -> Cmd {
         let cmd = match isolated {
             Some(cmd) => cmd.arg(&self.file),
             None => Cmd::new(&self.file),
         };
-        // The log shows only the last lines of a failed test. With a backtrace at the end, the
-        // error message would not be among them.
+        // Backtraces are turned off. The log shows only the last lines of a failed test, and with a
+        // backtrace at the end, the error message would not be among them.
         cmd.env("RUST_BACKTRACE", "0")
             .env("RUSTC_BOOTSTRAP", "1")
             .words("-Z unstable-options --report-time")

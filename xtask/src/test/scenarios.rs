@@ -39,18 +39,18 @@ const LONG: &[&str] = &[
 /// Scenarios that measure times or need the whole machine. They run one at a time, after all
 /// others.
 const ALONE: &[&str] = &[
-    // This scenario has two clusters on the same hosts, and its clients count every failed look-up.
-    // If a host gets too little processor time, its cluster counts it as lost, and the names of its
-    // tasks no longer resolve.
+    // This scenario runs alone because its clients count every failed look-up, and it has two
+    // clusters on the same hosts. If a host gets too little processor time, its cluster counts it
+    // as lost, and the names of its tasks no longer resolve.
     "adopting::shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back",
     "survival::managers_on_a_busy_machine_keep_their_leader_and_their_hosts",
     "updates::service_updates_interrupt_no_client",
-    // The clients in these two scenarios count every request that takes too long.
+    // These two scenarios run alone, because their clients count every request that takes too long.
     "hosts_go_from_the_first_release_to_today_and_back_under_load",
     "hosts_go_from_the_second_release_to_today_and_back_under_load",
 ];
 
-/// Beginning of the names of all scenarios with full hosts.
+/// Beginning of the names of all scenarios with full hosts, which boot Debian with systemd.
 const REAL_HOSTS: &str = "real_hosts::";
 
 /// Time limit of a scenario that runs on emulated machines.
@@ -198,8 +198,8 @@ fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
     Ok(Played { held, lines })
 }
 
-/// Moves the logs of a scenario's hosts to a folder with the scenario's name, so that the next
-/// scenario does not remove them.
+/// Moves the logs of a failed scenario's hosts to a folder with the scenario's name, so that the
+/// next scenario does not remove them.
 fn keep_logs(name: &str, place: &str) -> Result<()> {
     let logs = isolation::lab_folder(place).join("logs");
     if logs.exists() {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
     use crate::workspace;
 
-    /// The text of all source files in a folder and its subfolders.
+    /// Joins the text of all files below a folder, so that the names of tests can be found in it.
     fn sources(folder: &Path) -> String {
         let entries = fs::read_dir(folder).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());

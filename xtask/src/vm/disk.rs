@@ -16,11 +16,12 @@ use crate::wait::secs;
 /// Size of the system's disk, with room for Docker Engine and its containers. The disk is a file on
 /// this machine, which takes only the space of the data that was written.
 const SIZE: &str = "8G";
-/// File name of the disk that [`luggage`] makes.
+/// File name of the disk with orchd's package and the lab's container images. [`luggage`] makes it.
 pub const LUGGAGE: &str = "luggage.ext4";
 
-/// Makes the system's disk for emulated machines, unless it exists. It contains the Debian of the
-/// lab's full hosts and the modules of `kernel`. Machines do not change the disk's file.
+/// Returns the path of the system's disk for emulated machines, and makes the disk first unless it
+/// exists. It contains the Debian of the lab's full hosts and the modules of `kernel`. Machines do
+/// not change the disk's file.
 pub fn debian(kernel: &Kernel) -> Result<PathBuf> {
     debian::prepare()?;
     let tree = debian::folder();
@@ -46,9 +47,9 @@ pub fn debian(kernel: &Kernel) -> Result<PathBuf> {
     Ok(disk)
 }
 
-/// Makes a disk with orchd's package and the lab's images, for the tests on emulated machines. The
-/// package has optimised programs, as for users. Other programs would take minutes to run on
-/// emulated machines.
+/// Makes the disk [`LUGGAGE`] in `folder`, with orchd's package and the lab's images, for the tests
+/// on emulated machines. The package has optimised programs, as for users, because debug builds
+/// would take minutes to run on emulated machines.
 pub fn luggage(folder: &Path) -> Result<()> {
     lab::prepare_images()?;
     let files = folder.join("luggage");

@@ -17,16 +17,16 @@ use crate::setup;
 use crate::wait::secs;
 use crate::workspace;
 
-/// The first process of every emulated machine. This script ends by running one of the two scripts
-/// below.
+/// The first process of every emulated machine. This script mounts file systems and loads kernel
+/// modules. Then it runs [`PROGRAMS`] or [`DISK`], whichever the archive contains.
 const INIT: &str = include_str!("init.sh");
 const PROGRAMS: &str = include_str!("programs.sh");
 const DISK: &str = include_str!("disk.sh");
 /// Programs of this machine that tests call. The archive contains them in addition to those of
 /// busybox.
 const CALLED: [&str; 3] = ["ip", "nsenter", "ping"];
-/// Kernel modules that orchd's data plane and its tests use. Other modules that these need are
-/// added later. Modules that are built into the kernel are left out.
+/// Kernel modules that orchd's data plane and its tests use. The archive gets their files and those
+/// of the modules that they need, unless they are built into the kernel.
 const MODULES: &[&str] = &[
     "bridge",
     "cls_bpf",
@@ -100,8 +100,9 @@ pub fn of_disk(
     Ok(own)
 }
 
-/// Makes the folder from which the archive is packed, with the files that every emulated machine
-/// has.
+/// Makes and returns the folder `root` in `folder`, from which the archive is packed. It gets the
+/// files that every emulated machine has. `main` is the text of the script that the machine runs
+/// after booting, and `settings` become shell variables of that script.
 fn begin(folder: &Path, main: &str, settings: &[(&str, &OsStr)]) -> Result<PathBuf> {
     let root = folder.join("root");
     if root.exists() {
@@ -120,7 +121,8 @@ fn begin(folder: &Path, main: &str, settings: &[(&str, &OsStr)]) -> Result<PathB
     Ok(root)
 }
 
-/// Packs the folder `root` into an archive for the kernel, and then removes the folder.
+/// Packs the folder `root` into the archive `initrd` in `folder`, and then removes `root`. Returns
+/// the path of the archive.
 fn pack(folder: &Path, root: &Path) -> Result<PathBuf> {
     let archive = folder.join("initrd");
     let script = "cd \"$0\" && find . | cpio --quiet -o -H newc | gzip -1 > \"$1\"";

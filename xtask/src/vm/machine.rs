@@ -96,14 +96,15 @@ impl Machines {
         shell.limit(PATIENCE)
     }
 
-    /// Repeats a shell command on a machine until the command succeeds. Returns its standard
-    /// output.
+    /// Repeats a shell command on a machine until the command succeeds, and returns its standard
+    /// output. Fails after [`PATIENCE`], with `what` in the error.
     pub fn until(&self, what: &str, place: &str, line: &str) -> Result<String> {
         let what = format!("{what} on {place}");
         wait::until(&what, PATIENCE, || self.shell(place, line).ok())
     }
 
-    /// Does `work` for all machines at the same time. Returns the first error.
+    /// Calls `work` with the name of each machine, all at the same time, and waits for all calls.
+    /// If some fail, returns the error of the machine with the lowest number.
     pub fn on_all(&self, work: impl Fn(&str) -> Result<()> + Sync) -> Result<()> {
         let places: Vec<String> = (1..=self.running.len()).map(|n| format!("n{n}")).collect();
         thread::scope(|scope| {
@@ -217,7 +218,8 @@ fn address_of(place: &str) -> String {
     address(place.trim_start_matches('n').parse().unwrap_or_default())
 }
 
-/// The files that a machine has on its disk in addition to those of Debian.
+/// The path and the text of each file that the machine `number`, of `count` machines, gets in
+/// addition to those of Debian. `key` is the public ssh key with which root may log in.
 fn files(number: u8, count: u8, key: &str) -> Vec<(&'static str, String)> {
     let others = (1..=count).map(|number| format!("{} n{number}\n", address(number)));
     let (own, gateway) = (address(number), lab::switch_address());
@@ -241,8 +243,8 @@ fn files(number: u8, count: u8, key: &str) -> Vec<(&'static str, String)> {
             ),
         ),
         ("root/.ssh/authorized_keys", key.to_owned()),
-        // By default, this service gives up after two minutes. An emulated machine may need more
-        // time to get online.
+        // By default, systemd-networkd-wait-online gives up after two minutes. This file allows 15,
+        // because an emulated machine may need more time to get online.
         (
             "etc/systemd/system/systemd-networkd-wait-online.service.d/patience.conf",
             "[Service]\nExecStart=\n\

@@ -25,7 +25,8 @@ impl Process {
         }
     }
 
-    /// Begins to send assignments to a node. Its session is committed now.
+    /// Adds a node's committed session to those for which [`Self::news`] makes messages. Does
+    /// nothing unless this manager leads.
     pub(in crate::sim) fn feed(&mut self, node: &NodeId, session: u64) {
         let feed = Feed {
             session,

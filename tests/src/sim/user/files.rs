@@ -31,13 +31,13 @@ pub(super) fn act(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
                 data: Content(vec![dice.number(0..=255) as u8]),
                 ..file.spec.clone()
             };
-            // The service with this name does not get the new content now. It may get it later, or
-            // never.
+            // Exempts one random service from the replacement: it keeps the old content for now.
             let except = BTreeSet::from([format!("s{}", dice.number(0..=5))]);
             control::replace_file(tx, &file.id, file.meta.version, spec, &except).map(drop)
         }
         (_, Some(file)) => {
-            // Keeps a file that a task uses, or that a service would use again after a rollback.
+            // Removes the file, unless a task uses it or a service would use it again after a
+            // rollback.
             let is_known = tx.tasks().any(|task| mounts_of(task, &file));
             let previous = |s: &orch_core::objects::Service| {
                 let previous = s.previous_spec.as_ref();
@@ -60,7 +60,7 @@ fn all(state: &State) -> Vec<StoredFile> {
     state.files().map(|file| StoredFile::clone(file)).collect()
 }
 
-/// Up to two random files.
+/// A container's mounts of up to two existing secrets or configs, chosen at random.
 pub(super) fn mounts(state: &State, dice: &mut Dice) -> Vec<FileMount> {
     let known = all(state);
     let mut seen = BTreeSet::new();

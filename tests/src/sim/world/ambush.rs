@@ -10,7 +10,7 @@ use super::{Event, World};
 use crate::sim::Violation;
 use crate::sim::effect::Effect;
 
-/// A step of a manager.
+/// A step of a manager at which the simulation can make the manager crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// The manager voted for a candidate.
@@ -58,7 +58,7 @@ pub(super) struct Ambush {
 }
 
 impl World<'_> {
-    /// Prepares a crash at a random step.
+    /// Plans a crash: the next manager that takes a randomly chosen [`Step`] is killed.
     pub(super) fn lie_in_wait(&mut self) {
         let on = self.dice.pick(&Step::ALL).unwrap_or(Step::Writes);
         self.lie_in_wait_for(on);
@@ -71,7 +71,8 @@ impl World<'_> {
         self.ambush = Some(Ambush { on, back });
     }
 
-    /// Kills a manager if it has just taken the step for which a crash is planned.
+    /// Kills the daemon of the manager `index`, and schedules its restart, if `taken` is the step
+    /// for which a crash is planned. Does nothing outside the phase of faults.
     pub(super) fn spring(&mut self, index: usize, taken: Option<Step>) -> Result<(), Violation> {
         let Some(ambush) = self.ambush.filter(|a| !self.quiet && Some(a.on) == taken) else {
             return Ok(());

@@ -10,7 +10,7 @@ use super::{Event, World};
 use crate::sim::Violation;
 use crate::sim::intent::Intent;
 
-/// Virtual time after which everything that was sent before has arrived.
+/// Virtual time to wait after the faults end, so that requests that are under way can arrive.
 const CALMING: Duration = Duration::from_secs(2);
 
 impl World<'_> {
@@ -92,8 +92,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Installs an orchd of this level on a host. If the host's daemon runs with another level,
-    /// this ends the daemon, and the caller has to start it again.
+    /// Sets the level of a host's orchd. If the host's daemon runs with another level, this ends
+    /// the daemon, and the caller has to start it again.
     fn install(&mut self, index: usize, level: Level) -> Result<(), Violation> {
         if self.hosts[index].level == level || self.hosts[index].gone {
             return Ok(());
@@ -105,7 +105,8 @@ impl World<'_> {
         }
     }
 
-    /// Drops all packets from one host to another, but none in the other direction.
+    /// Drops all packets from the host `from` to a random other host until the time `back`. Packets
+    /// in the other direction still pass.
     fn cut_one_way(&mut self, from: usize, back: orch_core::time::Timestamp) {
         let to = self.any_host();
         if from != to && self.cuts.insert((from, to)) {
@@ -114,7 +115,8 @@ impl World<'_> {
         }
     }
 
-    /// Kills the leader. It starts again after at most `longest` milliseconds.
+    /// Kills the daemon of the leader, if there is a leader, and schedules its restart within
+    /// `longest` milliseconds.
     fn kill_leader(&mut self, longest: u64) -> Result<(), Violation> {
         let leader = self.managers.iter().position(|manager| {
             let process = manager.process.as_ref();
@@ -140,7 +142,7 @@ impl World<'_> {
         self.managers[index].slow = !self.managers[index].slow;
     }
 
-    /// Sets the wall clock of a manager wrong, by up to two hours.
+    /// Sets the wall clock of a random manager wrong, by a minute or by two hours.
     fn set_clock(&mut self) {
         let index = self.dice.number(0..=self.managers.len() as u64 - 1) as usize;
         let offsets = [-7200, -60, 60, 7200];
@@ -179,8 +181,8 @@ impl World<'_> {
         }
     }
 
-    /// If a host is a worker, removes it and its containers for good. Another host then joins in
-    /// its place.
+    /// Submits the forced removal of a host's node if it is a worker, and not the first host. Once
+    /// that is committed, the host and its containers end for good, and a new host joins.
     fn replace_host(&mut self, index: usize) {
         let host = &self.hosts[index];
         let node = self.ledger.state.node(&host.id);

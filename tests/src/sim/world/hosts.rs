@@ -41,7 +41,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Makes a host a manager or a worker, according to its assignment.
+    /// Follows the role in a host's assignment: schedules the request of a promoted host to join
+    /// the raft group, and removes a manager that is demoted or is no longer a member.
     fn follow_role(&mut self, index: usize) -> Result<(), Violation> {
         let host = &mut self.hosts[index];
         let manages = self

@@ -23,7 +23,8 @@ impl World<'_> {
         self.add_manager(id, 0, 0, disk)
     }
 
-    /// Adds a joining member of the raft group, on a host.
+    /// Creates and starts a manager with an empty log on a host, to join the existing raft group.
+    /// `since` is the version of the cluster's state at this time.
     pub(super) fn join_manager(
         &mut self,
         id: u64,
@@ -116,13 +117,14 @@ impl World<'_> {
         }
     }
 
-    /// Removes a demoted manager: its log is never used again.
+    /// Ends for good a manager that is demoted or is no longer a member of the raft group. Its log
+    /// is never used again.
     pub(super) fn retire_manager(&mut self, index: usize) -> Result<(), Violation> {
         self.managers[index].gone = true;
         self.kill_manager(index)
     }
 
-    /// The manager on a host.
+    /// The index in `managers` of this host's manager, running or not. Demoted ones do not count.
     pub(super) fn manager_on(&self, host: usize) -> Option<usize> {
         self.managers.iter().position(|m| m.host == host && !m.gone)
     }
@@ -206,7 +208,9 @@ impl World<'_> {
                 self.carry_out(index, life, effect)?;
                 self.spring(index, step)?;
             } else if let Effect::Applied { index, term, data } = effect {
-                // The entry is committed, even if the manager that applied it has crashed.
+                // The manager has just crashed, but the entry is committed all the same. So the
+                // entry goes into the ledger, which is the simulation's own copy of the committed
+                // log.
                 self.ledger.applied(self.now, index, term, &data)?;
             } else if let Effect::Done(intent, ..) = effect {
                 // The manager has crashed before it could answer. The client only sees that its
@@ -314,7 +318,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Writes a batch, which takes time. If the disk fails, the process ends, as the real one does.
+    /// Schedules the write of a batch to the manager's disk. During faults, one write in a thousand
+    /// fails: then the process ends, as the real one does, and starts again later.
     fn persist(&mut self, index: usize, life: u64, batch: Batch) -> Result<(), Violation> {
         self.managers[index].unsynced = Some(batch.clone());
         if !self.quiet && self.dice.number(0..=999) == 0 {
@@ -375,7 +380,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Sends a newly registered node its whole assignment.
+    /// Schedules the first message of a node's new session, which has the node's whole assignment.
     pub(super) fn feed(&mut self, index: usize, life: u64, node: &NodeId, session: u64) {
         if let Some(process) = &mut self.managers[index].process {
             process.feed(node, session);

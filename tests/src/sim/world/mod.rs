@@ -68,7 +68,7 @@ impl Options {
 /// The result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Report {
-    /// Entries in the log.
+    /// Number of committed entries in the raft log at the end of the run.
     pub entries: u64,
     /// Hash of all entries and the times at which they were first applied.
     pub log_hash: u64,
@@ -107,12 +107,14 @@ enum Event {
     /// A host looks for the leader, to send a write to it. The fields are the write, the host's
     /// index, and the time at which the host gives up.
     Submit(Intent, usize, Timestamp),
-    /// A host registers with the leader.
+    /// A host tries to register with the leader. The fields are the host's index and the number of
+    /// the new session.
     Register(usize, u64),
     Heartbeat(usize, u64),
     /// A host that was promoted asks to join the raft group.
     Enroll(usize),
-    /// A message with a host's assignment arrives at the host.
+    /// A message with a host's assignment arrives. The fields are the host's index, the number of
+    /// its session, and the message.
     Tell(usize, u64, dispatch::Message),
     Acted(usize, u64, TaskId, Action),
     Exit(usize, TaskId, i64),
@@ -126,9 +128,9 @@ enum ForManager {
     /// One tick has passed.
     Tick,
     Message(Box<Message>),
-    /// A message to this member could not be delivered.
+    /// A message to the manager with this raft id could not be delivered.
     Unreachable(u64),
-    /// This member's host refuses connections.
+    /// The process of the manager with this raft id has ended: its host refuses connections.
     Ended(u64),
     SnapshotSent {
         to: u64,
@@ -139,7 +141,7 @@ enum ForManager {
     Write(Intent),
     /// It is time to send the nodes their changed assignments.
     Tell,
-    /// The connection of a node's session broke.
+    /// The connection of this node's session with this number broke.
     Broken(NodeId, u64),
     /// The leader asked a node whether it is alive. The flag says whether the node answered in
     /// time.
@@ -320,8 +322,8 @@ impl<'t> World<'t> {
         Ok(())
     }
 
-    /// Runs the simulation until the check succeeds and the managers agree. If the time limit
-    /// passes first, returns the last violation.
+    /// Runs the simulation until `at_rest` succeeds and all managers have applied the whole log
+    /// under one leader. If `REST_LIMIT` passes first, returns the last violation.
     fn rest(
         &mut self,
         at_rest: impl Fn(&State, &[Host]) -> Result<(), Violation>,

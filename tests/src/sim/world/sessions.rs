@@ -47,7 +47,8 @@ impl World<'_> {
         self.for_manager(leader, life, delay, ForManager::Write(open));
     }
 
-    /// The session is committed.
+    /// Handles the commit of the session of the host `index`: starts the assignments, task reports
+    /// and heartbeats. Does nothing if the host has left this session meanwhile.
     pub(super) fn session_opened(&mut self, leader: usize, life: u64, index: usize, session: u64) {
         let host = &mut self.hosts[index];
         if host.session != session || host.connected != Some((leader, life)) {

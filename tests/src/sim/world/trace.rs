@@ -11,7 +11,7 @@ use super::{Event, ForManager};
 /// Number of characters of an event that are kept.
 const WIDTH: usize = 160;
 
-/// The last events.
+/// The most recent events of a run, as lines of text.
 #[derive(Debug)]
 pub(super) struct Trace {
     kept: usize,

@@ -96,7 +96,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// The voters, according to the most up-to-date manager.
+    /// The raft ids of the voters, according to the running manager that has applied most entries.
     fn voters(&self) -> BTreeSet<u64> {
         let processes = self.managers.iter().filter_map(|m| m.process.as_ref());
         let newest = processes.max_by_key(|process| process.applied);
@@ -112,7 +112,8 @@ impl World<'_> {
         voting.count() > voters.len() / 2
     }
 
-    /// The running managers that the manager with this index can talk to, including itself.
+    /// Index and process number of each manager that the manager `index` can talk to, including
+    /// itself. Managers that are paused or do not run are left out, and reach none themselves.
     fn reached_from(&self, index: usize) -> Vec<(usize, u64)> {
         let runs = |index: usize| {
             let manager = &self.managers[index];
@@ -126,8 +127,9 @@ impl World<'_> {
             .collect()
     }
 
-    /// The managers that the manager with this index can talk to. Leaves out managers whose orchd
-    /// is too old to lead, and those that a slow disk or network delays.
+    /// Index and process number of each running manager that the manager `index` can talk to,
+    /// including itself. Leaves out those with a slow disk or an orchd that is too old to lead.
+    /// Empty while messages between managers are slow.
     fn around(&self, index: usize) -> Vec<(usize, u64)> {
         let may_lead = |manager: usize| {
             let process = self.managers[manager].process.as_ref();

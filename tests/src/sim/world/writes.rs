@@ -87,7 +87,8 @@ impl World<'_> {
         }
     }
 
-    /// A promoted host, whose log is empty, asks to join the raft group.
+    /// Submits the request of the promoted host `index` to join the raft group with a new raft id.
+    /// Does nothing if the host is down, is no longer to be a manager, or already has a manager.
     pub(super) fn enroll(&mut self, index: usize) {
         let host = &self.hosts[index];
         let wanted = host.role() == Some(Role::Manager) && host.alive && !host.gone;
@@ -110,13 +111,15 @@ impl World<'_> {
         self.submit(enroll, index);
     }
 
-    /// Sends a write from a host to the leader.
+    /// Schedules a write: the host then looks for the leader and sends the write to it. If the host
+    /// cannot be reached at that time, the first host does this instead.
     pub(super) fn submit(&mut self, intent: Intent, host: usize) {
         let event = Event::Submit(intent, host, self.now + PATIENCE);
         self.queue.at(self.now, event);
     }
 
-    /// Finds the leader as a host does: by asking a random manager that it can reach.
+    /// Returns the leader's index in `managers`, found as a host does: by asking one random manager
+    /// that the host can reach. `None` if that manager names no leader that the host can reach.
     pub(super) fn leader_for(&mut self, host: usize) -> Option<usize> {
         let asked: Vec<usize> = (0..self.managers.len())
             .filter(|index| {
@@ -156,7 +159,8 @@ impl World<'_> {
         }
     }
 
-    /// Handles the outcome of a write for the client that asked for it.
+    /// Reacts to the outcome of a write as its client would: repeats the write, or takes the next
+    /// step, such as adding an admitted host. `leader` and `life` name the process that got it.
     pub(super) fn done(
         &mut self,
         leader: usize,
@@ -171,7 +175,7 @@ impl World<'_> {
         }
         let committed = outcome == Outcome::Committed;
         match intent {
-            // An earlier attempt may have founded the cluster, although its answer was lost.
+            // A retry is refused if an earlier attempt founded the cluster. So check the state.
             Intent::Found(_) => ensure!(
                 self.ledger.state.cluster().is_some(),
                 "the cluster is not founded: {outcome:?}"
@@ -227,8 +231,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A client asks a manager for the state. The answer must contain every write acknowledged so
-    /// far.
+    /// Starts a read at a random running manager, and notes that the answer must contain every
+    /// write acknowledged so far. During faults, also schedules the next read.
     pub(super) fn read(&mut self) {
         let running: Vec<usize> = (0..self.managers.len())
             .filter(|index| self.managers[*index].process.is_some())

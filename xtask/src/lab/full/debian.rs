@@ -14,7 +14,8 @@ use crate::setup;
 use crate::suite;
 use crate::wait::secs;
 
-/// Folder of the file trees. A change of the packages or commands below leads to a new tree.
+/// Folder of the hosts' file trees. It has a tree for each combination of Debian releases, packages
+/// and finishing commands that was used on this machine.
 const CACHE: &str = "/var/cache/orchd-lab";
 /// The release of Debian that hosts run.
 const RELEASE: &str = "trixie";
@@ -35,14 +36,16 @@ const FINISH: &str = "set -e
     systemctl disable systemd-resolved dnsmasq firewalld ufw
     rm -f /etc/machine-id /etc/dpkg/dpkg.cfg.d/99mmdebstrap";
 
-/// The folder of the hosts' file tree. Its name changes with the packages and commands above.
+/// The folder of the hosts' file tree, which may not exist yet. Its name contains a hash of the
+/// releases, the packages and [`FINISH`], so a change of these leads to a new tree.
 pub fn folder() -> PathBuf {
     let mut recipe = DefaultHasher::new();
     (RELEASE, ENGINE_RELEASE, ENGINE, PACKAGES, FINISH).hash(&mut recipe);
     Path::new(CACHE).join(format!("{RELEASE}-{:016x}", recipe.finish()))
 }
 
-/// Makes the hosts' file tree unless it exists, and does `work` at the same time.
+/// Makes the hosts' file tree unless it exists, and does `work` at the same time. Waits for both.
+/// Returns the result of `work`, unless making the tree fails.
 pub fn prepare_beside<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     thread::scope(|scope| {
         let preparing = scope.spawn(prepare);

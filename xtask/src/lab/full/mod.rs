@@ -56,7 +56,8 @@ fn shared() -> PathBuf {
     workspace::target().join("debug")
 }
 
-/// Installs orchd on a host from the lab's package. The installation also starts orchd.
+/// Installs orchd on a host from the lab's package, which also starts orchd. Waits until orchd
+/// answers.
 pub fn install_orchd(host: Host) -> Result<()> {
     install_package(host, &package_file())
 }
@@ -82,8 +83,8 @@ pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     host.answers(daemon)
 }
 
-/// Starts a stopped orchd with additional options. orchd also gets these options whenever it is
-/// started later.
+/// Starts a stopped orchd with additional options, and waits until it answers. The options replace
+/// the content of the host's /etc/default/orchd, so later starts use them too.
 pub fn start_with(host: Host, options: &[String]) -> Result<()> {
     let file = host.path("/etc/default/orchd")?;
     std::fs::write(file, format!("ORCHD_OPTS=\"{}\"\n", options.join(" ")))?;
@@ -95,7 +96,8 @@ pub fn stop(host: Host, daemon: Daemon) -> Result<()> {
     systemctl(host, "stop", units(daemon))
 }
 
-/// The process number of a running daemon, as seen on the host.
+/// The process number of a daemon, as seen on the host. `None` if the daemon does not run or the
+/// host's systemd cannot be asked.
 pub fn pid(host: Host, daemon: Daemon) -> Option<u32> {
     let unit = units(daemon).last()?;
     let show = host.cmd("systemctl").ok()?;
