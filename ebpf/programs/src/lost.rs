@@ -9,9 +9,10 @@ use orch_ebpf_common::{Delivery, Flow, PEER_LOST};
 
 use crate::maps;
 
-/// Whether the packets of a flow are replies to a process of a lost host. Replies to an outside
-/// client that entered the cluster through the lost host do not count: that client's next packet
-/// may come through another host.
+/// Whether the packets of a flow are replies to the address of a lost host itself, such as to a
+/// process that runs there outside of any container. Replies to an outside client that entered the
+/// cluster through the lost host do not count: that client's next packet may come through another
+/// host.
 #[inline(always)]
 pub fn has_client_of(flow: &Flow) -> bool {
     // Before Linux 6.2, the verifier accepts a map's key only if it lies on the stack, in a packet

@@ -19,9 +19,11 @@ pub struct Queue {
     /// lasts until the queue is empty again. The numbers go from 1 to 255 and then begin again with
     /// 1.
     turn: u8,
-    /// For each flow, the number of the last turn in which the queue had packets of that flow. The
-    /// index is the source port of the tunnel packet modulo [`Self::TURNS`]. So several flows may
-    /// share an entry. This does no harm: some packets then go through the queue without need.
+    /// For each flow, the number of the last turn in which the VXLAN device's queue had packets of
+    /// that flow. A turn lasts from the first packet in the empty queue until it is empty again.
+    ///
+    /// The index is the source port of the tunnel packet modulo [`Self::TURNS`]. So several flows
+    /// may share an entry. This does no harm: some packets then go through the queue without need.
     turns: [u8; Self::TURNS],
 }
 

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_names_beyond_the_first_thousand_are_stored_as_hashes_only() {
+    fn volume_names_of_a_host_beyond_its_first_thousand_are_stored_as_hashes_only() {
         let names: BTreeSet<_> = (0..1500).map(|number| format!("v{number:04}")).collect();
         let volumes = HostVolumes::of(names);
         assert_eq!((volumes.names.len(), volumes.marks.len()), (1000, 500));
