@@ -208,7 +208,7 @@ impl World<'_> {
                 self.carry_out(index, life, effect)?;
                 self.spring(index, step)?;
             } else if let Effect::Applied { index, term, data } = effect {
-                // The manager has just crashed, but the entry is committed all the same. So the
+                // The manager has just crashed, but the entry is still committed. So the
                 // entry goes into the ledger, which is the simulation's own copy of the committed
                 // log.
                 self.ledger.applied(self.now, index, term, &data)?;
