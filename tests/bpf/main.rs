@@ -18,6 +18,7 @@ mod counters;
 mod datagram;
 mod dns;
 mod egress;
+mod encryption;
 mod flows;
 mod fragments;
 mod frames;

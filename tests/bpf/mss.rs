@@ -14,7 +14,13 @@ const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
 const NODE_PORT: u16 = 8080;
 
 /// A SYN, or a SYN-ACK if `ack` is true, with these TCP options.
-fn syn(link: Link, from: (IpAddr, u16), to: (IpAddr, u16), ack: bool, options: &[u8]) -> Vec<u8> {
+pub fn syn(
+    link: Link,
+    from: (IpAddr, u16),
+    to: (IpAddr, u16),
+    ack: bool,
+    options: &[u8],
+) -> Vec<u8> {
     let ethernet = PacketBuilder::ethernet2(link.1, link.0);
     let ip = match (SocketAddr::from(from), SocketAddr::from(to)) {
         (SocketAddr::V4(from), SocketAddr::V4(to)) => {

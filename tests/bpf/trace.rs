@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use orch_core::ids::NetworkId;
 use orch_core::network::{
-    Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Subnet,
-    Vni as CoreVni,
+    Backend, DesiredNetwork, EncryptingHost, Family, Frontend, OverlayNetwork, Pool, Protocol,
+    Subnet, Vni as CoreVni,
 };
+use orch_core::objects::encryption::{Encryption, HostKeys, PublicKey};
 use orch_dataplane::trace::{self, Answer, Cluster, Host, Outcome, Packet, Sender, Transport};
-use orch_ebpf_common::Network;
 use orch_ebpf_common::headers::SctpHeader;
+use orch_ebpf_common::{DropReason, Network};
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::sample::{Index, select};
 use proptest::strategy::ValueTree as _;
@@ -21,8 +22,9 @@ use proptest::test_runner::TestRunner;
 use crate::datagram::{Addresses, Carries, Datagram};
 use crate::frames::{FROM_CLIENT, Link};
 use crate::world::{
-    CLIENT_MAC, GATEWAY, GATEWAY_MAC, GATEWAY_V6, HOST_MAC, LOCAL_MAC, NODE, OTHER_NODE, PASS,
-    REDIRECT, SHOT, VNI, World, published, published_v6, vip, vip_v6,
+    CLIENT_MAC, ENCRYPTION_PORT, GATEWAY, GATEWAY_MAC, GATEWAY_V6, HOST_MAC, INNER, LOCAL_MAC,
+    NODE, OTHER_INNER, OTHER_NODE, PASS, REDIRECT, SHOT, VNI, World, published, published_v6, vip,
+    vip_v6,
 };
 
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
@@ -58,6 +60,7 @@ impl Twins {
                     subnet("fd00:a::/64", GATEWAY_V6.into()),
                 ],
                 internal: false,
+                encryption: Default::default(),
             },
         );
         for of in Addresses::BOTH {
@@ -135,6 +138,48 @@ impl Twins {
         networks.get_mut(&CORE_VNI).unwrap().internal = true;
     }
 
+    /// Encrypts the network. An internal one stays internal.
+    fn encrypt(&mut self) {
+        let network = self.desired().networks.get_mut(&CORE_VNI).unwrap();
+        network.encryption = Encryption::Encrypted;
+        let is_internal = network.internal;
+        self.world.encrypt();
+        if is_internal {
+            let flags = Network::ENCRYPTED | Network::INTERNAL;
+            self.world.set("NETWORKS", VNI, Network { flags });
+        }
+    }
+
+    fn exchange_keys(&mut self) {
+        self.world.exchange_keys();
+        for (number, node) in [(1_u8, NODE), (2, OTHER_NODE)] {
+            let keys = HostKeys {
+                port: ENCRYPTION_PORT,
+                main: PublicKey([number; 32]),
+                knock: PublicKey([!number; 32]),
+                detour: None,
+            };
+            let number = u16::from(number);
+            let host = EncryptingHost {
+                number,
+                keys,
+                has_fault: false,
+            };
+            self.desired().encrypting.insert(node.into(), host);
+        }
+    }
+
+    /// Checks that the programs count a packet as one without a key. The trace names only this
+    /// reason, but the programs also answer the packet with a refusal.
+    fn assert_refused_without_key(&mut self, program: &str, frame: &[u8], packet: Packet) {
+        let before = self.world.dropped(DropReason::NoKey);
+        let (verdict, out) = self.world.run(program, frame);
+        let found = shape(verdict, &out);
+        assert!(matches!(found, Shape::Answered(_)), "{packet}: {found:?}");
+        let counted = self.world.dropped(DropReason::NoKey) - before;
+        assert_eq!(counted, 1, "{packet}");
+    }
+
     /// Checks that the programs handle a packet as the trace predicts.
     fn agree(&mut self, sender: Sender, packet: Packet) {
         let hops = trace::trace(&self.cluster, NODE.into(), sender, packet);
@@ -145,10 +190,19 @@ impl Twins {
         self.client_port += 1;
         self.world.forget_refusals();
         let frame = frame(sender, packet, self.client_port);
+        if matches!(outcome, Outcome::Dropped(DropReason::NoKey)) {
+            return self.assert_refused_without_key(program, &frame, packet);
+        }
         if let Outcome::Dropped(reason) = outcome {
             return self.world.assert_drop(program, &frame, *reason);
         }
-        let (verdict, out) = self.world.run(program, &frame);
+        let (verdict, mut out) = self.world.run(program, &frame);
+        if matches!(outcome, Outcome::Tunnelled { .. }) && self.desired().is_encrypted(CORE_VNI) {
+            let inner = [INNER.octets(), OTHER_INNER.octets()].concat();
+            assert_eq!(out[26..34], inner[..], "{packet}");
+            // The carried frame follows the Ethernet, IPv4, UDP and VXLAN headers.
+            out = out.split_off(50);
+        }
         let told = self.cluster.words(outcome);
         assert_eq!(
             shape(verdict, &out),
@@ -350,7 +404,7 @@ fn trace_matches_programs_for_packets_from_outside() {
 }
 
 /// Number of random worlds. [`PACKETS`] is the number of random packets in each.
-const WORLDS: usize = 12;
+const WORLDS: usize = 16;
 const PACKETS: usize = 150;
 
 /// A random backend, or none, for the virtual address and the published port of a family.
@@ -395,7 +449,7 @@ fn draw<S: Strategy>(runner: &mut TestRunner, strategy: S) -> S::Value {
 fn trace_matches_programs_for_random_packets_in_random_worlds() {
     // Every run of this test has the same worlds and packets.
     let mut runner = TestRunner::deterministic();
-    for _ in 0..WORLDS {
+    for number in 0..WORLDS {
         let mut twins = Twins::new();
         for of in Addresses::BOTH {
             let backend = draw(&mut runner, any_backend(of));
@@ -403,6 +457,13 @@ fn trace_matches_programs_for_random_packets_in_random_worlds() {
         }
         if draw(&mut runner, any::<bool>()) {
             twins.internal();
+        }
+        // Half of the worlds are encrypted, and half of these have keys.
+        if number % 4 >= 2 {
+            twins.encrypt();
+        }
+        if number % 4 == 3 {
+            twins.exchange_keys();
         }
         for _ in 0..PACKETS {
             let (sender, packet) = draw(&mut runner, any_packet());

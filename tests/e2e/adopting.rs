@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use xtask::lab::place::Place;
 use xtask::lab::probe::{self, Load};
-use xtask::lab::{CLIENT, Daemon};
+use xtask::lab::{CLIENT, Daemon, Options};
 use xtask::story::stage::{SOON, Stage, ensure};
 use xtask::wait;
 
 use crate::guide::reader::Reader;
-use crate::harness::on_hosts;
+use crate::harness::in_watched_lab;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const FILES: [(&str, &str); 4] = [
@@ -86,7 +86,11 @@ impl Terminal<'_> {
 
 #[test]
 fn shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back() -> Result<()> {
-    on_hosts(HOSTS.len().try_into()?, |stage| {
+    let options = Options::daemons(HOSTS.len().try_into()?);
+    in_watched_lab(options, |stage, mut watch| {
+        // Tasks that ignore their stop signal are killed when they move back to the Swarm. Lost
+        // requests and orders are counted separately.
+        watch.expect_killed_tasks();
         let reader = &Reader::new(stage.cluster.hosts())?;
         let terminal = Terminal { stage, reader };
         swarm_with_a_shop(&terminal)?;
@@ -125,7 +129,13 @@ fn shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back() 
             &["has moved"],
         )?;
         a_service_of_the_same_name_is_left_alone(&terminal)?;
-        nothing_is_left_of_the_swarm(&terminal)
+        an_encrypted_network_stays_encrypted(&terminal)?;
+        nothing_is_left_of_the_swarm(&terminal)?;
+        // The copy of the encrypted network has the range of one that was just removed.
+        let log = std::fs::read_to_string(stage.host(1)?.log(Daemon::Orchd))?;
+        let is_clean = ensure(!log.contains("restored=\"route"), "a route was put back");
+        stage.holds("the route of a new network is no repair", is_clean)?;
+        watch.end()
     })
 }
 
@@ -165,6 +175,19 @@ fn a_service_of_the_same_name_is_left_alone(terminal: &Terminal<'_>) -> Result<(
     terminal.stage.running("shop_web", 2)?;
     terminal.run("docker service rm shop_web")?;
     Ok(())
+}
+
+/// Docker encrypts with any value of the option. No task uses the network, because Docker would
+/// need the kernel's IPsec for that, which the test machine may lack.
+fn an_encrypted_network_stays_encrypted(terminal: &Terminal<'_>) -> Result<()> {
+    terminal.run("docker network create -d overlay --opt encrypted=false vault")?;
+    terminal.run("orchctl network create -d overlay vault")?;
+    let refused = "! orchctl swarm adopt 2>&1";
+    let why = ["the network vault is encrypted in the Swarm, but not in orchd"];
+    terminal.says("a plain network is not taken as the copy", refused, &why)?;
+    terminal.run("orchctl network rm vault && orchctl swarm adopt")?;
+    let options = "orchctl network inspect --format '{{json .Options}}' vault";
+    terminal.says("the copy is encrypted", options, &[r#""encrypted":"true""#])
 }
 
 fn what_does_not_run_goes_back(terminal: &Terminal<'_>) -> Result<()> {

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use xtask::lab::{self, Daemon, Options};
 
 use crate::group::{await_managers, three_managers};
-use crate::harness::{in_watched_lab, on_hosts};
+use crate::harness::{in_unwatched_lab, in_watched_lab, on_hosts};
 use crate::survival::{MOVE, script};
 
 /// Size in MiB of the disk that has orchd's state folder. A file of the size [`FILLER`] leaves less
@@ -103,6 +103,26 @@ fn manager_that_cannot_write_its_raft_log_reports_it_and_continues_with_free_spa
 
         script(n3, "rm $1/filler", 0)?;
         await_managers(stage, n3, &all)
+    })
+}
+
+#[test]
+fn doctor_fails_on_a_worker_whose_disk_is_full() -> Result<()> {
+    in_unwatched_lab(Options::swarm(2), |stage| {
+        let n2 = stage.host(2)?;
+        n2.kill(Daemon::Orchd)?;
+        script(n2, MOVE, DISK)?;
+        lab::start(n2, Daemon::Orchd)?;
+        let claim = "the doctor finds nothing while the disk has room";
+        let doctor = || Ok(lab::orchctl(n2).arg("doctor"));
+        stage.until("n2", claim, doctor, |output| {
+            ensure!(output.success(), output.shown());
+            Ok(())
+        })?;
+        script(n2, FILL_UP, 0)?;
+        let doctor = stage.refused(n2, "doctor")?;
+        ensure!(doctor.contains("is full"), "{doctor}");
+        Ok(())
     })
 }
 

@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of them.
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 20] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -37,14 +37,18 @@ const PAGES: [&str; 16] = [
     "stacks.md",
     "engine-api.md",
     "command-line.md",
+    "shells-and-logs.md",
     "service-options.md",
+    "proxies.md",
     "draining-hosts.md",
     "troubleshooting-services.md",
     "troubleshooting-network.md",
     "daemon.md",
     "orch-api.md",
     "security.md",
+    "encrypted-networks.md",
     "external-authorities.md",
+    "monitoring.md",
     "locked-managers.md",
 ];
 /// This page is tested last, because it cuts hosts off, which interrupts the connections that the
@@ -52,6 +56,8 @@ const PAGES: [&str; 16] = [
 const LOST_HOSTS: &str = "lost-hosts.md";
 /// The page for readers who move from a Docker Swarm to orchd.
 const MOVING: &str = "moving-from-swarm.md";
+/// These pages are tested by the scenario in `schedules.rs`.
+pub const OF_SCHEDULES: [&str; 2] = ["scheduled-jobs.md", "rebalancing.md"];
 /// Words by which commands that only read are recognized. Such a command is repeated, because the
 /// expected output may come a moment later.
 const LOOKS: [&str; 7] = [
@@ -151,7 +157,11 @@ fn type_in(reader: &Reader, step: &Step, command: &str) -> Result<String> {
 #[test]
 fn every_guide_page_is_tested_with_all_commands_that_it_names() -> Result<()> {
     let named = Regex::new(r"`(orchctl(?: [a-z][a-z-]*\b)+)")?;
-    let played: BTreeSet<&str> = PAGES.into_iter().chain([LOST_HOSTS, MOVING]).collect();
+    let played: BTreeSet<&str> = PAGES
+        .into_iter()
+        .chain(OF_SCHEDULES)
+        .chain([LOST_HOSTS, MOVING])
+        .collect();
     let mut typed = String::new();
     let mut sentences = String::new();
     for file in fs::read_dir(workspace::root().join("docs/guide"))? {
@@ -176,5 +186,16 @@ fn every_guide_page_is_tested_with_all_commands_that_it_names() -> Result<()> {
     // In the lab, the image `redis:7` has the program `ping`. The public image does not, so no page
     // may use it there.
     ensure!(!typed.contains("redis:7 ping"), "redis:7 has no ping");
+    Ok(())
+}
+
+/// `cargo xtask test proxies` runs these files with the real proxies.
+#[test]
+fn guide_page_about_proxies_shows_the_files_that_are_tested() -> Result<()> {
+    let stack = include_str!("../../packaging/files/usr/share/orchd/traefik.yml");
+    let haproxy = include_str!("../proxies/haproxy.cfg");
+    let tested = [("traefik.yml", stack), ("haproxy.cfg", haproxy)];
+    let tested = tested.map(|(name, text)| (name.to_owned(), text.to_owned()));
+    assert_eq!(Page::read("proxies.md")?.files, tested);
     Ok(())
 }

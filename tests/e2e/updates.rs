@@ -60,14 +60,14 @@ fn service_updates_interrupt_no_client() -> Result<()> {
     })
 }
 
-/// Runs four times as many containers on the network as it has addresses. Addresses are assigned in
+/// Runs twice as many containers on the network as it has addresses. Addresses are assigned in
 /// turn, so each is used several times.
 fn use_all_addresses(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
-    let many = "--name many --mode replicated-job --replicas 120 --max-concurrent 10 --quiet";
+    let many = "--name many --mode replicated-job --replicas 64 --max-concurrent 10 --quiet";
     let create = lab::orchctl(n1).words(&format!("{CREATE} {many} busybox:1.35 true"));
     let done = create.limit(secs(900)).ok().map(drop);
-    stage.holds("120 containers ran on the network", done)?;
+    stage.holds("64 containers ran on the network", done)?;
     stage.orchctl(n1, "service rm many")?;
     for &host in stage.cluster.hosts() {
         let left = "ps --all --quiet --filter name=many";

@@ -133,6 +133,7 @@ fn node(number: u32) -> Node {
         manager: None,
         taken_ports: Default::default(),
         certificate_refusal: None,
+        encryption: None,
     }
 }
 
@@ -175,6 +176,8 @@ fn service(number: u32, constraint: Option<&str>) -> Service {
         update_status: None,
         job: None,
         credentials: None,
+        runs: None,
+        balance: None,
     }
 }
 

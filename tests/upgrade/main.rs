@@ -5,7 +5,12 @@
 //! none.
 #![expect(clippy::print_stdout, reason = "a scenario says how far it is")]
 
+#[path = "../e2e/encryption/capture.rs"]
+mod capture;
+mod encryption;
 mod load;
+#[path = "../e2e/encryption/talkers.rs"]
+mod talkers;
 
 use std::path::PathBuf;
 

@@ -6,6 +6,7 @@
 //! tests that the lab cannot run.
 #![expect(clippy::print_stdout, reason = "a scenario says how far it is")]
 
+mod encryption;
 mod first_cluster;
 mod moving;
 #[path = "../e2e/guide/page.rs"]

@@ -7,11 +7,11 @@ use xtask::lab::address;
 use xtask::vm::kernel::Release;
 use xtask::vm::machine::Machines;
 
-use crate::{JOINS_LATER, install, run, step, until};
+use crate::{JOINS_LATER, encryption, install, run, step, until};
 
 /// The start of a command that pipes 1 MB into `redis-cli`, which takes many packets of full size.
 /// The caller appends the server's address and the Redis command.
-const BIG: &str = "head -c 1000000 /dev/zero | tr '\\0' x | redis-cli -h";
+pub const BIG: &str = "head -c 1000000 /dev/zero | tr '\\0' x | redis-cli -h";
 
 #[test]
 fn cluster_works_over_a_vlan_and_over_wireguard() -> Result<()> {
@@ -66,9 +66,8 @@ fn wireguard(machines: &Machines) -> Result<()> {
     until(machines, "n1", "ping -c 1 10.99.0.2").map(drop)
 }
 
-/// Creates a cluster with these addresses, uses a service on n2 from both hosts, and removes the
-/// cluster.
-fn serves(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
+/// Creates a cluster of n1 and n2 with these addresses.
+pub fn form_cluster(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
     let [first, second] = addresses;
     run(
         machines,
@@ -88,7 +87,15 @@ fn serves(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
         machines,
         "n1",
         "test $(orchctl node ls | grep -c Ready) = 2",
-    )?;
+    )
+    .map(drop)
+}
+
+/// Creates a cluster with these addresses, uses a service on n2 from both hosts and another one on
+/// an encrypted network, and removes the cluster.
+fn serves(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
+    let [first, second] = addresses;
+    form_cluster(machines, addresses)?;
     run(
         machines,
         "n1",
@@ -110,6 +117,7 @@ fn serves(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
         stored.trim() == "OK",
         "a container gets the answer {stored}"
     );
+    encryption::serves(machines, first)?;
     for place in ["n2", "n1"] {
         run(machines, place, "orchctl swarm leave --force")?;
     }

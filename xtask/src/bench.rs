@@ -7,9 +7,11 @@ mod cluster;
 mod curves;
 mod growth;
 mod in_process;
+mod kernel;
 mod machine;
 mod many;
 mod measure;
+mod monitoring;
 mod paths;
 mod plain;
 mod plot;
@@ -21,6 +23,7 @@ mod shares;
 mod starting;
 mod statistics;
 mod swarm;
+mod wireguard;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -33,8 +36,8 @@ use crate::setup;
 use crate::workspace;
 use machine::Machine;
 use measure::{Round, compare};
-use paths::{PAIRS, Pair};
-use report::{PairResult, Report};
+use paths::{Implementation, PAIRS, Pair, Route};
+use report::{NotMeasured, PairResult, Report};
 use results::Results;
 use scene::Scene;
 
@@ -61,6 +64,8 @@ pub enum Subject {
     Shares,
     /// Cost of a change in a cluster with ten to ten thousand services, compared with Docker Swarm
     Growth,
+    /// Cost of metrics and of the page for a manager
+    Monitoring,
 }
 
 /// Options of `cargo xtask bench`.
@@ -117,6 +122,10 @@ pub fn run(options: &Options) -> Result<()> {
             prepare(workspace::build_released)?;
             growth::run(options.services, options.only.as_deref())
         }
+        Subject::Monitoring => {
+            prepare(workspace::build_released)?;
+            monitoring::run(options.pairs)
+        }
     }?;
     println!("\n{}", results.page);
     if options.saves() {
@@ -137,15 +146,29 @@ fn prepare(build: fn() -> Result<()>) -> Result<()> {
 fn datapath(options: &Options) -> Result<Results> {
     setup::bench()?;
     prepare(workspace::build)?;
+    let implementation = kernel::wireguard()?;
+    if implementation == Implementation::Userspace {
+        wireguard::build_program()?;
+    }
     let machine = Machine::look(&["dockerd"])?;
     println!("bench: starting the hosts and the plain networks to compare with");
-    let scene = Scene::build()?;
-    let results = play(&scene, options)?;
+    let wanted = || PAIRS.iter().filter(|pair| is_wanted(pair, options));
+    let routes = wanted().flat_map(|pair| [pair.baseline, pair.measured]);
+    let scene = Scene::build(&routes.collect::<Vec<Route>>(), implementation)?;
+    let (mut pairs, mut not_measured) = (Vec::new(), Vec::new());
+    for pair in wanted() {
+        match scene.lack(pair.measured).or(scene.lack(pair.baseline)) {
+            Some(reason) => not_measured.push(NotMeasured::new(pair, reason)),
+            None => pairs.push(pair),
+        }
+    }
+    let results = play(&scene, pairs, options)?;
     scene.end()?;
     let report = Report {
         machine,
         seconds: options.seconds,
         results,
+        not_measured,
     };
     Ok(Results {
         subject: "datapath",
@@ -157,11 +180,7 @@ fn datapath(options: &Options) -> Result<Results> {
 }
 
 /// Measures all pairs once in each round, so that slow changes of the machine affect every pair.
-fn play(scene: &Scene, options: &Options) -> Result<Vec<PairResult>> {
-    let pairs: Vec<&Pair> = PAIRS
-        .iter()
-        .filter(|pair| is_wanted(pair, options))
-        .collect();
+fn play(scene: &Scene, pairs: Vec<&Pair>, options: &Options) -> Result<Vec<PairResult>> {
     let mut probes = BTreeMap::new();
     for route in pairs.iter().flat_map(|pair| [pair.baseline, pair.measured]) {
         if let Entry::Vacant(entry) = probes.entry(route) {

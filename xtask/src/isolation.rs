@@ -30,9 +30,10 @@ pub const TASK: &str = "isolated";
 /// A command that runs a program isolated. The caller adds the program and its arguments. `name`
 /// names the program's cgroups and its lab folder, so programs of one checkout that run at the same
 /// time need different names.
-pub fn cmd(name: &str) -> Result<Cmd> {
-    let xtask = std::env::current_exe()?;
-    Ok(Cmd::new(xtask).args([TASK, name, "--"]).hide())
+pub fn cmd(name: &str) -> Cmd {
+    // Not the file of this process, which a build may have replaced since its start.
+    let xtask = workspace::target().join("debug/xtask");
+    Cmd::new(xtask).args([TASK, name, "--"]).hide()
 }
 
 /// The folder that the isolated program `name` sees in place of the workspace's `target/lab`.
@@ -44,6 +45,9 @@ pub fn lab_folder(name: &str) -> PathBuf {
 /// [`arrange`] does the rest.
 pub fn enter(name: &str, command: &[String]) -> Result<Infallible> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
+    // A run that was killed has left its cgroups, and no process can join one that has passed its
+    // controllers on.
+    clean(name)?;
     let hierarchies = Hierarchy::all()?;
     for hierarchy in &hierarchies {
         hierarchy.join(&hierarchy.folder(name))?;

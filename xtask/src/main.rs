@@ -51,7 +51,7 @@ enum Task {
     },
     /// Run all tests, or one part of them
     Test {
-        /// Part to run [default: all except vm and upgrade]
+        /// Part to run [default: all except vm, upgrade and proxies]
         part: Option<Part>,
         /// Run only tests whose name contains this text
         filter: Option<String>,

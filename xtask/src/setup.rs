@@ -71,6 +71,12 @@ const SDK: &[Need] = &[
     program("prometheus", &["prometheus"]),
 ];
 
+/// Needed by tests: a browser for the page.
+const BROWSER: &[Need] = &[program(
+    "chromedriver",
+    &["chromium-driver", "fonts-dejavu-core"],
+)];
+
 /// Needed by tests: certificate authorities outside of a swarm.
 const AUTHORITIES: &[Need] = &[
     program("cfssl", &["golang-cfssl"]),
@@ -114,6 +120,13 @@ const BPF_LINKER: &[Need] = &[
 const BENCH: &[Need] = &[
     program("nft", &["nftables"]),
     program("haproxy", &["haproxy"]),
+    program("wg", &["wireguard-tools"]),
+];
+
+/// Needed by `cargo xtask test proxies`.
+const PROXIES: &[Need] = &[
+    program("haproxy", &["haproxy"]),
+    program("strip", &["binutils"]),
 ];
 
 /// Needed to boot other kernels in emulated machines.
@@ -146,7 +159,7 @@ const FOR_AMD64: &[Need] = &[
 /// Installs the programs that the lab and its scenarios need, and every release of Docker Engine
 /// that they use. Tools for BPF, full hosts and emulated machines are installed only when needed.
 pub fn run() -> Result<()> {
-    let tests = LAB.iter().chain(REGISTRY).chain(SDK);
+    let tests = LAB.iter().chain(REGISTRY).chain(SDK).chain(BROWSER);
     bring(tests.chain(AUTHORITIES).chain(SSH).chain(COMPILERS))?;
     Engine::all().iter().try_for_each(|engine| engine.bring())
 }
@@ -201,6 +214,11 @@ pub fn cross(arch: Arch) -> Result<()> {
 /// [`run`], which are needed too.
 pub fn bench() -> Result<()> {
     bring(BENCH)
+}
+
+/// Installs the programs from which the images of proxies are made, except for Traefik.
+pub fn proxies() -> Result<()> {
+    bring(PROXIES)
 }
 
 /// Installs the programs that are needed to boot other kernels in emulated machines. Does not

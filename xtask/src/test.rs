@@ -1,4 +1,5 @@
-//! `cargo xtask test`: runs the parts of the test suite, one after the other.
+//! `cargo xtask test`: runs the parts of the test suite, one after the other. Only the simulator
+//! runs beside the others.
 //!
 //! Before that, cargo builds the tests of all parts together, over the whole workspace. So crates
 //! that several tests use are built only once. Only the simulator is built separately.
@@ -7,11 +8,14 @@ mod outcome;
 mod programs;
 mod scenarios;
 
+use std::panic::resume_unwind;
 use std::path::PathBuf;
+use std::thread;
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
 
+use crate::cmd::Cmd;
 use crate::ebpf;
 use crate::lab;
 use crate::releases;
@@ -38,6 +42,8 @@ pub enum Part {
     Vm,
     /// Upgrades of hosts from each earlier release to today's build, and back; needs root
     Upgrade,
+    /// The real Traefik and HAProxy in front of services that change; needs root and micromamba
+    Proxies,
 }
 
 /// Arguments with which cargo builds the simulator. The simulator contains planted faults that its
@@ -46,30 +52,30 @@ pub enum Part {
 pub const SIMULATOR: &str = "--features orch-tests/planted \
      --config profile.dev.package.orch-core.opt-level=1 \
      --config profile.dev.package.orch-tests.opt-level=1";
-/// Names of the integration tests that belong to the part `sim`. [`BPF`], [`E2E`], [`VM`] and
-/// [`UPGRADE`] are such lists for other parts. Tests that are in no list belong to the part `unit`.
+/// Names of the integration tests that belong to the part `sim`. [`BPF`], [`E2E`], [`VM`],
+/// [`UPGRADE`] and [`PROXIES`] are such lists for other parts. Tests that are in no list belong to
+/// the part `unit`.
 const SIM: &[&str] = &["sim", "planted"];
 const BPF: &[&str] = &["bpf", "namespaces"];
 const E2E: &[&str] = &["e2e"];
 const VM: &[&str] = &["vm"];
 const UPGRADE: &[&str] = &["upgrade"];
+const PROXIES: &[&str] = &["proxies"];
 
-/// Runs one part of the test suite. If `part` is `None`, runs all parts except for `vm` and
-/// `upgrade`. Fails if a test fails, or if no test ran.
+/// Runs one part of the test suite. If `part` is `None`, runs all parts except for `vm`,
+/// `upgrade` and `proxies`. Fails if a test fails, or if no test ran.
 pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
     let parts: &[Part] = match &part {
         Some(part) => std::slice::from_ref(part),
         // The parts `vm` and `upgrade` are left out, because they take longer than all others. They
-        // emulate machines and build earlier releases.
+        // emulate machines and build earlier releases. The part `proxies` needs micromamba.
         None => &[Part::Unit, Part::Sim, Part::Bpf, Part::E2e],
     };
     let needs_lab = parts
         .iter()
-        .any(|part| matches!(part, Part::E2e | Part::Vm | Part::Upgrade));
+        .any(|part| matches!(part, Part::E2e | Part::Vm | Part::Upgrade | Part::Proxies));
     if (needs_lab || parts.contains(&Part::Bpf)) && !nix::unistd::geteuid().is_root() {
-        bail!(
-            "the parts bpf, e2e, vm and upgrade load BPF programs and run engines: run them as root"
-        );
+        bail!("all parts except unit and sim load BPF programs or run engines: run them as root");
     }
     if needs_lab {
         setup::run()?;
@@ -86,20 +92,10 @@ pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
         build_tests(parts)?
     };
     let mut outcome = Outcome::default();
-    let mut broken = Vec::new();
-    for &part in parts {
-        println!("== {part:?}");
-        let own: Vec<&Program> = programs
-            .iter()
-            .filter(|program| part.has(program))
-            .collect();
-        if !run_part(part, &own, filter, &mut outcome)? {
-            broken.push(format!("{part:?}").to_lowercase());
-        }
-    }
+    let broken = run_parts(parts, &programs, filter, &mut outcome)?;
     print!("{outcome}");
     if !broken.is_empty() {
-        bail!("failed: {}", broken.join(", "));
+        bail!("failed: {broken:?}");
     }
     if outcome.is_empty() {
         bail!("no test ran; is the filter right?");
@@ -123,23 +119,63 @@ fn build_tests(parts: &[Part]) -> Result<Vec<Program>> {
     Ok(programs)
 }
 
-/// Runs one part of the test suite and records the output of its tests. Returns whether all tests
-/// passed.
-fn run_part(
-    part: Part,
-    programs: &[&Program],
+/// Runs parts of the test suite and records the output of their tests. Returns the parts in which a
+/// test failed.
+///
+/// The simulator needs only processor time and does not depend on a clock. So it runs while the
+/// other parts wait for something, and its output is shown after theirs.
+fn run_parts(
+    parts: &[Part],
+    programs: &[Program],
     filter: Option<&str>,
     outcome: &mut Outcome,
-) -> Result<bool> {
-    let mut on_line = |line: &str| {
+) -> Result<Vec<Part>> {
+    let mut show = |line: &str| {
         println!("{line}");
         outcome.line(line);
     };
+    let is_beside = |part: &Part| *part == Part::Sim && parts.len() > 1;
+    let simulate = || {
+        let mut lines = Vec::new();
+        let keep = |line: &str| lines.push(line.to_owned());
+        run_part(Part::Sim, programs, filter, keep).map(|held| (held, lines))
+    };
+    thread::scope(|scope| {
+        let simulator = parts.iter().any(is_beside).then(|| scope.spawn(simulate));
+        let mut broken = Vec::new();
+        for &part in parts.iter().filter(|part| !is_beside(part)) {
+            if !run_part(part, programs, filter, &mut show)? {
+                broken.push(part);
+            }
+        }
+        if let Some(simulator) = simulator {
+            let (held, lines) = simulator.join().unwrap_or_else(|why| resume_unwind(why))?;
+            lines.iter().for_each(|line| show(line));
+            broken.extend((!held).then_some(Part::Sim));
+        }
+        Ok(broken)
+    })
+}
+
+/// Runs one part of the test suite, and passes its output to `on_line`. Returns whether all tests
+/// passed.
+fn run_part(
+    part: Part,
+    programs: &[Program],
+    filter: Option<&str>,
+    mut on_line: impl FnMut(&str),
+) -> Result<bool> {
+    on_line(&format!("== {part:?}"));
+    let own = programs.iter().filter(|program| part.has(program));
+    let programs: &[&Program] = &own.collect::<Vec<_>>();
     let mut held = true;
     match part {
         Part::Unit | Part::Sim | Part::Bpf => {
             for program in programs {
-                held &= run_program(program, filter, &mut on_line)?;
+                let starter = (part == Part::Sim).then(with_lowest_priority);
+                on_line(&format!("-- {}", program.name));
+                let cmd = program.cmd(starter).args(filter).limit(secs(5400));
+                held &= cmd.follow(&mut on_line)? == 0;
             }
             if part == Part::Bpf && filter.is_none() {
                 // Also loads the BPF programs on the oldest kernel that orchd supports, in an
@@ -157,6 +193,14 @@ fn run_part(
                 held &= scenarios::play(program, filter, &mut on_line)?;
             }
         }
+        Part::Proxies => {
+            lab::prepare_images()?;
+            lab::proxies::prepare()?;
+            for program in programs {
+                let names = program.tests(filter)?;
+                held &= scenarios::play_in_turn(program, &names, "proxies", &mut on_line)?;
+            }
+        }
         Part::Vm => {
             let (bpf, scenarios): (Vec<&Program>, Vec<&Program>) =
                 programs.iter().partition(|program| Part::Bpf.has(program));
@@ -169,21 +213,20 @@ fn run_part(
     Ok(held)
 }
 
+/// A command that runs its arguments only while no other process needs the processor. The kernel
+/// shares time between sessions first (sched(7), "The autogroup feature"), so the program gets a
+/// session with the lowest weight. It still ends when the command is killed.
+fn with_lowest_priority() -> Cmd {
+    const SCRIPT: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@""#;
+    let session = Cmd::new("setsid").words("--wait setpriv --pdeathsig KILL");
+    session.args(["sh", "-c", SCRIPT, "sh"])
+}
+
 fn files(programs: &[&Program]) -> Vec<PathBuf> {
     programs
         .iter()
         .map(|program| program.file.clone())
         .collect()
-}
-
-fn run_program(program: &Program, filter: Option<&str>, on_line: impl FnMut(&str)) -> Result<bool> {
-    println!("-- {}", program.name);
-    let status = program
-        .cmd(None)
-        .args(filter)
-        .limit(secs(3000))
-        .follow(on_line)?;
-    Ok(status == 0)
 }
 
 impl Part {
@@ -196,7 +239,8 @@ impl Part {
             Self::E2e => is(E2E),
             Self::Vm => is(BPF) || is(VM),
             Self::Upgrade => is(UPGRADE),
-            Self::Unit => ![SIM, BPF, E2E, VM, UPGRADE].into_iter().any(is),
+            Self::Proxies => is(PROXIES),
+            Self::Unit => ![SIM, BPF, E2E, VM, UPGRADE, PROXIES].into_iter().any(is),
         }
     }
 }
@@ -213,8 +257,9 @@ fn targets(part: Part) -> Result<Vec<String>> {
         Part::E2e => chosen(E2E),
         Part::Vm => chosen(&[BPF, VM].concat()),
         Part::Upgrade => chosen(UPGRADE),
+        Part::Proxies => chosen(PROXIES),
         Part::Unit => {
-            let own = [SIM, BPF, E2E, VM, UPGRADE].concat();
+            let own = [SIM, BPF, E2E, VM, UPGRADE, PROXIES].concat();
             let all = programs::integration_tests()?;
             let others = all.iter().filter(|name| !own.contains(&name.as_str()));
             let units = ["--lib", "--bins"].map(str::to_owned);

@@ -8,7 +8,9 @@ use anyhow::{Context, Result, anyhow};
 
 use crate::interrupt;
 
-const PAUSE: Duration = Duration::from_millis(50);
+/// Shortest and longest pause between two attempts. Within these limits, a pause is as long as the
+/// attempt before it, so that waiting takes little processor time from a busy machine.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 /// Environment variable with a whole number for slow machines. [`patient`] multiplies the time
 /// limits of waits and commands by this factor.
 const SLOWNESS: &str = "ORCH_SLOWNESS";
@@ -44,6 +46,7 @@ pub fn until_always<T>(
     let limit = patient(limit);
     let deadline = Instant::now() + limit;
     loop {
+        let began = Instant::now();
         let error = match attempt() {
             Ok(value) => return Ok(value),
             Err(error) => error,
@@ -52,7 +55,7 @@ pub fn until_always<T>(
             return Err(error)
                 .with_context(|| format!("waited {} s for {what}", limit.as_secs_f32()));
         }
-        thread::sleep(PAUSE);
+        thread::sleep(began.elapsed().clamp(PAUSE.0, PAUSE.1));
     }
 }
 

@@ -66,15 +66,11 @@ pub fn cargo() -> Cmd {
     })
 }
 
-/// Features of orchd's crates that tests need. Programs are also built with these features, because
-/// cargo would otherwise build the same crates twice.
-const FIXTURES: &str = "orchd-cluster/fixtures,orchd-daemon/fixtures";
-
-/// Builds the programs that the lab runs, with the same features as for the tests.
+/// Builds the programs that the lab runs. One test is built with them: cargo then gives all crates
+/// the features that they have in tests, and does not build them a second time for those.
 pub fn build() -> Result<()> {
     cargo()
-        .words("build --quiet --workspace --bins")
-        .args(["--features", FIXTURES])
+        .words("build --quiet --workspace --bins --test e2e")
         .limit(secs(2400))
         .through_ok()
         .context("the workspace does not build")

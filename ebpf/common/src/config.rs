@@ -27,6 +27,14 @@ pub struct Config {
     pub uplink_ifindex: u32,
     /// Largest IP packet of a task, in bytes, that fits the tunnel without outer fragments.
     pub overlay_mtu: u32,
+    /// The same for packets of encrypted networks.
+    pub encrypted_mtu: u32,
+    /// One end of the splitter; 0 if there is none. The splitter is a veth pair without offloads:
+    /// the kernel splits merged packets before they arrive at the other end. Packets on their way
+    /// into the encrypted tunnel are sent by this end.
+    pub splitter_ifindex: u32,
+    /// The other end of the splitter. Packets that came out of the encrypted tunnel are sent by it.
+    pub splitter_peer_ifindex: u32,
     /// A combination of the constants below.
     pub flags: u32,
     /// Link-layer address of `orch0`.
@@ -37,6 +45,10 @@ pub struct Config {
     pub ephemeral_first: u16,
     /// The last port of that range.
     pub ephemeral_last: u16,
+    /// UDP port of the main WireGuard device; 0 if there is none.
+    pub encryption_port: u16,
+    /// Zero.
+    pub reserved: u16,
 }
 
 impl Config {
@@ -44,6 +56,8 @@ impl Config {
     pub const EVENTS: u32 = 1;
     /// The kernel can remove IPv4 tunnel headers from IPv6 packets (since Linux 6.3).
     pub const CHANGES_FAMILY: u32 = 2;
+    /// A network may be encrypted. Without this flag, the programs do not look that up.
+    pub const ENCRYPTS: u32 = 4;
 
     /// The first port that processes without privileges may use.
     const UNPRIVILEGED: u16 = 1024;

@@ -98,6 +98,11 @@ drop_reasons! {
     WrongDevice = "wrong-device",
     /// The sender has reached its limit of refusals for this time.
     TooManyRefusals = "too-many-refusals",
+    /// A packet of an encrypted network for a host to which there is no encrypted tunnel: this
+    /// host or the other one has no key yet, or cannot encrypt.
+    NoKey = "no-key",
+    /// A packet of an encrypted network that arrived in plain text.
+    NotEncrypted = "not-encrypted",
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@
 //! | `PEERS` | hash | [`Address`] → `u32` [`PEER`] or [`PEER_LOST`] | loader: `DesiredNetwork::peers` |
 //! | `TUNNELS` | hash | [`Address`] of another host → `u32` ifindex | loader: the device that leads there, if programs may wrap packets for the host: over IPv4 and Ethernet, without IPsec |
 //! | `ENTRANCES` | hash | [`EntranceKey`] → `u32` 1 | loader: the devices that lead to another host |
+//! | `ENCRYPTED_PATHS` | hash | [`Address`] of another host → [`EncryptedPath`] | loader: for each host whose key a WireGuard device has |
+//! | `INNER_ADDRESSES` | hash | [`Be32`] → [`InnerHost`] | loader: the inner addresses of these hosts, and of this one |
 //! | `NETWORKS` | hash | [`Vni`] → [`Network`] | loader: `DesiredNetwork::networks` |
 //! | `PATH_SIZES` | LPM trie | [`Address`] → `u32` bytes, 0 for those of the device | loader: ranges whose routes limit the packet size, and smaller ranges inside them whose routes do not |
 //! | `SUBNETS` | LPM trie | [`SubnetKey`] → [`Subnet`] | loader: the subnets of each network, and those of all networks under VNI 0 |
@@ -78,6 +80,7 @@ pub mod checksum;
 pub mod config;
 pub mod dns;
 pub mod drops;
+pub mod encryption;
 pub mod event;
 pub mod flow;
 pub mod headers;
@@ -93,6 +96,7 @@ pub use address::{Address, MacAddress, Vni};
 pub use bytes::{Be16, Be32};
 pub use config::Config;
 pub use drops::DropReason;
+pub use encryption::{EncryptedPath, InnerHost, Lane};
 pub use event::{Decision, FlowEvent};
 pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phase};
 pub use names::{NameAddresses, NameKey, WireName};
@@ -109,7 +113,7 @@ pub use topology::{
 
 /// To be raised with every change of a map's layout. The directory of the pinned maps has this
 /// number in its name, so a loader never takes over maps that it would misread.
-pub const LAYOUT_VERSION: u32 = 3;
+pub const LAYOUT_VERSION: u32 = 4;
 
 #[cfg(test)]
 mod tests {
@@ -118,7 +122,9 @@ mod tests {
     /// There must be no padding, because the kernel compares and hashes all bytes.
     #[test]
     fn map_keys_and_values_have_no_padding_bytes() {
-        assert_eq!(size_of::<Config>(), 8 + 3 * 16 + 5 * 4 + 6 + 6);
+        assert_eq!(size_of::<Config>(), 8 + 3 * 16 + 8 * 4 + 6 + 5 * 2);
+        assert_eq!(size_of::<EncryptedPath>(), 3 * 4);
+        assert_eq!(size_of::<InnerHost>(), 16 + 4);
         assert_eq!(size_of::<Network>(), 4);
         assert_eq!(size_of::<SubnetKey>(), 4 + 16);
         assert_eq!(size_of::<Subnet>(), 4 + 16 + 16);

@@ -2,11 +2,11 @@
 #![expect(unsafe_code, reason = "aya marks plain data by an unsafe trait")]
 
 use crate::{
-    Address, Affinity, AffinityKey, Attachment, Backend, BackendKey, Config, Endpoint, EndpointKey,
-    EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey, FragmentPorts, Frontend, FrontendKey,
-    Maglev, MaglevKey, MemberKey, NameAddresses, NameKey, Network, Opened, OriginalDestination,
-    Sandbox, SandboxAddressKey, ServiceCounters, Sharing, SocketKey, SourceKey, Subnet, SubnetKey,
-    Uplink, Vni, WireName,
+    Address, Affinity, AffinityKey, Attachment, Backend, BackendKey, Be32, Config, EncryptedPath,
+    Endpoint, EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey, FragmentPorts,
+    Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey,
+    Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters, Sharing,
+    SocketKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
 };
 
 macro_rules! plain_data {
@@ -27,7 +27,9 @@ plain_data!(
     Attachment,
     Backend,
     BackendKey,
+    Be32,
     Config,
+    EncryptedPath,
     Endpoint,
     EndpointKey,
     EntranceKey,
@@ -38,6 +40,7 @@ plain_data!(
     FragmentPorts,
     Frontend,
     FrontendKey,
+    InnerHost,
     Maglev,
     MaglevKey,
     MemberKey,

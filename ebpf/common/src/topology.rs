@@ -29,6 +29,8 @@ pub struct Network {
 impl Network {
     /// Tasks on it must not reach the outside.
     pub const INTERNAL: u32 = 1;
+    /// Its packets travel between hosts in the encrypted tunnel only.
+    pub const ENCRYPTED: u32 = 2;
 }
 
 /// Key of the `SUBNETS` trie: the data behind the trie's prefix length.

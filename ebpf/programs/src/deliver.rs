@@ -9,8 +9,8 @@ use orch_ebpf_common::{
 use crate::decision::{DROPPED, Outcome, REFUSED, TOO_BIG, verdict};
 use crate::nat::rewrite;
 use crate::packet::{Headers, Packet};
-use crate::scratch::{anew, room};
-use crate::{cut, family, lost, maps, mss, mtu, recent, wrap};
+use crate::scratch::{Arrival, anew, room};
+use crate::{cut, encrypted, family, lost, maps, mss, mtu, recent, wrap};
 
 /// Rewrites a packet as its flow says, and delivers it. Returns a [`verdict`], or a decision that
 /// the caller has to carry out: to refuse the packet, or to cut it. If the task to which the flow
@@ -90,7 +90,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     // check each further call of the rewriting function again.
     let is_remote = endpoint.is_some_and(|endpoint| endpoint.ifindex == 0);
     if (is_remote || flow.delivery == TUNNEL)
-        && let Some(refusal) = refuse_by_size(packet)
+        && let Some(refusal) = refuse(packet, flow.vni, endpoint.map_or(&flow.node, |to| &to.node))
     {
         return refusal;
     }
@@ -171,12 +171,12 @@ extern "C" fn deliver_again(
 }
 
 /// Delivers a packet without rewriting it. `endpoint` is the task that has the packet's destination
-/// address, and may run on any host. Returns the decision [`TOO_BIG`] instead if the packet must
-/// enter the tunnel, does not fit it, and must not be fragmented.
+/// address, and may run on any host. Returns a decision instead if the packet must enter the
+/// tunnel and cannot, see [`refuse`].
 #[inline(always)]
 pub fn to_endpoint(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
     if endpoint.ifindex == 0
-        && let Some(refusal) = refuse_by_size(packet)
+        && let Some(refusal) = refuse(packet, vni, &endpoint.node)
     {
         return refusal;
     }
@@ -211,12 +211,21 @@ fn rewritten(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
     }
 }
 
-/// Returns the decision [`TOO_BIG`] for a packet that is too big for the tunnel and must not be
-/// fragmented, and `None` for all other packets. This is checked before the packet is rewritten, so
-/// that the ICMP error quotes the packet as its sender sent it.
+/// For a packet of the network `vni` that is about to enter the tunnel to the host `node`: the
+/// decision [`TOO_BIG`] if it is too big and must not be fragmented, or a refusal if it cannot be
+/// encrypted. `None` for all other packets. This is checked before the packet is rewritten, so that
+/// the answer matches the packet as its sender sent it.
 #[inline(always)]
-fn refuse_by_size(packet: &Packet) -> Option<Outcome> {
-    mtu::is_too_big(packet).then(|| refuse_larger_than(mtu::limit(packet)))
+fn refuse(packet: &Packet, vni: Vni, node: &Address) -> Option<Outcome> {
+    let is_encrypted = encrypted::is_required(packet.config, vni);
+    if is_encrypted
+        && !node.is(&packet.config.node)
+        && let Some(refusal) = encrypted::refuse_without_key(packet, node)
+    {
+        return Some(refusal);
+    }
+    let limit = mtu::limit(packet, is_encrypted);
+    mtu::is_too_big(packet, limit).then(|| refuse_larger_than(limit))
 }
 
 #[inline(always)]
@@ -235,6 +244,9 @@ fn tunnel(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
         // could go round in circles.
         return Err(DropReason::UnknownEndpoint);
     }
+    if encrypted::is_required(packet.config, vni) {
+        return encrypted::send(packet, VxlanHeader::naming(vni, port), node);
+    }
     // `wrap::send` and `encapsulate` are called one after the other, and not one by the other,
     // because each needs most of the stack of 512 bytes.
     match wrap::send(packet, VxlanHeader::naming(vni, port), node) {
@@ -245,7 +257,7 @@ fn tunnel(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
 
 /// Sends a packet to the host `node` through the VXLAN device, and returns the verdict. `port` is
 /// the published port for direct return, or zero. If the packet does not fit the tunnel, the kernel
-/// may fragment the tunnel packet; [`refuse_by_size`] has already refused the tasks' packets that
+/// may fragment the tunnel packet; [`refuse`] has already refused the tasks' packets that
 /// must not be fragmented. Not inlined, because a tunnel key takes up much of the stack.
 #[inline(never)]
 pub fn encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> i32 {
@@ -263,8 +275,8 @@ fn try_encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Out
 }
 
 /// Sends the packet back through the tunnel to the host from which it came, and returns the
-/// verdict. The packet must have arrived by the VXLAN device, and the caller has already turned it
-/// into an answer.
+/// verdict. The packet must have arrived by the VXLAN device or the splitter, and the caller has
+/// already turned it into an answer.
 #[inline(never)]
 pub fn back(packet: &Packet) -> i32 {
     verdict(try_back(packet))
@@ -272,7 +284,9 @@ pub fn back(packet: &Packet) -> i32 {
 
 #[inline(always)]
 fn try_back(packet: &Packet) -> Outcome {
-    let source = packet.skb.tunnel_source(packet.config.node.is_v4());
-    let (vni, node) = source.ok_or(DropReason::UnknownPeer)?;
-    try_encapsulate(packet, vni, &node, Be16::ZERO)
+    let Arrival { vni, node, .. } = room()?.arrival;
+    match packet.came_by_splitter() {
+        true => encrypted::send(packet, VxlanHeader::naming(vni, Be16::ZERO), &node),
+        false => try_encapsulate(packet, vni, &node, Be16::ZERO),
+    }
 }

@@ -2,50 +2,91 @@
 //! from outside clients that entered the cluster at another host. Fragments that [`cut`] has made
 //! pass the device too.
 
+use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::{Address, DropReason, EndpointKey, Vni};
 
-use crate::decision::Outcome;
+use crate::decision::{Outcome, verdict};
 use crate::packet::{Headers, Packet};
-use crate::scratch::{Scratch, scratch};
+use crate::scratch::{Arrival, Scratch, room, scratch};
 use crate::skb::Skb;
-use crate::{cut, deliver, follow, fragment, ingress, maps, probe, settle};
+use crate::{cut, deliver, encrypted, follow, fragment, ingress, maps, probe, settle};
 
 /// Handles one frame that arrived through the VXLAN device.
 #[inline(always)]
 pub fn ingress(skb: Skb) -> Outcome {
     let config = maps::config()?;
-    let source = skb.tunnel_source(config.node.is_v4());
     // The kernel notes the sending host of each packet that comes through the tunnel. A fragment
     // that `cut` has made has no such note, because it comes from this host.
-    if source.is_none() && cut::is_fragment(skb) {
+    let has_arrived = note_arrival(skb.as_raw(), config.node.is_v4());
+    if !has_arrived && cut::is_fragment(skb) {
         return cut::leave(skb);
     }
     scratch()?.queue.clear();
-    let (vni, node) = source.ok_or(DropReason::UnknownPeer)?;
-    maps::peer(&node).ok_or(DropReason::UnknownPeer)?;
+    if !has_arrived {
+        return Err(DropReason::UnknownPeer);
+    }
+    let Arrival { vni, node, .. } = &room()?.arrival;
+    maps::peer(node).ok_or(DropReason::UnknownPeer)?;
     if !skb.is_ip() {
         return Err(DropReason::UnsupportedEtherType);
     }
+    if *vni != Vni::HOST && encrypted::is_required(config, *vni) {
+        maps::network(vni).ok_or(DropReason::UnknownNetwork)?;
+        return Err(DropReason::NotEncrypted);
+    }
     let mut packet = Packet::new(skb, config, Headers::room()?);
     packet.read()?;
+    receive(&mut packet)
+}
+
+/// Writes what the VXLAN device has found in a packet's tunnel headers to `room().arrival`. `false`
+/// if the packet had none. Exported, so that the functions that are called afterwards can use the
+/// same stack.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {
+    // SAFETY: the only caller, `ingress`, passes the kernel's pointer to the packet.
+    let skb = unsafe { Skb::from_raw(skb) };
+    let (Some((vni, node)), Ok(room)) = (skb.tunnel_source(over_v4), room()) else {
+        return false;
+    };
+    room.arrival = Arrival {
+        vni,
+        node,
+        published: skb.published_port(),
+    };
+    true
+}
+
+/// Handles a packet whose tunnel headers are removed, and noted in `room().arrival`.
+#[inline(always)]
+pub fn receive(packet: &mut Packet) -> Outcome {
+    let Arrival { vni, node, .. } = room()?.arrival;
+    let node = &node;
     if vni == Vni::HOST {
-        return probe::receive(&packet, &node);
+        return probe::receive(packet, node);
     }
     let scratch = scratch()?;
-    fragment::follow_first(&mut packet, vni);
+    fragment::follow_first(packet, vni);
     packet.note_key(&mut scratch.key, vni);
-    let outcome = match follow::follow_from(&packet, scratch, &node, None) {
+    let outcome = match follow::follow_from(packet, scratch, node, None) {
         Some(outcome) => outcome,
-        None => decide(&packet, scratch, &node),
+        None => Ok(decide(packet, scratch, node)),
     };
-    settle::settle(&packet, outcome)
+    settle::settle(packet, outcome)
 }
 
 /// Handles a packet from the tunnel that has no flow. It is dropped unless it is for a task of this
 /// host. If its source is no known task and it can have a flow, returns the decision to open a
-/// conversation with an outside client. Otherwise, delivers the packet unchanged.
+/// conversation with an outside client. Otherwise, delivers the packet unchanged. Not inlined, to
+/// save stack.
+#[inline(never)]
+fn decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
+    verdict(try_decide(packet, scratch, node))
+}
+
 #[inline(always)]
-fn decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome {
+fn try_decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome {
     let vni = scratch.key.vni;
     let to = EndpointKey {
         vni,

@@ -68,6 +68,10 @@ pub fn ingress(skb: Skb) -> Outcome {
         // works if a service publishes the tunnel's port.
         return unwrap::receive(&packet);
     }
+    if packet.kind == Kind::Udp && packet.destination_port.get() == config.encryption_port {
+        // The same holds for the encrypted tunnel.
+        return Ok(PASS);
+    }
     let way = recent::way(&packet, Vni::HOST);
     if way.is_some_and(Way::is_of_host) {
         return Ok(PASS);

@@ -15,7 +15,7 @@ use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Vni};
 use crate::decision::OPEN;
 use crate::exit::{ReplyPath, Way};
 use crate::packet::{Kind, Packet};
-use crate::scratch::Scratch;
+use crate::scratch::{Scratch, room};
 use crate::shared::{Shared, field};
 use crate::{clock, egress, flow, maps};
 
@@ -57,7 +57,7 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
 #[inline(always)]
 fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
     const NONE: (Be16, u32) = (Be16::ZERO, 0);
-    let port = packet.skb.published_port();
+    let port = room().map_or(Be16::ZERO, |room| room.arrival.published);
     if port == Be16::ZERO {
         return NONE;
     }

@@ -8,6 +8,8 @@
 //! | `uplink_ingress` | tc ingress, the host's uplinks, bridges of Docker's own networks | packets from outside, and from containers in these networks |
 //! | `raw_uplink_ingress` | tc ingress, uplinks without Ethernet headers | packets from outside |
 //! | `guard_ingress`, `raw_guard_ingress` | tc ingress, devices on which the host has no address | all packets, only to protect the tunnel's port |
+//! | `wireguard_ingress` | tc ingress, the WireGuard devices | packets that came through the encrypted tunnel |
+//! | `split_in_ingress`, `split_out_ingress` | tc ingress, the ends of the splitter | packets out of and into the encrypted tunnel that the kernel has split |
 //! | `host_ingress` | tc ingress, far end of the host link | packets of the host's processes |
 //! | `connect4` ... | cgroup root | socket calls of processes on the host and in containers |
 //!
@@ -19,9 +21,9 @@
 //! between the same two ends. If it has flows, there is one [`flow`] for each direction.
 //!
 //! The files form three layers. Data: `skb`, `packet`, `maps`, `shared`, `flow`, `frontend`.
-//! Decisions: `from_task`, `from_tunnel`, `from_uplink`, `from_host`, `service`, `egress`,
-//! `ingress`, `follow`. Carrying them out: `settle`, `new_flow`, `deliver`, `wrap`, `unwrap`, and
-//! the files that build answers.
+//! Decisions: `from_task`, `from_tunnel`, `from_wireguard`, `from_uplink`, `from_host`, `service`,
+//! `egress`, `ingress`, `follow`. Carrying them out: `settle`, `new_flow`, `deliver`, `wrap`,
+//! `unwrap`, `encrypted`, and the files that build answers.
 //!
 //! The kernel's verifier checks a function again for each path that leads to it. An exported
 //! function (`no_mangle`, `extern "C"`) is checked only once, for any arguments. So functions to
@@ -48,6 +50,7 @@ mod decision;
 mod deliver;
 mod dns;
 mod egress;
+mod encrypted;
 mod event;
 mod exit;
 mod family;
@@ -59,6 +62,7 @@ mod from_host;
 mod from_task;
 mod from_tunnel;
 mod from_uplink;
+mod from_wireguard;
 mod frontend;
 mod host_socket;
 mod hosts;
@@ -133,6 +137,30 @@ fn overlay_ingress(ctx: TcContext) -> i32 {
     let skb = Skb::new(&ctx);
     scratch::clear();
     end(skb, from_tunnel::ingress(skb))
+}
+
+/// Handles packets from other hosts that a WireGuard device has decrypted.
+#[classifier]
+fn wireguard_ingress(ctx: TcContext) -> i32 {
+    let skb = Skb::new(&ctx);
+    scratch::clear();
+    end(skb, from_wireguard::ingress(skb))
+}
+
+/// Handles the decrypted packets that [`wireguard_ingress`] has sent through the splitter.
+#[classifier]
+fn split_in_ingress(ctx: TcContext) -> i32 {
+    let skb = Skb::new(&ctx);
+    scratch::clear();
+    end(skb, from_wireguard::after_splitter(skb))
+}
+
+/// Sends packets into the encrypted tunnel that other programs have sent through the splitter.
+#[classifier]
+fn split_out_ingress(ctx: TcContext) -> i32 {
+    let skb = Skb::new(&ctx);
+    scratch::clear();
+    end(skb, encrypted::after_splitter(skb))
 }
 
 /// Handles packets from outside, and from containers in Docker's own networks.

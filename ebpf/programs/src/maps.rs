@@ -9,11 +9,11 @@ use orch_ebpf_common::flow::{FLOW_ENTRIES, FRAGMENT_ENTRIES, OPENING_ENTRIES};
 use orch_ebpf_common::service::{AFFINITY_ENTRIES, SERVICE_COUNTERS};
 use orch_ebpf_common::share::PLACES;
 use orch_ebpf_common::{
-    Address, Affinity, AffinityKey, Attachment, Backend, BackendKey, Config, DropReason, Endpoint,
-    EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey, FragmentPorts, Frontend,
-    FrontendKey, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey, Network, Opened,
-    OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters, Sharing, SocketKey,
-    SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
+    Address, Affinity, AffinityKey, Attachment, Backend, BackendKey, Be32, Config, DropReason,
+    EncryptedPath, Endpoint, EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey,
+    FragmentPorts, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
+    NameKey, Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters,
+    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
 };
 
 use crate::shared::{Shared, field};
@@ -38,6 +38,10 @@ static PEERS: HashMap<Address, u32> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
 static TUNNELS: HashMap<Address, u32> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
 #[map]
 static ENTRANCES: HashMap<EntranceKey, u32> = HashMap::pinned(MANY, BPF_F_NO_PREALLOC);
+#[map]
+static ENCRYPTED_PATHS: HashMap<Address, EncryptedPath> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
+#[map]
+static INNER_ADDRESSES: HashMap<Be32, InnerHost> = HashMap::pinned(2 * SOME, BPF_F_NO_PREALLOC);
 #[map]
 static NETWORKS: HashMap<Vni, Network> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
 #[map]
@@ -140,6 +144,11 @@ lookups! {
     /// Has a value if tunnel packets from the host in the key may arrive by the device in the key.
     /// This helps to detect tunnel packets with a forged source address.
     entrance(ENTRANCES: EntranceKey) -> u32;
+    /// How packets of encrypted networks get to the host with this underlay address. Has no value
+    /// if they cannot, because a key is missing.
+    encrypted_path(ENCRYPTED_PATHS: Address) -> EncryptedPath;
+    /// The host that has an address inside the encrypted tunnel.
+    inner_host(INNER_ADDRESSES: Be32) -> InnerHost;
     /// The settings of an overlay network, if this host knows the network.
     network(NETWORKS: Vni) -> Network;
     /// The host on which the task with the given address runs. If it is this host, also the task's

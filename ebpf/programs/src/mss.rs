@@ -9,6 +9,7 @@ use orch_ebpf_common::headers::tcp_options::{OPTIONS, Step, step};
 use orch_ebpf_common::headers::{Ipv4Header, Ipv6Header, TcpHeader};
 use orch_ebpf_common::{Be16, Config, Delivery, DropReason, Flow, Origin, checksum};
 
+use crate::encrypted;
 use crate::packet::{Headers, Packet};
 use crate::scratch::{Place, room};
 
@@ -27,13 +28,19 @@ pub fn clamp(packet: &Packet, flow: &Flow, is_remote: bool) {
         // an IPv6 header, because that is the longer one.
         let is_v4 = packet.ip.is_v4 && flow.source.is_v4();
         let (skb, config, headers) = packet.raw();
-        lower_segment_size(skb, config, headers, is_v4);
+        let vni = if is_answer { packet.vni } else { flow.vni };
+        let mtu = match encrypted::is_required(packet.config, vni) {
+            true => packet.config.encrypted_mtu,
+            false => packet.config.overlay_mtu,
+        };
+        lower_segment_size(skb, config, headers, is_v4, mtu);
     }
 }
 
 /// Lowers the maximum segment size that a TCP segment announces, if segments of that size would not
-/// fit the tunnel. `is_v4` says whether these segments will have an IPv4 or an IPv6 header. `false`
-/// if no size was found in the TCP header, or if the kernel refused the change.
+/// fit into packets of `mtu` bytes. `is_v4` says whether these segments will have an IPv4 or an
+/// IPv6 header. `false` if no size was found in the TCP header, or if the kernel refused the
+/// change.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn lower_segment_size(
@@ -41,15 +48,16 @@ extern "C" fn lower_segment_size(
     config: *const Config,
     headers: *mut Headers,
     is_v4: bool,
+    mtu: u32,
 ) -> bool {
     // SAFETY: `clamp` passes the result of `Packet::raw`, and keeps that packet borrowed during
     // this call. The packet's `Headers` are only read here.
     let packet = unsafe { Packet::from_raw(skb, config, headers) };
-    packet.is_some_and(|packet| try_lower(&packet, is_v4).is_ok())
+    packet.is_some_and(|packet| try_lower(&packet, is_v4, mtu).is_ok())
 }
 
 #[inline(always)]
-fn try_lower(packet: &Packet, is_v4: bool) -> Result<(), DropReason> {
+fn try_lower(packet: &Packet, is_v4: bool, mtu: u32) -> Result<(), DropReason> {
     let ip = &packet.ip;
     let room = room()?;
     let tcp: TcpHeader = packet.transport()?;
@@ -70,7 +78,7 @@ fn try_lower(packet: &Packet, is_v4: bool) -> Result<(), DropReason> {
         } else {
             Ipv6Header::LEN
         };
-    let most = packet.config.overlay_mtu.saturating_sub(headers as u32);
+    let most = mtu.saturating_sub(headers as u32);
     if u32::from(announced.get()) <= most {
         return Ok(());
     }

@@ -26,18 +26,25 @@ pub fn fits(packet: &Packet) -> bool {
     is_within(packet, packet.config.overlay_mtu)
 }
 
-/// Whether a packet is larger than [`limit`] and must not be fragmented, so that its sender has to
+/// Whether a packet is larger than `limit` and must not be fragmented, so that its sender has to
 /// send smaller ones.
 #[inline(always)]
-pub fn is_too_big(packet: &Packet) -> bool {
-    !(packet.ip.may_be_cut || is_within(packet, limit(packet)))
+pub fn is_too_big(packet: &Packet, limit: u32) -> bool {
+    !(packet.ip.may_be_cut || is_within(packet, limit))
 }
 
-/// The packet size that an ICMP error reports as the largest one that fits the tunnel. For IPv6, it
-/// is at least [`IPV6_MIN`]. If the tunnel takes less than that, the tunnel packets are fragmented.
+/// The size of the largest packet that the plain or the encrypted tunnel takes. For IPv6, it is at
+/// least [`IPV6_MIN`]. If the tunnel carries less than that, the tunnel packets are fragmented.
+///
+/// TCP segments of outside clients may be as large in the encrypted tunnel as in the plain one.
+/// Their size is lowered when a connection begins. So only connections have such segments that
+/// began before their network was encrypted, and ICMP errors might not reach their clients.
 #[inline(always)]
-pub fn limit(packet: &Packet) -> u32 {
-    let most = packet.config.overlay_mtu;
+pub fn limit(packet: &Packet, is_encrypted: bool) -> u32 {
+    let most = match is_encrypted && (packet.is_of_task() || packet.kind != Kind::Tcp) {
+        true => packet.config.encrypted_mtu,
+        false => packet.config.overlay_mtu,
+    };
     if !packet.ip.is_v4 && most < IPV6_MIN {
         return IPV6_MIN;
     }

@@ -126,16 +126,23 @@ impl Packet {
     /// pointer to the packet's buffer, it splits that pointer, and the verifier rejects this.
     #[inline(always)]
     pub fn new(skb: Skb, config: &'static Config, headers: &'static mut Headers) -> Self {
-        headers.kind = Kind::Other;
-        headers.signs = 0;
-        headers.source_port = Be16::ZERO;
-        headers.destination_port = Be16::ZERO;
-        headers.vni = Vni::HOST;
-        Self {
+        let mut packet = Self {
             skb,
             config,
             headers: headers.into(),
-        }
+        };
+        packet.forget_headers();
+        packet
+    }
+
+    /// Resets the values that [`Self::read`] does not set for every kind of packet.
+    #[inline(always)]
+    pub fn forget_headers(&mut self) {
+        self.kind = Kind::Other;
+        self.signs = 0;
+        self.source_port = Be16::ZERO;
+        self.destination_port = Be16::ZERO;
+        self.vni = Vni::HOST;
     }
 
     /// The parts of a packet as plain pointers, to be passed to an exported function. There,
@@ -359,11 +366,17 @@ impl Packet {
         matches!(self.kind, Kind::Tcp | Kind::Sctp)
     }
 
-    /// Whether the packet came out of the VXLAN device. `false` for packets from the tunnel that
-    /// bypass this device, because [`crate::unwrap`] has removed their tunnel headers.
+    /// Whether the packet came out of the VXLAN device or of the splitter. `false` for packets from
+    /// the tunnel that bypass these, because [`crate::unwrap`] has removed their tunnel headers.
     #[inline(always)]
     pub fn came_by_tunnel(&self) -> bool {
-        self.skb.ifindex() == self.config.vxlan_ifindex
+        self.skb.ifindex() == self.config.vxlan_ifindex || self.came_by_splitter()
+    }
+
+    /// Whether the packet came through the encrypted tunnel and then through the splitter.
+    #[inline(always)]
+    pub fn came_by_splitter(&self) -> bool {
+        self.skb.ifindex() == self.config.splitter_ifindex
     }
 
     /// Whether the packet is TCP, UDP or SCTP. `false` for a later fragment whose ports are

@@ -6,14 +6,19 @@
 //!
 //! Both ends must be hosts of the cluster. An answer is as long as the probe. An answer never gets
 //! an answer itself.
+//!
+//! A probe between inner addresses tests the encrypted tunnel. It takes the WireGuard device that
+//! has its source address, and its answer comes back the same way.
 
+use aya_ebpf::bindings::TC_ACT_SHOT;
+use orch_ebpf_common::encryption::IN_USE_PORT;
 use orch_ebpf_common::headers::{Part, VxlanHeader};
 use orch_ebpf_common::{Address, Be16, DropReason, MacAddress, Vni};
 
 use crate::decision::Outcome;
 use crate::nat::store_addresses;
 use crate::packet::{Kind, L3, Packet};
-use crate::{deliver, maps, wrap};
+use crate::{deliver, encrypted, maps, wrap};
 
 const ECHO: Be16 = Be16::new(7);
 
@@ -23,8 +28,20 @@ const ECHO: Be16 = Be16::new(7);
 #[inline(always)]
 pub fn ask(packet: &Packet) -> Option<Outcome> {
     let destination = &packet.ip.destination;
-    let is_for_peer = is_question(packet) && maps::peer(destination).is_some();
-    is_for_peer.then(|| Ok(send(packet, destination)))
+    if is_question(packet) && maps::peer(destination).is_some() {
+        return Some(Ok(send(packet, destination)));
+    }
+    let source = &packet.ip.source;
+    let is_inner = is_probe(packet) && packet.destination_port == ECHO && is_own_inner(source);
+    // The host also forwards packets of others, which must not pass as probes.
+    (is_inner && packet.skb.has_socket())
+        .then(|| encrypted::send_probe(packet, source.v4(), destination.v4()))
+}
+
+/// Whether an address is one of this host inside the encrypted tunnel.
+#[inline(always)]
+fn is_own_inner(address: &Address) -> bool {
+    address.is_v4() && maps::inner_host(&address.v4()).is_some_and(|host| host.ifindex != 0)
 }
 
 /// Sends a probe, or the answer to one, through the tunnel in the same way as packets of tasks.
@@ -52,7 +69,14 @@ pub fn is_question(packet: &Packet) -> bool {
 #[inline(always)]
 pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     let (skb, ip) = (packet.skb, &packet.ip);
-    if !is_probe(packet) || ip.source != *node || ip.destination != packet.config.node {
+    let is_between_hosts = match packet.came_by_splitter() {
+        true => {
+            let sender = maps::inner_host(&ip.source.v4());
+            is_own_inner(&ip.destination) && sender.is_some_and(|sender| sender.node == *node)
+        }
+        false => ip.source == *node && ip.destination == packet.config.node,
+    };
+    if !is_probe(packet) || !is_between_hosts {
         return Err(DropReason::UnknownNetwork);
     }
     if packet.source_port == ECHO {
@@ -68,7 +92,14 @@ pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     // Swapping the addresses and swapping the ports does not change any checksum.
     store_addresses(skb, L3, ip.is_v4, &ip.destination, &ip.source)?;
     skb.store(ip.l4, &[ECHO, packet.source_port])?;
-    Ok(send(packet, node))
+    if !packet.came_by_splitter() {
+        return Ok(send(packet, node));
+    }
+    let is_in_use = maps::encrypted_path(node).is_some_and(|to| to.destination == ip.source.v4());
+    if packet.source_port.get() == IN_USE_PORT && !is_in_use {
+        return Ok(TC_ACT_SHOT);
+    }
+    encrypted::send_probe(packet, ip.destination.v4(), ip.source.v4())
 }
 
 #[inline(always)]

@@ -5,8 +5,8 @@ use aya_ebpf::macros::map;
 use aya_ebpf::maps::PerCpuArray;
 use orch_ebpf_common::headers::{IcmpHeader, TunnelHeaders};
 use orch_ebpf_common::{
-    Address, Affinity, AffinityKey, Backend, BackendKey, DropReason, Flow, FlowKey, FrontendKey,
-    MaglevKey, MemberKey, NameKey, Sharing,
+    Address, Affinity, AffinityKey, Backend, BackendKey, Be16, DropReason, EncryptedPath, Flow,
+    FlowKey, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Vni,
 };
 
 use crate::exit::{ReplyPath, Way};
@@ -150,6 +150,11 @@ pub struct Room {
     pub lookup: FibLookup,
     /// The tunnel headers that are about to be added to a packet.
     pub tunnel: TunnelHeaders,
+    /// The path by which a packet is about to enter the encrypted tunnel.
+    pub path: EncryptedPath,
+    /// For a packet that came out of the VXLAN device or the splitter: what its tunnel headers
+    /// said.
+    pub arrival: Arrival,
     /// Buffer for a part of a packet that is read or written.
     pub bytes: [u8; QUOTED_MAX],
     /// The ICMP header of an error that is being built.
@@ -160,6 +165,17 @@ pub struct Room {
     /// Buffer in which the IPv6 packet with an ICMPv6 error is built, when an error is translated
     /// from IPv4.
     pub error_v6: ErrorV6,
+}
+
+/// The content of tunnel headers that were removed.
+#[repr(C)]
+pub struct Arrival {
+    /// The packet's network.
+    pub vni: Vni,
+    /// The underlay address of the host that sent it.
+    pub node: Address,
+    /// The published port that the client addressed, for direct return; otherwise zero.
+    pub published: Be16,
 }
 
 #[map]

@@ -21,7 +21,8 @@ use crate::recent::Way;
 use crate::scratch::{Scratch, scratch};
 use crate::skb::Skb;
 use crate::{
-    congestion, deliver, family, flow, follow, fragment, maps, nat, recent, tunnel_port, wrap,
+    congestion, deliver, encrypted, family, flow, follow, fragment, maps, nat, recent, tunnel_port,
+    wrap,
 };
 
 const ENDPOINT: u8 = Delivery::Endpoint as u8;
@@ -40,7 +41,7 @@ pub fn receive(packet: &Packet) -> Outcome {
     let (node, conversation) = (ip.source, packet.source_port);
     let is_plain = ip.is_v4 && ip.part == Part::Whole && ip.l4 == L3 + Ipv4Header::LEN;
     let verdict = match is_plain && !scratch()?.queue.has(conversation) {
-        true => unwrap(packet)?,
+        true => unwrap(packet, &ip.source, false)?,
         false => PASS,
     };
     // A packet of a cluster host that is left to the VXLAN device must have arrived by an allowed
@@ -56,13 +57,16 @@ pub fn receive(packet: &Packet) -> Outcome {
     Ok(verdict)
 }
 
+/// Removes the tunnel headers from a packet of the host `node`, and delivers the inner packet to
+/// its task. Returns [`PASS`] if that is not possible here. The packet is then unchanged, but its
+/// parsed headers may be those of the inner packet.
 #[inline(always)]
-fn unwrap(packet: &Packet) -> Outcome {
-    scratch()?.reply_path.node = packet.ip.source;
+pub fn unwrap(packet: &Packet, node: &Address, was_encrypted: bool) -> Outcome {
+    scratch()?.reply_path.node = *node;
     let (skb, config, headers) = packet.raw();
     // `read_carried` and `deliver_carried` are called one after the other, and not one by the
     // other, because each needs a large part of the stack.
-    match read_carried(skb, config, headers) {
+    match read_carried(skb, config, headers, was_encrypted) {
         true => Ok(deliver_carried(skb, config, headers)),
         false => Ok(PASS),
     }
@@ -77,20 +81,31 @@ extern "C" fn read_carried(
     skb: *mut __sk_buff,
     config: *const Config,
     headers: *mut Headers,
+    was_encrypted: bool,
 ) -> bool {
     // SAFETY: the only caller, `unwrap`, passes the pointers of `Packet::raw`. That packet is not
     // used elsewhere during the call.
     match unsafe { (Skb::from_raw(skb), config.as_ref(), headers.as_mut()) } {
-        (skb, Some(config), Some(headers)) => try_read(skb, config, headers).is_some(),
+        (skb, Some(config), Some(headers)) => {
+            try_read(skb, config, headers, was_encrypted).is_some()
+        }
         _ => false,
     }
 }
 
 #[inline(always)]
-fn try_read(skb: Skb, config: &'static Config, headers: &'static mut Headers) -> Option<()> {
+fn try_read(
+    skb: Skb,
+    config: &'static Config,
+    headers: &'static mut Headers,
+    was_encrypted: bool,
+) -> Option<()> {
     let scratch = scratch().ok()?;
     let (vni, is_v4) = carried(skb, config)?;
-    if !wrap::reaches(&scratch.reply_path.node, skb.ifindex()) {
+    let is_allowed = was_encrypted
+        || wrap::reaches(&scratch.reply_path.node, skb.ifindex())
+            && !encrypted::is_required(config, vni);
+    if !is_allowed {
         return None;
     }
     let is_marked = congestion::is_experienced(headers.ip.class);

@@ -31,7 +31,7 @@ const LEFT: i32 = 0;
 /// instead. The packet is then unchanged.
 #[inline(always)]
 pub fn send(packet: &Packet, header: VxlanHeader, node: &Address) -> Option<i32> {
-    if !is_wrappable(packet) {
+    if !(can_take_headers(packet) && mtu::fits(packet)) {
         return None;
     }
     room().ok()?.tunnel.vxlan = header;
@@ -110,14 +110,13 @@ pub fn reaches(node: &Address, ifindex: u32) -> bool {
         || maps::tunnel(node).is_some_and(|device| *device == ifindex)
 }
 
-/// Whether the tunnel headers can be added to a packet here, without the VXLAN device. `false` if
-/// the tunnel packet would need fragmentation, or if the frame has [`MOST`] bytes or more. Also
-/// `false` if the kernel has merged several packets into this one and they are not TCP: behind
-/// tunnel headers, the kernel splits only TCP correctly.
+/// Whether a program can add the tunnel headers to a packet. `false` if the frame has [`MOST`]
+/// bytes or more. Also `false` if the kernel has merged several packets into this one and they are
+/// not TCP: behind tunnel headers, the kernel splits only TCP correctly.
 #[inline(always)]
-fn is_wrappable(packet: &Packet) -> bool {
+pub fn can_take_headers(packet: &Packet) -> bool {
     let is_whole = packet.kind == Kind::Tcp || packet.skb.gso_size() == 0;
-    is_whole && packet.skb.len() < MOST && mtu::fits(packet)
+    is_whole && packet.skb.len() < MOST
 }
 
 /// Looks up the route to the host `node`, and writes the next hop to [`HOPS`]. `false` if the map
@@ -186,30 +185,47 @@ extern "C" fn put_on(
 
 #[inline(always)]
 fn try_put_on(packet: &Packet, node: &Address) -> Result<bool, DropReason> {
-    let (skb, config) = (packet.skb, packet.config);
     let headers = &mut room()?.tunnel;
+    begin_headers(packet, headers);
+    if !packet.skb.make_room_for_tunnel(TunnelHeaders::LEN) {
+        return Ok(false);
+    }
+    finish_headers(packet, headers, (packet.config.node.v4(), node.v4()))?;
+    Ok(true)
+}
+
+/// Fills in those tunnel headers that follow from the packet as it is before room is made for them.
+#[inline(always)]
+pub fn begin_headers(packet: &Packet, headers: &mut TunnelHeaders) {
+    let (skb, config) = (packet.skb, packet.config);
     headers.carried = EthernetHeader {
         destination: MacAddress::GATEWAY,
         source: MacAddress::GATEWAY,
         ether_type: Be16::new(skb.ether_type()),
     };
-    let source = source_port(skb.flow_hash(), config);
-    if !skb.make_room_for_tunnel(TunnelHeaders::LEN) {
-        return Ok(false);
-    }
-    let len = (skb.len() as usize - L3 - Ipv4Header::LEN) as u16;
     headers.udp = UdpHeader {
-        source,
+        source: source_port(skb.flow_hash(), config),
         destination: Be16::new(config.tunnel_port),
-        len: Be16::new(len),
+        len: Be16::ZERO,
         // A checksum of zero means "no checksum". The tunnel's UDP header needs none, because the
         // inner packet has its own (RFC 7348 section 5).
         checksum: Be16::ZERO,
     };
-    headers.ip = Ipv4Header::new(config.node.v4(), node.v4(), UDP, len)
+}
+
+/// Completes the tunnel headers with the lengths and with these source and destination addresses,
+/// and writes them into the room that was made for them in the packet.
+#[inline(always)]
+pub fn finish_headers(
+    packet: &Packet,
+    headers: &mut TunnelHeaders,
+    (source, destination): (Be32, Be32),
+) -> Result<(), DropReason> {
+    let len = (packet.skb.len() as usize - L3 - Ipv4Header::LEN) as u16;
+    headers.udp.len = Be16::new(len);
+    headers.ip = Ipv4Header::new(source, destination, UDP, len)
         .passed_on(congestion::of_tunnel(packet.ip.class), TUNNEL_TTL);
-    skb.store(L3, headers)?;
-    Ok(true)
+    packet.skb.store(L3, headers)
 }
 
 /// The source port for the UDP header of a tunnel packet. Routers use it to distribute

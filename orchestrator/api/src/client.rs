@@ -15,6 +15,8 @@ pub enum Client {
     Process(i32),
     /// An IPv4 address, or the first half of an IPv6 address, from which one host may have many.
     Address(IpAddr),
+    /// The managers, on connections that this host has opened for them.
+    Managers,
 }
 
 impl Client {
@@ -43,7 +45,8 @@ impl Display for Client {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::User(number) => write!(f, "user {number}"),
-            Self::Process(id) => write!(f, "process {id}"),
+            Self::Process(id) => write!(f, "process {id} of root"),
+            Self::Managers => f.write_str("the managers"),
             Self::Address(address) => address.fmt(f),
         }
     }

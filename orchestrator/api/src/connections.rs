@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::future::{self, Future};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -130,10 +130,16 @@ impl Places {
             id,
             places: self.clone(),
             occupancy,
+            certificate: OnceLock::new(),
             input_over: watch::Sender::new(None),
             expects_hand_over: AtomicBool::new(false),
             handed_over: CancellationToken::new(),
         })))
+    }
+
+    /// The number of places that are in use.
+    pub fn count(&self) -> usize {
+        self.taken().by_id.len()
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
@@ -170,6 +176,8 @@ struct Place {
     id: u64,
     places: Places,
     occupancy: Arc<Occupancy>,
+    /// The subject of the client's certificate, if it has one.
+    certificate: OnceLock<String>,
     /// The socket of a client that has ended its input, to check whether it is still connected.
     input_over: watch::Sender<Option<Arc<OwnedFd>>>,
     /// Whether the request under way takes over the connection once it has been read.
@@ -191,7 +199,8 @@ pub struct Connection(Arc<Place>);
 #[derive(Clone)]
 pub struct UnderWay(Arc<Use>);
 
-struct Use(Connection);
+/// The connection of a request, and values that are dropped when the request ends.
+struct Use(Connection, Mutex<Vec<Box<dyn Send>>>);
 
 impl Drop for Use {
     fn drop(&mut self) {
@@ -204,7 +213,12 @@ impl Connection {
     /// Marks the beginning of a request. HTTP/1 has one at a time.
     pub fn request(&self) -> UnderWay {
         self.0.occupancy.idle_since.send_replace(None);
-        UnderWay(Arc::new(Use(self.clone())))
+        UnderWay(Arc::new(Use(self.clone(), Mutex::default())))
+    }
+
+    /// Notes the subject of the client's certificate.
+    pub fn certify(&self, subject: String) {
+        self.0.certificate.get_or_init(|| subject);
     }
 
     /// Whether no request is under way, so that what comes next is the beginning of one.
@@ -241,7 +255,8 @@ impl Connection {
     /// For a TCP client that has ended its input or is gone, which look the same. `None` if hyper
     /// may see that at once. If a request is about to take over the connection, returns a future to
     /// await first: the engine, not hyper, must get the end of the input.
-    pub fn remote_end(&self) -> Option<impl Future<Output = ()> + use<>> {
+    pub fn remote_end(&self, socket: OwnedFd) -> Option<impl Future<Output = ()> + use<>> {
+        self.0.input_over.send_replace(Some(Arc::new(socket)));
         let handed_over = self.0.handed_over.clone();
         let expected = self.0.expects_hand_over.load(Ordering::Relaxed);
         expected.then_some(async move {
@@ -261,8 +276,8 @@ impl Connection {
         }
     }
 
-    /// Waits until the client has closed its socket, not only ended its input. Over TCP both look
-    /// the same, and this waits for ever.
+    /// Waits until the client has closed its socket, not only ended its input. Over TCP that
+    /// shows only when the client's kernel has forgotten the connection, and refuses a probe.
     async fn is_gone(&self) {
         let mut input_over = self.0.input_over.subscribe();
         let ended = input_over.wait_for(Option::is_some).await;
@@ -287,18 +302,39 @@ impl UnderWay {
         self.0.0.hand_over();
     }
 
+    /// Keeps a value until the request ends, which may be long after its handler has returned.
+    pub fn keep(&self, value: impl Send + 'static) {
+        let mut kept = self.0.1.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.push(Box::new(value));
+    }
+
+    /// Frees the connection's place for other clients. For connections that have another limit.
+    pub fn free_place(&self) {
+        let place = &self.0.0.0;
+        place.places.taken().by_id.remove(&place.id);
+    }
+
+    /// The request's client, for the log.
+    pub fn client(&self) -> String {
+        let place = &self.0.0.0;
+        match place.certificate.get() {
+            Some(subject) => format!("{subject} at {}", place.occupancy.client),
+            None => place.occupancy.client.to_string(),
+        }
+    }
+
     /// The turns of the request's client.
     pub fn turns(&self) -> Turns {
         self.0.0.0.occupancy.turns.clone()
     }
 
-    /// Waits until the client has closed its socket; over TCP, for ever.
+    /// Waits until the client has closed its socket. Over TCP that takes about two minutes longer.
     pub async fn client_is_gone(&self) {
         self.0.0.is_gone().await;
     }
 }
 
-/// Whether the other end of a local socket is closed, in both directions.
+/// Whether the other end of a socket is closed, in both directions.
 fn is_hung_up(socket: BorrowedFd<'_>) -> bool {
     let mut sockets = [PollFd::new(socket, PollFlags::empty())];
     let looked = poll(&mut sockets, PollTimeout::ZERO);
@@ -413,6 +449,21 @@ mod tests {
         assert!(timeout(NOT_YET, connection.overstays(limit)).await.is_err());
         drop(working);
         timeout(SOON, connection.overstays(limit)).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn tcp_client_that_has_ended_its_input_is_gone_when_its_kernel_resets() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        client.shutdown(Shutdown::Write).unwrap();
+        // Closing a socket with unread bytes resets its connection.
+        std::io::Write::write_all(&mut server, b"unread").unwrap();
+        let connection = places(1, Duration::ZERO).take(CLI).unwrap();
+        drop(connection.remote_end(server.into()));
+        assert!(timeout(NOT_YET, connection.is_gone()).await.is_err());
+        drop(client);
+        timeout(SOON, connection.is_gone()).await.unwrap();
     }
 
     #[tokio::test]

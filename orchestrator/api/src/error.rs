@@ -52,20 +52,19 @@ impl ApiError {
         )
     }
 
+    /// The request cannot be answered at the moment.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
+    /// The client may not do that.
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
     #[cfg(test)]
     pub fn status(&self) -> StatusCode {
         self.status
-    }
-
-    /// As a whole HTTP/1.1 answer, for connections that are not handled as HTTP.
-    pub fn to_http1(&self) -> String {
-        let body = json!({ "message": self.message }).to_string();
-        format!(
-            "HTTP/1.1 {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\
-             Connection: close\r\n\r\n{body}",
-            self.status,
-            body.len()
-        )
     }
 }
 

@@ -1,28 +1,29 @@
 //! Attach and exec of clients that do not ask for an upgrade. The engine answers 200 and then uses
 //! the connection for raw bytes, not HTTP. So orchd passes everything after such a request through.
 
-use axum::body::Body;
-use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
-use http::request::Parts;
-use http::{Method, Request};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use std::future;
 
-use super::connections::UnderWay;
+use axum::body::Body;
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
+use http::{Method, Request};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+
 use super::error::ApiError;
 use super::extract::read_within;
-use super::proxy;
-use super::upstream::Upstream;
 use super::version::split_path;
 
 /// Largest body in bytes. No client needs more to say what to run or to attach.
 const BODY_LIMIT: usize = 64 * 1024;
 
-/// A request that takes over its connection without asking for an upgrade.
-pub struct Hijack {
-    head: Parts,
-    body: Bytes,
-}
+/// Both directions of a connection to an engine.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
+
+/// Is among the extensions of a request that takes over its connection without asking for an
+/// upgrade. Such a request is routed like any other, so all rules of access hold for it.
+#[derive(Clone)]
+pub struct Hijack(pub mpsc::Sender<Box<dyn Duplex>>);
 
 impl Hijack {
     pub fn is<B>(request: &Request<B>) -> bool {
@@ -32,59 +33,35 @@ impl Hijack {
             && !request.headers().contains_key(UPGRADE)
     }
 
-    /// Reads the whole request. What follows on the connection is not HTTP.
-    pub async fn read(request: Request<Body>) -> Result<Self, ApiError> {
-        let (head, body) = request.into_parts();
-        let body = read_within(BODY_LIMIT, body).await?;
-        Ok(Self { head, body })
+    /// Has the server connect the client with `engine`, which sends the head of the answer too. The
+    /// server drops the handler then, so this does not return.
+    pub async fn join<T>(self, engine: impl Duplex + 'static) -> T {
+        drop(self.0.send(Box::new(engine)).await);
+        future::pending().await
     }
+}
 
-    /// Connects the client with the engine and passes bytes in both directions until both are done.
-    /// `input` is what the client has already sent after the request.
-    pub async fn run(
-        self,
-        mut client: impl AsyncRead + AsyncWrite + Unpin,
-        input: &[u8],
-        upstream: &Upstream,
-        under_way: UnderWay,
-    ) -> std::io::Result<()> {
-        let prepared = async {
-            let asked = split_path(self.head.uri.path()).map_err(ApiError::bad_request)?;
-            let path = proxy::engine_path(upstream, asked.0, asked.1).await?;
-            Ok::<_, ApiError>((upstream.connect().await?, path))
-        };
-        match prepared.await {
-            Ok((mut engine, path)) => {
-                engine.write_all(&self.for_engine(&path)).await?;
-                engine.write_all(input).await?;
-                proxy::join_streams(client, engine, under_way.client_is_gone()).await
-            }
-            Err(error) => client.write_all(error.to_http1().as_bytes()).await,
+/// The whole request as bytes for the engine. The engine must close the connection after its
+/// answer, because orchd would not check further requests on it.
+pub async fn for_engine(request: Request<Body>) -> Result<Vec<u8>, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = read_within(BODY_LIMIT, body).await?;
+    let target = head
+        .uri
+        .path_and_query()
+        .map_or("/", |target| target.as_str());
+    let mut request = format!("POST {target} HTTP/1.1\r\n").into_bytes();
+    // These described the client's connection. The body has been read whole.
+    let of_this_connection = [CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING];
+    for (name, value) in &head.headers {
+        if !of_this_connection.contains(name) {
+            request.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
     }
-
-    /// The request for the engine. The engine must close the connection after its answer, because
-    /// orchd would not check further requests on it.
-    fn for_engine(&self, path: &str) -> Vec<u8> {
-        let query = self.head.uri.query().map(|query| format!("?{query}"));
-        let query = query.unwrap_or_default();
-        let mut request = format!("POST {path}{query} HTTP/1.1\r\n").into_bytes();
-        // These described the client's connection. The body has been read whole.
-        let of_this_connection = [CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING];
-        for (name, value) in &self.head.headers {
-            if !of_this_connection.contains(name) {
-                request
-                    .extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
-            }
-        }
-        let framing = format!(
-            "Content-Length: {}\r\nConnection: close\r\n\r\n",
-            self.body.len()
-        );
-        request.extend(framing.as_bytes());
-        request.extend(&self.body);
-        request
-    }
+    let length = body.len();
+    request.extend(format!("Content-Length: {length}\r\nConnection: close\r\n\r\n").as_bytes());
+    request.extend(&body);
+    Ok(request)
 }
 
 fn takes_over(path: &str) -> bool {
@@ -119,10 +96,9 @@ mod tests {
 
     #[tokio::test]
     async fn hijacked_request_asks_the_engine_to_close_the_connection() {
-        let request = request("POST", "/v1.51/exec/x/start?a=b", "transfer-encoding");
-        let hijack = Hijack::read(request).await.unwrap();
+        let request = request("POST", "/v1.41/exec/x/start?a=b", "transfer-encoding");
         assert_eq!(
-            String::from_utf8(hijack.for_engine("/v1.41/exec/x/start")).unwrap(),
+            String::from_utf8(for_engine(request).await.unwrap()).unwrap(),
             "POST /v1.41/exec/x/start?a=b HTTP/1.1\r\nContent-Length: 2\r\n\
              Connection: close\r\n\r\n{}"
         );

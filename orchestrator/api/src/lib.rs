@@ -4,7 +4,8 @@
 //! This crate parses requests, asks [`orchd_daemon`] or the manager's handle, and renders the
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
 //! request, [`server`] owns connections and what is the same for every request, each noun has its
-//! file of handlers, and [`convert`] holds the JSON.
+//! file of handlers, and [`convert`] holds the JSON. [`remote`] reaches the containers of other
+//! hosts. [`metrics`] and [`page`] have addresses of their own.
 
 mod backup;
 mod client;
@@ -13,6 +14,7 @@ mod container_ports;
 mod containers;
 mod convert;
 mod encoded;
+mod encryption;
 mod engine_networks;
 mod error;
 mod event_log;
@@ -22,21 +24,29 @@ mod files;
 mod filters;
 mod freshness;
 mod hijack;
+mod host_header;
 mod images;
 mod known_networks;
 mod list;
 mod listener;
+mod listening;
 mod logs;
 mod long_query;
+mod metrics;
 mod net;
 mod networks;
 mod nodes;
+mod page;
 mod plan;
 mod port_filter;
 mod proxy;
 mod prune;
+mod read_only;
+mod rebalance;
 mod registry;
+mod remote;
 mod routes;
+mod schedules;
 mod server;
 mod services;
 mod stream;
@@ -44,6 +54,7 @@ mod swarm;
 mod system;
 mod tasks;
 mod threads;
+mod token;
 mod turns;
 mod upstream;
 mod version;
@@ -59,13 +70,11 @@ use orchd_node::sockets::Socket;
 use orchd_trust::seal::SealError;
 use tokio_util::sync::CancellationToken;
 
-use connections::Limits;
+use connections::{Limits, Places};
 use encoded::Encoded;
 use error::ApiError;
 use event_log::EventLog;
-use listener::Listener;
-use routes::router;
-use server::Server;
+use listening::Listening;
 use threads::Threads;
 use upstream::Upstream;
 
@@ -79,9 +88,28 @@ struct Api {
     upstream: Upstream,
     events: EventLog,
     encoded: Arc<Encoded>,
+    places: Places,
+    requests: metrics::Requests,
+    shells: remote::Shells,
+    images: remote::Images,
+    logins: page::Logins,
 }
 
 impl Api {
+    fn new(daemon: Daemon) -> Self {
+        Self {
+            upstream: Upstream::new(&daemon.options().engine_socket),
+            events: EventLog::default(),
+            encoded: Arc::default(),
+            places: Places::new(Limits::default()),
+            requests: metrics::Requests::default(),
+            shells: remote::Shells::default(),
+            images: remote::Images::default(),
+            logins: page::Logins::default(),
+            daemon,
+        }
+    }
+
     /// The cluster's state and control, or Docker's message why this host has none.
     fn manager(&self) -> Result<Control, ApiError> {
         Ok(self.managing_member()?.1)
@@ -122,35 +150,19 @@ pub async fn serve(
 }
 
 async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let local = Listener::Local(socket);
-    let remote = match daemon.options().remote() {
-        Some((address, files)) => Some(Listener::tls(address, &files).await?),
-        None => None,
-    };
-    let upstream = Upstream::new(&daemon.options().engine_socket);
     let mut resumed = daemon.follow();
-    let events = EventLog::default();
-    let following = events::follow(events.clone(), daemon.clone());
+    let api = Api::new(daemon.clone());
+    let listening = Listening::open(&api, socket).await?;
+    let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
-    let router = router(Api {
-        daemon,
-        upstream: upstream.clone(),
-        events,
-        encoded: Arc::default(),
-    });
+    tokio::spawn(remote::answer_managers(api, shutdown.clone()));
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);
     if let Some(Err(_)) = shutdown.run_until_cancelled(known).await {
         tracing::warn!("this host has not found its swarm again yet; answering the API anyway");
     }
-    let server = Server::new(router, upstream, Limits::default());
-    let remote = async {
-        if let Some(listener) = remote {
-            server.listen(listener, shutdown.clone()).await;
-        }
-    };
-    tokio::join!(server.listen(local, shutdown.clone()), remote);
+    listening.run(shutdown).await;
     Ok(())
 }
 

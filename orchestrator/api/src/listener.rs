@@ -1,11 +1,12 @@
-//! The API's listeners: a socket of this host, and TCP for clients with a certificate. A client of
-//! the API has full control of the host.
+//! The listeners: a socket of this host, and TCP with or without TLS. A client on the socket or
+//! with a certificate has full control of the host. All others are anonymous.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use nix::sys::socket::{setsockopt, sockopt};
 use orchd_node::options::TlsFiles;
 use orchd_node::sockets::Socket;
 use rustls::pki_types::pem::PemObject;
@@ -28,8 +29,10 @@ const NO_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\n\
 pub enum Listener {
     /// A socket of this host.
     Local(Socket),
-    /// TCP with mutual TLS.
+    /// TCP with TLS.
     Tls(TcpListener, TlsAcceptor),
+    /// TCP without TLS.
+    Plain(TcpListener),
 }
 
 /// A new connection.
@@ -38,16 +41,18 @@ pub enum Caller {
     Local(UnixStream),
     /// A client whose certificate [`shake_hands`] has yet to check.
     Tls(TcpStream, TlsAcceptor),
+    /// An anonymous client without TLS.
+    Plain(TcpStream),
 }
 
 impl Listener {
-    /// Binds `ADDRESS:PORT` for clients with a certificate from the authority in `files`.
-    pub async fn tls(address: &str, files: &TlsFiles) -> anyhow::Result<Self> {
-        let config = tls_config(files)?;
-        let listener = TcpListener::bind(address)
-            .await
-            .with_context(|| format!("--host: cannot listen on {address}"))?;
-        Ok(Self::Tls(listener, TlsAcceptor::from(Arc::new(config))))
+    /// Binds `ADDRESS:PORT`, with TLS if there is an acceptor.
+    pub async fn tcp(address: &str, tls: Option<TlsAcceptor>) -> io::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
+        Ok(match tls {
+            Some(acceptor) => Self::Tls(listener, acceptor),
+            None => Self::Plain(listener),
+        })
     }
 
     /// The next connection, and its client.
@@ -63,17 +68,27 @@ impl Listener {
                 let caller = Caller::Tls(stream, acceptor.clone());
                 Ok((caller, Client::remote(address)))
             }
+            Self::Plain(listener) => {
+                let (stream, address) = listener.accept().await?;
+                stream.set_nodelay(true)?;
+                Ok((Caller::Plain(stream), Client::remote(address)))
+            }
         }
     }
 }
+
+/// Seconds of silence before a client's kernel is asked whether the connection still exists.
+const PROBE_SECONDS: u32 = 45;
 
 /// Does the TLS handshake, which checks the client's certificate.
 pub async fn shake_hands(
     mut stream: TcpStream,
     acceptor: TlsAcceptor,
 ) -> io::Result<TlsStream<TcpStream>> {
-    // Detects that the client's host is gone, even if the stream is silent for days.
-    nix::sys::socket::setsockopt(&stream, nix::sys::socket::sockopt::KeepAlive, &true)?;
+    // Detects that the client or its host is gone, even if the stream is silent for days.
+    setsockopt(&stream, sockopt::KeepAlive, &true)?;
+    setsockopt(&stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
+    stream.set_nodelay(true)?;
     let mut first = [0];
     if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
         stream.write_all(NO_TLS).await?;
@@ -85,23 +100,37 @@ pub async fn shake_hands(
     acceptor.accept(stream).await
 }
 
-fn tls_config(files: &TlsFiles) -> anyhow::Result<ServerConfig> {
-    let mut roots = RootCertStore::empty();
-    for root in certificates("--tlscacert", &files.ca)? {
-        let unusable = || format!("--tlscacert: {} has an unusable one", files.ca.display());
-        roots.add(root).with_context(unusable)?;
-    }
+/// The server's side of TLS. Clients need a certificate from the authority in `files`, unless there
+/// is none or `admits_anonymous` is set.
+pub fn acceptor(files: &TlsFiles, admits_anonymous: bool) -> anyhow::Result<TlsAcceptor> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
+    let config = config.with_safe_default_protocol_versions()?;
+    let config = match &files.ca {
+        None => config.with_no_client_auth(),
+        Some(ca) => {
+            let mut clients = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider);
+            if admits_anonymous {
+                clients = clients.allow_unauthenticated();
+            }
+            config.with_client_cert_verifier(clients.build().context("--tlscacert")?)
+        }
+    };
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .with_context(|| format!("--tlskey: {} has no readable key", files.key.display()))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let clients =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-    let clients = clients.build().context("--tlscacert")?;
-    ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(clients)
+    let config = config
         .with_single_cert(certificates("--tlscert", &files.certificate)?, key)
-        .context("--tlscert and --tlskey do not go together")
+        .context("--tlscert and --tlskey do not go together")?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+fn roots(file: &Path) -> anyhow::Result<Arc<RootCertStore>> {
+    let mut roots = RootCertStore::empty();
+    for root in certificates("--tlscacert", file)? {
+        let unusable = || format!("--tlscacert: {} has an unusable one", file.display());
+        roots.add(root).with_context(unusable)?;
+    }
+    Ok(Arc::new(roots))
 }
 
 fn certificates(option: &str, file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {

@@ -6,38 +6,51 @@ use percent_encoding::percent_decode_str;
 
 /// The header that has the query.
 const QUERY: HeaderName = HeaderName::from_static("orchd-query");
+/// Beginning of the requests that can have such a query.
+const GET: &[u8] = b"GET ";
 /// Longest first line that stays as it is; a [`http::Uri`] has at most 65,534 bytes.
 const LONGEST_LINE: usize = 60_000;
 /// Most bytes of a request before its body. Docker's limit.
 pub const LONGEST_HEAD: usize = 1 << 20;
 
 /// The beginning of a request whose first line has not come completely.
-#[derive(Debug, Default)]
-pub struct FirstLine(Vec<u8>);
+#[derive(Debug)]
+pub struct FirstLine {
+    held: Vec<u8>,
+    /// Most bytes that are held.
+    limit: usize,
+}
 
 impl FirstLine {
+    /// For a connection whose requests have at most `limit` bytes before their bodies.
+    pub fn new(limit: usize) -> Self {
+        let held = Vec::new();
+        Self { held, limit }
+    }
+
     /// Whether the beginning of a request has to be held back, because its first line may become
-    /// too long.
+    /// too long. A client may send its request in any pieces, so the method can be incomplete.
     pub fn holds(&self, read: &[u8]) -> bool {
-        !self.0.is_empty() || (read.starts_with(b"GET ") && !read.contains(&b'\n'))
+        let may_be_get = read.starts_with(GET) || GET.starts_with(read);
+        !self.held.is_empty() || (may_be_get && !read.contains(&b'\n'))
     }
 
     /// Takes more of the request. Returns all that was held back, once the line is complete.
     pub fn take(&mut self, read: &[u8]) -> Option<Vec<u8>> {
         let end = read.iter().position(|byte| *byte == b'\n');
-        let end = end.map(|end| self.0.len() + end);
-        self.0.extend_from_slice(read);
+        let end = end.map(|end| self.held.len() + end);
+        self.held.extend_from_slice(read);
         match end {
-            Some(end) => Some(shortened(std::mem::take(&mut self.0), end)),
+            Some(end) => Some(shortened(std::mem::take(&mut self.held), end)),
             // The server refuses it.
-            None if self.0.len() > LONGEST_HEAD => Some(self.rest()),
+            None if self.held.len() > self.limit => Some(self.rest()),
             None => None,
         }
     }
 
     /// The bytes that were held back, at the end of the stream.
     pub fn rest(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.held)
     }
 }
 
@@ -74,23 +87,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_query_is_moved_into_a_header() {
+    fn long_query_is_moved_into_a_header_wherever_the_request_is_split() {
         let query = format!("filters={}", "x".repeat(LONGEST_LINE));
-        let line = format!("GET /v1.51/tasks?{query} HTTP/1.1\r\n");
-        let (first, second) = line.as_bytes().split_at(1000);
-        let mut held = FirstLine::default();
-        assert!(held.holds(first));
-        assert_eq!(held.take(first), None);
-        let passed = held.take(&[second, b"Host: d\r\n\r\n"].concat()).unwrap();
+        let request = format!("GET /v1.51/tasks?{query} HTTP/1.1\r\nHost: d\r\n\r\n");
         let expected =
             format!("GET /v1.51/tasks HTTP/1.1\r\norchd-query: {query}\r\nHost: d\r\n\r\n");
-        assert_eq!(String::from_utf8(passed).unwrap(), expected);
-        assert!(!held.holds(b"GET /tasks HTTP/1.1\r\n"));
+        for split in [1, 2, 3, 4, 5, 1000, LONGEST_LINE] {
+            let (first, second) = request.as_bytes().split_at(split);
+            let mut held = FirstLine::new(LONGEST_HEAD);
+            assert!(held.holds(first), "split after {split} bytes");
+            assert_eq!(held.take(first), None);
+            assert!(held.holds(second));
+            assert_eq!(held.take(second).unwrap(), expected.as_bytes());
+            assert!(!held.holds(b"GET /tasks HTTP/1.1\r\n"));
+        }
     }
 
     #[test]
     fn short_request_that_arrives_in_parts_is_not_changed() {
-        let mut held = FirstLine::default();
+        let mut held = FirstLine::new(LONGEST_HEAD);
         assert_eq!(held.take(b"GET /tasks?a"), None);
         let rest = b"=b HTTP/1.1\r\n\r\n";
         let whole = b"GET /tasks?a=b HTTP/1.1\r\n\r\n".to_vec();

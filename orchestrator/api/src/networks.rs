@@ -33,7 +33,7 @@ use super::known_networks::Known;
 use super::turns::Turns;
 use super::upstream::Upstream;
 use super::version::{self, ClientVersion};
-use super::{list, proxy};
+use super::{encryption, list, proxy};
 
 /// The minor API version that introduced the `Status` of an inspected network.
 const STATUS: u16 = 52;
@@ -197,7 +197,9 @@ async fn create_in_cluster(api: &Api, body: &Value) -> Result<Response, ApiError
         return Err(already_exists(&spec.name));
     }
     let id = manager.run(Command::CreateNetwork(Box::new(spec))).await?;
-    let answer = Json(json!({ "Id": id.unwrap_or_default(), "Warning": "" }));
+    let id = id.unwrap_or_default();
+    let warning = encryption::warnings(&manager, &id).await.join("\n");
+    let answer = Json(json!({ "Id": id, "Warning": warning }));
     Ok((StatusCode::CREATED, answer).into_response())
 }
 

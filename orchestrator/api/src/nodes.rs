@@ -124,7 +124,8 @@ pub async fn versions(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
 /// `GET /orch/in-force`: whether the data planes of all ready nodes have what the cluster's state
 /// says.
 pub async fn in_force(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
-    let in_force = api.manager()?.is_in_force().await?;
+    let manager = api.manager()?;
+    let in_force = manager.is_in_force(manager.state().version()).await?;
     Ok(Json(json!({ "InForce": in_force })))
 }
 

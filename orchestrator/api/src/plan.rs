@@ -102,7 +102,7 @@ fn hostname(state: &Store, id: Option<&NodeId>) -> String {
 }
 
 /// `POST /orch/plan`: what would happen to the tasks. The body is one of `{"Drain": NODE}`,
-/// `{"Lose": NODE}` and `{"Service": SERVICE, "Spec": {...}}`.
+/// `{"Lose": NODE}`, `{"Service": SERVICE, "Spec": {...}}` and `{"Rebalance": SERVICES}`.
 pub async fn plan(
     State(api): State<Api>,
     JsonBody(mut body): JsonBody,
@@ -117,9 +117,12 @@ pub async fn plan(
             let spec = services::decode(&state, ClientVersion(None), body["Spec"].take())?;
             Plan::Update(id, Box::new(spec))
         }
+        (None, None, None) if !body["Rebalance"].is_null() => {
+            Plan::Rebalance(super::rebalance::services(&state, &body["Rebalance"])?)
+        }
         _ => {
             return Err(ApiError::bad_request(
-                "say one thing that is to be planned: Drain, Lose, or Service with a Spec",
+                "say one thing that is to be planned: Drain, Lose, Rebalance, or Service with a Spec",
             ));
         }
     };

@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::connections::UnderWay;
 use super::error::ApiError;
+use super::hijack::{self, Duplex, Hijack};
 use super::long_query;
 use super::upstream::Upstream;
 use super::version::{self, ApiVersion, ClientVersion};
@@ -39,16 +40,41 @@ pub async fn forward(
         .get::<ClientVersion>()
         .and_then(|version| version.0);
     let path = engine_path(upstream, client, request.uri().path()).await?;
-    *request.uri_mut() = version::with_path(request.uri(), &path)
-        .map_err(|error| ApiError::bad_request(format!("invalid path: {error}")))?;
-    let under_way = request.extensions().get::<UnderWay>().cloned();
-    let client_side = request
-        .headers()
-        .contains_key(UPGRADE)
-        .then(|| hyper::upgrade::on(&mut request));
+    version::set_path(&mut request, &path)?;
+    if let Some(hijack) = request.extensions().get::<Hijack>().cloned() {
+        let request = hijack::for_engine(request).await?;
+        let mut engine = upstream.connect().await?;
+        let sent = engine.write_all(&request).await;
+        sent.map_err(|error| ApiError::unavailable(format!("the engine is gone: {error}")))?;
+        return hijack.join(engine).await;
+    }
+    let upgrade = Upgrade::of(&mut request);
     let mut response = upstream.send(request).await?;
-    if let (StatusCode::SWITCHING_PROTOCOLS, Some(client_side)) = (response.status(), client_side) {
-        let engine_side = hyper::upgrade::on(&mut response);
+    if let (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) = (response.status(), upgrade) {
+        let engine = hyper::upgrade::on(&mut response);
+        upgrade.join(async { engine.await.map(TokioIo::new) });
+    }
+    Ok(response.map(Body::new))
+}
+
+/// The client's side of a request that asks for an upgrade.
+pub struct Upgrade {
+    client: OnUpgrade,
+    under_way: Option<UnderWay>,
+}
+
+impl Upgrade {
+    /// `None` if the request asks for no upgrade.
+    pub fn of(request: &mut Request<Body>) -> Option<Self> {
+        request.headers().contains_key(UPGRADE).then(|| Self {
+            client: hyper::upgrade::on(&mut *request),
+            under_way: request.extensions().get().cloned(),
+        })
+    }
+
+    /// Joins the client with the engine once both connections are upgraded.
+    pub fn join(self, engine: impl Future<Output = hyper::Result<impl Duplex>> + Send + 'static) {
+        let Self { client, under_way } = self;
         tokio::spawn(async move {
             let gone = async {
                 match &under_way {
@@ -56,10 +82,16 @@ pub async fn forward(
                     None => future::pending().await,
                 }
             };
-            join_upgraded(client_side, engine_side, gone).await;
+            let joined = async {
+                let (client, engine) =
+                    tokio::try_join!(client, engine).map_err(io::Error::other)?;
+                join_streams(TokioIo::new(client), engine, gone).await
+            };
+            if let Err(error) = joined.await {
+                tracing::debug!(%error, "a hijacked stream broke off");
+            }
         });
     }
-    Ok(response.map(Body::new))
 }
 
 /// A request with `body` in the place of its own.
@@ -90,17 +122,6 @@ pub async fn engine_path(
         Some(version) => format!("/v{}{path}", upstream.negotiate(version).await?),
         None => path.to_owned(),
     })
-}
-
-/// Joins both connections once they are upgraded.
-async fn join_upgraded(client: OnUpgrade, engine: OnUpgrade, gone: impl Future<Output = ()>) {
-    let joined = async {
-        let (client, engine) = tokio::try_join!(client, engine).map_err(io::Error::other)?;
-        join_streams(TokioIo::new(client), TokioIo::new(engine), gone).await
-    };
-    if let Err(error) = joined.await {
-        tracing::debug!(%error, "a hijacked stream broke off");
-    }
 }
 
 /// Passes bytes in both directions until the engine is done, or the client is `gone`. The end of

@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{get, post};
 use http::{Method, Request, StatusCode};
@@ -12,23 +12,23 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::ApiError;
 use crate::{
-    Api, backup, containers, events, files, freshness, logs, net, networks, nodes, plan, proxy,
-    prune, registry, services, swarm, system, tasks, version,
+    Api, backup, containers, encryption, events, files, freshness, logs, metrics, net, networks,
+    nodes, page, plan, proxy, prune, rebalance, registry, remote, schedules, services, swarm,
+    system, tasks, version,
 };
 
 /// All routes. Other requests go to the engine.
 pub fn router(api: Api) -> Router {
     of_the_cluster()
-        .route_layer(axum::middleware::from_fn_with_state(
-            api.clone(),
-            freshness::catch_up,
-        ))
+        .route_layer(from_fn_with_state(api.clone(), freshness::catch_up))
         .merge(of_the_host())
-        .route_layer(axum::middleware::from_fn(refuse_head))
+        .route_layer(from_fn(refuse_head))
         .fallback(forward)
         .method_not_allowed_fallback(forward)
         .with_state(api.clone())
-        .layer(axum::middleware::from_fn_with_state(api, version::announce))
+        .layer(from_fn_with_state(api.clone(), remote::divert))
+        .layer(from_fn_with_state(api.clone(), version::announce))
+        .layer(from_fn_with_state(api.requests, metrics::count))
 }
 
 /// Refuses HEAD except for pings, as Docker does. axum would answer it for every GET route.
@@ -76,9 +76,17 @@ fn of_the_cluster() -> Router<Api> {
         .route("/info", get(system::info))
         .route("/orch/services/{id}/warnings", get(services::host_warnings))
         .route("/orch/networks/warnings", get(networks::host_warnings))
+        .route("/orch/networks/{id}/encryption", post(encryption::switch))
         .route("/orch/versions", get(nodes::versions))
         .route("/orch/in-force", get(nodes::in_force))
         .route("/orch/why", get(plan::why))
+        .route("/orch/containers/{id}", get(remote::find))
+        .route("/orch/page/links", post(page::link))
+        .route("/orch/services/{id}/run", post(schedules::run))
+        .route(
+            "/orch/rebalance",
+            get(rebalance::progress).post(rebalance::begin),
+        )
         .route("/orch/plan", post(plan::plan))
         .route("/orch/swarm/backup", post(backup::make))
         .route("/swarm", get(swarm::inspect))

@@ -10,11 +10,14 @@ use anyhow::Context;
 use axum::Router;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use http::header::CONNECTION;
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use orchd_trust::pki;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
@@ -22,15 +25,18 @@ use tower::ServiceExt;
 use super::client::Client;
 use super::connections::{Connection, Full, Limits, Places, UnderWay};
 use super::error::ApiError;
-use super::hijack::Hijack;
+use super::hijack::{Duplex, Hijack};
 use super::listener::{Caller, Listener, shake_hands};
 use super::long_query::LONGEST_HEAD;
+use super::proxy;
 use super::stream::{ClientStream, Socket};
-use super::upstream::Upstream;
 use super::version::{self, API_VERSION, ApiVersion, ClientVersion};
 
 /// Pause after a failed accept, which mostly means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Most bytes of an anonymous request before its body. Strangers must not use much memory.
+const ANONYMOUS_HEAD: usize = 32 << 10;
 
 /// Clients that are being refused at the same time, because too many connections are in use.
 const REFUSALS: usize = 1000;
@@ -40,21 +46,45 @@ const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
 /// Answers the clients of all listeners.
 #[derive(Clone)]
 pub struct Server {
-    router: Router,
-    upstream: Upstream,
+    /// For clients on the socket or with a certificate.
+    trusted: Router,
+    /// For all others.
+    anonymous: Router,
     limits: Limits,
     places: Places,
     refusals: Arc<Semaphore>,
 }
 
 impl Server {
-    pub fn new(router: Router, upstream: Upstream, limits: Limits) -> Self {
+    /// A server for clients on the socket or with a certificate.
+    pub fn new(router: Router, places: Places, limits: Limits) -> Self {
         Self {
-            router,
-            upstream,
+            trusted: router,
+            anonymous: Router::new(),
             limits,
-            places: Places::new(limits),
+            places,
             refusals: Arc::new(Semaphore::new(REFUSALS)),
+        }
+    }
+
+    /// A server for anonymous clients only.
+    pub fn anonymous(router: Router, limits: Limits) -> Self {
+        Self::new(Router::new(), Places::new(limits), limits).with_anonymous(router)
+    }
+
+    /// Answers anonymous clients too. `router` has to check their requests.
+    pub fn with_anonymous(self, router: Router) -> Self {
+        Self {
+            anonymous: router,
+            ..self
+        }
+    }
+
+    /// Answers a trusted client on a connection that this host has opened.
+    pub async fn serve_opened(&self, socket: impl Socket, client: Client) -> anyhow::Result<()> {
+        match self.places.take(client) {
+            Ok(connection) => self.serve(socket, connection, true).await,
+            Err(full) => refuse_on(socket, full).await,
         }
     }
 
@@ -118,51 +148,57 @@ impl Server {
 
     async fn receive(&self, caller: Caller, connection: Connection) -> anyhow::Result<()> {
         match caller {
-            Caller::Local(stream) => self.serve(stream, connection).await,
+            Caller::Local(stream) => self.serve(stream, connection, true).await,
+            Caller::Plain(stream) => self.serve(stream, connection, false).await,
             Caller::Tls(stream, acceptor) => {
                 let shaken = tokio::select! {
                     shaken = shake_hands(stream, acceptor) => shaken?,
                     () = connection.overstays(self.limits.idle) => return Ok(()),
                 };
-                self.serve(shaken, connection).await
+                let certificate = shaken
+                    .get_ref()
+                    .1
+                    .peer_certificates()
+                    .and_then(<[_]>::first);
+                let is_trusted = certificate.is_some();
+                if let Some(Ok(subject)) = certificate.map(pki::subject) {
+                    connection.certify(subject);
+                }
+                self.serve(shaken, connection, is_trusted).await
             }
         }
     }
 
-    async fn serve(&self, socket: impl Socket, connection: Connection) -> anyhow::Result<()> {
-        let stream = ClientStream::new(socket, connection.clone(), self.limits.stalled);
+    async fn serve(
+        &self,
+        socket: impl Socket,
+        connection: Connection,
+        is_trusted: bool,
+    ) -> anyhow::Result<()> {
+        let (router, longest_head) = match is_trusted {
+            true => (self.trusted.clone(), LONGEST_HEAD),
+            false => (self.anonymous.clone(), ANONYMOUS_HEAD),
+        };
+        let stream = ClientStream::new(
+            socket,
+            connection.clone(),
+            self.limits.stalled,
+            longest_head,
+        );
         let (take_over, mut taken_over) = mpsc::channel(1);
-        let (router, requests) = (self.router.clone(), connection.clone());
+        let requests = connection.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let (router, take_over) = (router.clone(), take_over.clone());
             let (request, under_way) = (request.map(Body::new), requests.request());
-            let takes_over = Hijack::is(&request);
-            under_way.expect_hand_over(takes_over);
-            async move {
-                if !takes_over {
-                    return answer(router, request, under_way).await;
-                }
-                match Hijack::read(request).await {
-                    Ok(hijack) => {
-                        drop(take_over.send((hijack, under_way)).await);
-                        future::pending().await
-                    }
-                    Err(error) => {
-                        let mut refusal = error.into_response();
-                        dress(refusal.headers_mut());
-                        Ok(refusal)
-                    }
-                }
-            }
+            answer_or_take_over(router.clone(), request, under_way, take_over.clone())
         });
         // This server has its own time limits.
         let mut served = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(None)
-            .max_buf_size(LONGEST_HEAD + LONGEST_HEAD / 8)
+            .max_buf_size(longest_head + longest_head / 8)
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();
-        let (hijack, under_way) = tokio::select! {
+        let (mut engine, under_way) = tokio::select! {
             served = &mut served => return Ok(served?),
             () = connection.overstays(self.limits.idle) => return Ok(()),
             Some(taken) = taken_over.recv() => taken,
@@ -170,30 +206,63 @@ impl Server {
         let parts = served.into_parts();
         let parts = parts.context("the connection was upgraded already")?;
         connection.hand_over();
-        let (client, input) = (parts.io.into_inner(), parts.read_buf);
-        let run = hijack.run(client, &input, &self.upstream, under_way);
-        Ok(run.await?)
+        // The client may have sent input right behind its request.
+        engine.write_all(&parts.read_buf).await?;
+        let client = parts.io.into_inner();
+        Ok(proxy::join_streams(client, engine, under_way.client_is_gone()).await?)
     }
 }
 
 /// Answers a client's first request with a refusal.
 async fn refuse(caller: Caller, full: Full) -> anyhow::Result<()> {
+    match caller {
+        Caller::Local(stream) => refuse_on(stream, full).await,
+        Caller::Plain(stream) => refuse_on(stream, full).await,
+        Caller::Tls(stream, acceptor) => {
+            refuse_on(shake_hands(stream, acceptor).await?, full).await
+        }
+    }
+}
+
+async fn refuse_on(socket: impl Socket, full: Full) -> anyhow::Result<()> {
     let service = service_fn(move |_: Request<Incoming>| {
-        let refusal = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, full.to_string());
-        let mut refusal = refusal.into_response();
+        let mut refusal = ApiError::unavailable(full.to_string()).into_response();
         dress(refusal.headers_mut());
         future::ready(Ok::<_, Infallible>(refusal))
     });
     let mut http = hyper::server::conn::http1::Builder::new();
-    http.keep_alive(false);
-    match caller {
-        Caller::Local(stream) => http.serve_connection(TokioIo::new(stream), service).await?,
-        Caller::Tls(stream, acceptor) => {
-            let stream = shake_hands(stream, acceptor).await?;
-            http.serve_connection(TokioIo::new(stream), service).await?;
+    let served = http
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(socket), service);
+    Ok(served.await?)
+}
+
+/// Answers a request. If its handler takes the connection over instead, sends the handler's
+/// connection to the engine to `take_over`, and does not return.
+async fn answer_or_take_over(
+    router: Router,
+    mut request: Request<Body>,
+    under_way: UnderWay,
+    take_over: mpsc::Sender<(Box<dyn Duplex>, UnderWay)>,
+) -> Result<Response, Infallible> {
+    let takes_over = Hijack::is(&request);
+    under_way.expect_hand_over(takes_over);
+    if !takes_over {
+        return answer(router, request, under_way).await;
+    }
+    let (hijack, mut joined) = mpsc::channel(1);
+    request.extensions_mut().insert(Hijack(hijack));
+    tokio::select! {
+        Some(engine) = joined.recv() => {
+            drop(take_over.send((engine, under_way)).await);
+            future::pending().await
+        }
+        Ok(mut refusal) = answer(router, request, under_way.clone()) => {
+            // What follows on the connection may be input for the process, and no request.
+            refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            Ok(refusal)
         }
     }
-    Ok(())
 }
 
 /// Answers one request: checks and removes the version, routes the request, and adds headers to the

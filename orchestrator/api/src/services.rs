@@ -1,7 +1,5 @@
 //! `/services`.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -10,11 +8,12 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use orch_core::control::{self, Command, find_network, find_service};
+use orch_core::health::latest_error;
 use orch_core::ids::NetworkId;
 use orch_core::objects::service::ServiceMode;
-use orch_core::objects::{JobRun, Service, ServiceSpec, SlotId, Task};
+use orch_core::objects::{JobRun, Service, ServiceSpec, Task};
 use orch_core::store::State as Store;
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::task_state::TaskState;
 use orchd_node::templates;
 use serde_json::{Value, json};
 
@@ -240,6 +239,7 @@ fn status(state: &Store, service: &Service) -> Value {
     let completed = service.job.as_ref().map_or(0, JobRun::completed);
     let unfinished = wanted.filter(|t| t.status.state != TaskState::Complete);
     let desired = match service.spec.mode {
+        ServiceMode::Replicated { .. } if service.runs_once() => unfinished.count() as u64,
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
         ServiceMode::Global | ServiceMode::GlobalJob => unfinished.count() as u64,
@@ -249,40 +249,16 @@ fn status(state: &Store, service: &Service) -> Value {
     if let Some(error) = latest_error(&tasks) {
         status["Error"] = json!(error);
     }
-    status
-}
-
-/// The latest error of slots whose task should run and does not: what that task waits for, or why
-/// the one before it ended.
-fn latest_error<'a>(tasks: &[&'a Task]) -> Option<&'a str> {
-    let mut slots = BTreeMap::<&SlotId, Vec<&Task>>::new();
-    for task in tasks.iter().filter(|t| t.desired != DesiredState::Remove) {
-        slots.entry(task.slot()?).or_default().push(task);
+    if let Some(schedule) = super::schedules::status(state, service) {
+        status["Schedule"] = schedule;
     }
-    let as_wanted = |task: &&Task| {
-        let state = task.status.state;
-        matches!(
-            state,
-            TaskState::Running | TaskState::Complete | TaskState::Shutdown
-        )
-    };
-    let last_two = slots.into_values().flat_map(|mut tasks| {
-        tasks.sort_by_key(|task| Reverse(task.meta.created_at));
-        let shown = if tasks.first().is_some_and(as_wanted) {
-            0
-        } else {
-            2
-        };
-        tasks.into_iter().take(shown)
-    });
-    let failed = last_two.filter(|task| !task.status.error.is_empty());
-    let latest = failed.max_by_key(|task| task.status.since);
-    latest.map(|task| task.status.error.as_str())
+    status
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use orch_core::task_state::DesiredState;
     use orch_core::time::Timestamp;
     use orchd_cluster::fixtures;
 

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,20 +19,42 @@ use super::long_query::FirstLine;
 
 /// A connected socket of a client.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// The socket, if it is local. Only a local socket shows whether a client is gone or has only
-    /// ended its input.
-    fn local(&self) -> Option<BorrowedFd<'_>>;
+    /// Whether the socket shows at once if the client is gone or has only ended its input.
+    const SHOWS_LEAVING: bool;
+
+    fn descriptor(&self) -> BorrowedFd<'_>;
 }
 
 impl Socket for UnixStream {
-    fn local(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.as_fd())
+    const SHOWS_LEAVING: bool = true;
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.as_fd()
     }
 }
 
 impl Socket for TlsStream<TcpStream> {
-    fn local(&self) -> Option<BorrowedFd<'_>> {
-        None
+    const SHOWS_LEAVING: bool = false;
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.get_ref().0.as_fd()
+    }
+}
+
+impl Socket for TcpStream {
+    const SHOWS_LEAVING: bool = false;
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.as_fd()
+    }
+}
+
+/// A connection that this host has opened for a manager, which resets it when it is gone.
+impl Socket for tokio_rustls::client::TlsStream<TcpStream> {
+    const SHOWS_LEAVING: bool = true;
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.get_ref().0.as_fd()
     }
 }
 
@@ -44,6 +66,8 @@ pub struct ClientStream<S> {
     limit: Duration,
     /// Runs while the client reads nothing.
     patience: Option<Pin<Box<Sleep>>>,
+    /// The task that waits for the end of the input, which is held back while a write is blocked.
+    reader: Option<Waker>,
     input: Input,
     first_line: FirstLine,
     /// Input for hyper that was held back.
@@ -61,14 +85,15 @@ enum Input {
 }
 
 impl<S: Socket> ClientStream<S> {
-    pub fn new(socket: S, connection: Connection, stalled: Duration) -> Self {
+    pub fn new(socket: S, connection: Connection, stalled: Duration, longest_head: usize) -> Self {
         Self {
             socket,
             connection,
             limit: stalled,
             patience: None,
+            reader: None,
             input: Input::Open,
-            first_line: FirstLine::default(),
+            first_line: FirstLine::new(longest_head),
             released: Bytes::new(),
         }
     }
@@ -112,10 +137,11 @@ impl<S: Socket> ClientStream<S> {
             self.input = Input::Over;
         }
         // The client may still be reading the end of an answer.
-        match self.patience {
-            Some(_) => Poll::Pending,
-            None => Poll::Ready(Ok(())),
+        if self.patience.is_some() {
+            self.reader = Some(cx.waker().clone());
+            return Poll::Pending;
         }
+        Poll::Ready(Ok(()))
     }
 
     /// The result of a write, or an error if the client has read nothing for too long.
@@ -126,6 +152,9 @@ impl<S: Socket> ClientStream<S> {
     ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.patience = None;
+            if let Some(reader) = self.reader.take() {
+                reader.wake();
+            }
             return written;
         }
         let limit = self.limit;
@@ -154,10 +183,10 @@ impl<S: Socket> AsyncRead for ClientStream<S> {
         if matches!(ended, Ok(false)) {
             return Poll::Ready(Ok(()));
         }
-        self.input = if let Some(socket) = self.socket.local() {
-            let socket = socket.try_clone_to_owned()?;
+        let socket = self.socket.descriptor().try_clone_to_owned()?;
+        self.input = if S::SHOWS_LEAVING {
             Input::Ending(Box::pin(self.connection.clone().ends_input(socket)))
-        } else if let Some(heeded) = self.connection.remote_end() {
+        } else if let Some(heeded) = self.connection.remote_end(socket) {
             Input::Ending(Box::pin(heeded))
         } else {
             return Poll::Ready(ended.map(drop));
@@ -197,5 +226,37 @@ impl<S: Socket> AsyncWrite for ClientStream<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let ended = Pin::new(&mut self.socket).poll_shutdown(cx);
         self.unless_stalled(cx, ended)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::client::Client;
+    use crate::connections::{Limits, Places};
+
+    const SOON: Duration = Duration::from_secs(10);
+
+    #[tokio::test]
+    async fn end_of_input_arrives_when_a_slow_client_has_read_the_output() {
+        let (mut client, socket) = UnixStream::pair().unwrap();
+        let connection = Places::new(Limits::default()).take(Client::Process(7));
+        let connection = connection.unwrap();
+        connection.hand_over();
+        let stream = ClientStream::new(socket, connection, SOON, 1024);
+        let (mut input, mut output) = tokio::io::split(stream);
+        // More than the socket holds, so that writing has to wait for the client.
+        let (sent, mut received) = (vec![0; 8 << 20], vec![0; 8 << 20]);
+        let mut writing = Box::pin(output.write_all(&sent));
+        assert!((&mut writing).now_or_never().is_none());
+        client.shutdown().await.unwrap();
+        let end = tokio::spawn(async move { input.read(&mut [0]).await.unwrap() });
+        tokio::task::yield_now().await;
+        tokio::try_join!(writing, client.read_exact(&mut received)).unwrap();
+        assert_eq!(timeout(SOON, end).await.unwrap().unwrap(), 0);
     }
 }

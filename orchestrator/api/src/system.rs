@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use orch_core::control::encryption_warnings;
 use orch_core::objects::node::Role as NodeRole;
 use orch_dataplane::{Check, VXLAN_PORT};
 use orchd_daemon::preflight::{self, Role};
@@ -86,7 +87,10 @@ pub async fn info(State(api): State<Api>, client: ClientVersion) -> Result<Json<
     info["Swarm"] = swarm_info(&membership);
     let full_disk = agent::full_disk(api.daemon.options()).await;
     let faults = fault(&membership).map(str::to_owned).into_iter();
-    let faults: Vec<_> = faults.chain(full_disk).collect();
+    let manager = api.manager().ok();
+    let unencrypted = manager.map(|manager| encryption_warnings(&manager.state()));
+    let faults = faults.chain(full_disk);
+    let faults: Vec<_> = faults.chain(unencrypted.into_iter().flatten()).collect();
     if !faults.is_empty() {
         let known = info["Warnings"].as_array().cloned().unwrap_or_default();
         let faults = faults
@@ -112,11 +116,13 @@ pub async fn doctor(State(api): State<Api>, params: Params) -> Result<Json<Value
     checks.extend(preflight::membership(&api.daemon.membership()));
     if let Some(plane) = api.daemon.plane() {
         let prober = plane.look(|plane| Ok(plane.prober())).await?;
-        let (tunnels, paths) = tokio::join!(
+        let (tunnels, encrypted, paths) = tokio::join!(
             preflight::tunnels(prober, port),
+            preflight::encrypted_tunnels(&plane, api.daemon.options().encryption_port),
             doctor::paths(plane.clone())
         );
         checks.extend(tunnels?);
+        checks.extend(encrypted?);
         // The other checks may show why the paths cannot be tested.
         checks.extend(paths.unwrap_or_else(|error| {
             let fix = "see `journalctl -u orchd`";

@@ -1,6 +1,7 @@
 //! The routes on a host that is in no cluster, with a real daemon behind them and no engine.
 
 mod client;
+mod encryption;
 mod nonsense;
 mod released;
 
@@ -18,6 +19,7 @@ use orchd_node::plugin::Driver;
 use tower::ServiceExt;
 
 use super::*;
+use crate::routes::router;
 
 /// Options of a daemon that has all its files in `folder`, and no engine.
 pub(super) fn options(folder: &Path) -> Options {
@@ -49,19 +51,13 @@ impl Host {
         let folder = tempfile::tempdir().unwrap();
         let options = options(folder.path());
         let state_dir = StateDir::open(&options.state_dir).unwrap();
-        let upstream = Upstream::new(&options.engine_socket);
         let stop = CancellationToken::new();
         let (daemon, lifecycle) = Daemon::start(options, state_dir, Driver::default(), stop);
         while matches!(daemon.membership(), Membership::Pending) {
             tokio::task::yield_now().await;
         }
         Self {
-            router: router(Api {
-                daemon,
-                upstream,
-                events: EventLog::default(),
-                encoded: Default::default(),
-            }),
+            router: router(Api::new(daemon)),
             lifecycle,
             _folder: folder,
         }
@@ -113,6 +109,7 @@ async fn requests_for_managers_are_refused_with_advice_outside_a_swarm() {
             "/networks/create",
             r#"{"Name": "x", "Driver": "overlay"}"#,
         ),
+        ("POST", "/orch/networks/x/encryption", "{}"),
         ("GET", "/secrets", ""),
         ("POST", "/configs/create", "{}"),
     ] {

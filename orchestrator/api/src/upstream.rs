@@ -9,9 +9,11 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use orch_core::objects::RegistryCredentials;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
@@ -88,6 +90,21 @@ struct Spoken {
     newest: ApiVersion,
 }
 
+/// Sends the only request of a connection, and returns the head of the answer.
+pub async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Body>,
+) -> hyper::Result<Response<Incoming>> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(async move {
+        // An error also appears in the answer's body, where it is handled.
+        if let Err(error) = connection.with_upgrades().await {
+            tracing::debug!(%error, "connection to the engine ended");
+        }
+    });
+    sender.send_request(request).await
+}
+
 impl Upstream {
     /// A client of the engine on this socket. Connects when it is used.
     pub fn new(socket: &Path) -> Self {
@@ -115,16 +132,7 @@ impl Upstream {
             socket: self.name(),
             source,
         };
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(broken)?;
-        tokio::spawn(async move {
-            // An error also appears in the answer's body, where it is handled.
-            if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "connection to the engine ended");
-            }
-        });
-        let response = sender.send_request(request).await.map_err(broken)?;
+        let response = exchange(stream, request).await.map_err(broken)?;
         self.notice_version(&response);
         Ok(response)
     }

@@ -145,6 +145,13 @@ pub fn split_path(path: &str) -> Result<(Option<ApiVersion>, &str), String> {
     Ok((Some(version), path))
 }
 
+/// Gives a request another path; its query stays.
+pub fn set_path(request: &mut Request<Body>, path: &str) -> Result<(), ApiError> {
+    *request.uri_mut() = with_path(request.uri(), path)
+        .map_err(|error| ApiError::bad_request(format!("invalid path: {error}")))?;
+    Ok(())
+}
+
 /// `uri` with another path; its query stays.
 pub fn with_path(uri: &Uri, path: &str) -> Result<Uri, http::Error> {
     let path_and_query = match uri.query() {

@@ -36,6 +36,8 @@ pub fn service(bits: u128, name: &str) -> Service {
         update_status: None,
         job: None,
         credentials: None,
+        runs: None,
+        balance: None,
     }
 }
 
@@ -56,6 +58,7 @@ pub fn network() -> Network {
             ipv6: false,
             ipam: Vec::new(),
             mtu: None,
+            encrypted: None,
         },
         vni: Vni(4097),
         subnets: vec![Subnet {
@@ -64,6 +67,7 @@ pub fn network() -> Network {
         }],
         last_address: None,
         last_address_v6: None,
+        is_prepared: false,
     }
 }
 

@@ -3,9 +3,8 @@
 //! so that errors can name it.
 //!
 //! Pure: texts and variables come from the caller. What the keys mean to a cluster is not known
-//! here ([`Fields`] lets others read them), except for what no cluster supports. The format is that
-//! of <https://compose-spec.io>; where the specification is open, files mean the same as to
-//! `docker stack`.
+//! here ([`Fields`] lets others read them). The format is that of <https://compose-spec.io>; where
+//! the specification is open, files mean the same as to `docker stack`.
 
 mod env_files;
 mod fields;
@@ -18,7 +17,6 @@ mod scalar;
 mod tests;
 mod tree;
 mod types;
-mod unsupported;
 mod write;
 mod yaml;
 
@@ -107,7 +105,6 @@ pub fn load(sources: &[Source<'_>], options: Options<'_>) -> Result<Document, Di
         types::complete(&mut root);
         whole = merge::files(whole, root);
     }
-    unsupported::check(&whole)?;
     Ok(Document {
         root: whole,
         unset: interpolation.unset,

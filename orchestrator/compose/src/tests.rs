@@ -324,13 +324,11 @@ services:
 }
 
 #[test]
-fn encrypted_network_is_refused_unless_a_later_file_resets_the_option() {
+fn encrypted_option_of_a_network_is_kept_unless_a_later_file_resets_it() {
     let text = "networks:\n  etcd:\n    driver_opts:\n      encrypted: 'true'\n";
-    let error = error(text);
-    let words = "web.yml:4:7: networks.etcd.driver_opts.encrypted: the cluster's tunnel has no";
-    assert!(error.starts_with(words), "{error}");
+    assert!(yaml(&[text]).contains("encrypted: \"true\""));
     let over = "networks: {etcd: {driver_opts: !reset {}}}";
-    assert!(read(&[text, over]).is_ok());
+    assert!(!yaml(&[text, over]).contains("encrypted"));
 }
 
 #[test]

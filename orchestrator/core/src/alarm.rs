@@ -16,5 +16,13 @@ impl Alarm {
     }
 }
 
+/// Whether the time alone may begin something: a scheduled run, or a rebalancing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Clockwork {
+    Runs,
+    /// For plans, which look hours ahead, and show only what follows from one change.
+    Stands,
+}
+
 /// When each service must be looked at again.
 pub(crate) type Alarms = Marks<Timestamp>;

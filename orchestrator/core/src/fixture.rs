@@ -1,6 +1,8 @@
 //! A small cluster for unit tests: the store, a clock that stands still, and nodes that do what
 //! the test says.
 
+pub(crate) mod encryption;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::objects::network::IpamConfig;
 use crate::objects::node::{Availability, NodeDescription, NodeState, Role};
 use crate::objects::service::{EndpointSpec, ServiceMode};
 use crate::objects::task::{ContainerSpec, NetworkAttachmentConfig, TaskSpec, TaskStatus};
-use crate::objects::{ClusterSpec, NetworkSpec, NodeSpec, Service, ServiceSpec, Task};
+use crate::objects::{ClusterSpec, Level, NetworkSpec, NodeSpec, Service, ServiceSpec, Task};
 use crate::reconcile;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -63,6 +65,20 @@ impl Bench {
             bench.write(admit).unwrap();
         }
         bench
+    }
+
+    /// Lets all nodes report today's orchd, so that the cluster has its level.
+    pub(crate) fn upgraded(mut self) -> Self {
+        for node in self.state.nodes().cloned().collect::<Vec<_>>() {
+            let report = NodeDescription {
+                level: Level::CURRENT,
+                ..node.description.clone().unwrap()
+            };
+            self.write(|tx| control::report_host(tx, &node.id, report))
+                .unwrap();
+        }
+        self.step();
+        self
     }
 
     pub(crate) fn node(&self, index: usize) -> NodeId {
@@ -292,6 +308,13 @@ pub(crate) fn service_spec(name: &str, replicas: u64) -> ServiceSpec {
     }
 }
 
+pub(crate) fn with_labels(mut spec: ServiceSpec, labels: &[(&str, &str)]) -> ServiceSpec {
+    for (key, value) in labels {
+        spec.labels.insert((*key).to_owned(), (*value).to_owned());
+    }
+    spec
+}
+
 pub(crate) fn on_network(mut spec: ServiceSpec, network: &NetworkId) -> ServiceSpec {
     spec.task.networks.push(NetworkAttachmentConfig {
         target: network.clone(),
@@ -326,5 +349,6 @@ pub(crate) fn network_spec(name: &str, subnet: Option<&str>) -> NetworkSpec {
         ipv6: false,
         ipam: subnet.map(config).into_iter().collect(),
         mtu: None,
+        encrypted: None,
     }
 }

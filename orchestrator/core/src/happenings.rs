@@ -1,6 +1,9 @@
 //! Random events in a cluster, for property tests: requests of users, reports and failures of
 //! nodes.
 
+mod encryption;
+mod options;
+
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -21,6 +24,8 @@ use crate::objects::task::TaskStatus;
 use crate::task_state::TaskState;
 
 const NODES: u8 = 3;
+/// A network with enough addresses, which some services have besides a small one.
+const SECOND: &str = "second";
 /// Networks that run out of addresses: of IPv4, of IPv6, of both in two ranges each.
 const SMALL: [(&str, &[&str]); 3] = [
     ("tiny", &["10.0.10.0/28"]),
@@ -59,6 +64,8 @@ pub(crate) enum Happening {
         start_first: bool,
         /// On one of the small networks, instead of ingress.
         own_network: Option<usize>,
+        /// If it is on a small network, then also on [`SECOND`].
+        has_second_network: bool,
         /// Also with a name that other services and containers have.
         is_shared: bool,
         /// A port that it publishes.
@@ -108,6 +115,8 @@ pub(crate) enum Happening {
     Network {
         number: usize,
     },
+    Encryption(encryption::Event),
+    Options(options::Event),
     Pass {
         millis: u64,
     },
@@ -121,12 +130,15 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
             0..4_u64,
             0..MODES.len(),
             any::<bool>(),
-            prop::option::of(0..SMALL.len()),
+            (prop::option::of(0..SMALL.len()), any::<bool>()),
             any::<bool>(),
             prop::option::of(80..83_u16),
             0..NEEDS.len(),
-        ).prop_map(|(replicas, mode, start_first, own_network, is_shared, port, need)| {
-            H::Create { replicas, mode, start_first, own_network, is_shared, port, need }
+        ).prop_map(|(replicas, mode, start_first, networks, is_shared, port, need)| {
+            let (own_network, has_second_network) = networks;
+            H::Create {
+                replicas, mode, start_first, own_network, has_second_network, is_shared, port, need
+            }
         }),
         2 => (any_index(), 0..6_u64).prop_map(|(service, replicas)| H::Scale { service, replicas }),
         2 => any_index().prop_map(|service| H::Force { service }),
@@ -141,6 +153,8 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
             |(node, network, of_swarm)| H::Container { node, network, of_swarm }
         ),
         1 => (0..2_usize).prop_map(|number| H::Network { number }),
+        5 => encryption::event().prop_map(H::Encryption),
+        9 => options::event().prop_map(H::Options),
         4 => (0..8_000_u64).prop_map(|millis| H::Pass { millis }),
     ]
 }
@@ -241,6 +255,8 @@ pub(crate) fn happen(bench: &mut Bench, happening: &Happening) {
             of_swarm,
         } => toggle_container(bench, node, SMALL[network].0, of_swarm),
         H::Network { number } => toggle_network(bench, &format!("extra{number}")),
+        H::Encryption(event) => encryption::happen(bench, event),
+        H::Options(event) => options::happen(bench, event),
         H::Pass { millis } => bench.now = bench.now + Duration::from_millis(millis),
     }
 }
@@ -292,6 +308,8 @@ fn ask(bench: &mut Bench, happening: &Happening) {
         | H::PacketSize { .. }
         | H::Container { .. }
         | H::Network { .. }
+        | H::Encryption(_)
+        | H::Options(_)
         | H::Pass { .. } => {}
     }
 }
@@ -302,6 +320,7 @@ fn create(bench: &mut Bench, happening: &Happening) {
         mode,
         start_first,
         own_network,
+        has_second_network,
         is_shared,
         port,
         need,
@@ -325,6 +344,9 @@ fn create(bench: &mut Bench, happening: &Happening) {
         spec = on_network(spec, &id);
         if is_shared {
             spec.task.networks[0].aliases.push(SHARED.to_owned());
+        }
+        if has_second_network {
+            spec = on_network(spec, &bench.state.network_by_name(SECOND).unwrap().id);
         }
     }
     spec.endpoint.ports.extend(port.map(published));
@@ -419,16 +441,20 @@ fn disturb(bench: &mut Bench, happening: &Happening) {
         | H::Report { .. }
         | H::Container { .. }
         | H::Network { .. }
+        | H::Encryption(_)
+        | H::Options(_)
         | H::Pass { .. } => {}
     }
 }
 
 pub(crate) fn bench() -> Bench {
-    let mut bench = Bench::with_nodes(NODES);
+    let mut bench = Bench::with_nodes(NODES).upgraded();
     for (name, subnets) in SMALL {
         let mut spec = dual_stack_spec(name, subnets);
         spec.ipv6 = subnets.iter().any(|subnet| subnet.contains(':'));
         bench.write(|tx| control::create_network(tx, spec)).unwrap();
     }
+    bench.network(SECOND, Some("10.0.40.0/24"));
+    bench.report_tested_tunnels();
     bench
 }

@@ -16,7 +16,9 @@ pub mod elements;
 mod fixture;
 #[cfg(test)]
 mod happenings;
+pub mod health;
 pub mod ids;
+pub mod key_change;
 pub mod lead;
 pub mod level;
 mod marks;
@@ -27,6 +29,7 @@ pub mod plan;
 pub mod planted;
 #[cfg(test)]
 mod properties;
+pub mod reach;
 pub mod reconcile;
 mod references;
 pub mod refusal;

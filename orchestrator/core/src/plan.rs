@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alarm::Clockwork;
 use crate::consensus::Group;
 use crate::control::{self, Command, ControlError};
 use crate::dispatch::TaskReport;
@@ -34,6 +35,8 @@ pub enum Plan {
     Lose(NodeId),
     /// A service gets another spec.
     Update(ServiceId, Box<ServiceSpec>),
+    /// These services are rebalanced; all that can be if there are none.
+    Rebalance(Vec<ServiceId>),
 }
 
 /// How a slot of a service would change.
@@ -64,7 +67,7 @@ pub fn foresee(state: &State, now: Timestamp, plan: Plan) -> Result<Vec<Step>, C
     write(&mut after, now, &mut entropy, |tx| begin(tx, plan))?;
     let (mut moment, end) = (now, now + HORIZON);
     for _ in 0..MAX_STEPS {
-        let outcome = reconcile::step(&after, moment, &mut entropy);
+        let outcome = reconcile::step_with(&after, moment, Clockwork::Stands, &mut entropy);
         let decided = apply(&mut after, outcome.changes)?;
         let obeyed = write(&mut after, moment, &mut entropy, |tx| {
             simulate_nodes(tx);
@@ -118,6 +121,11 @@ fn begin(tx: &mut Tx<'_>, plan: Plan) -> Result<(), ControlError> {
             node.status.state = NodeState::Down;
             tx.put(node);
         }
+        Plan::Rebalance(ids) => drop(control::run(
+            tx,
+            Command::Rebalance(ids),
+            &Group::default(),
+        )?),
         Plan::Update(id, spec) => {
             let service = tx.service(&id);
             let service = service.ok_or_else(|| ControlError::not_found("service", &id))?;

@@ -36,11 +36,15 @@ pub enum Fault {
     /// Raft's hard state is written to the disk first, and the entries to which it refers
     /// afterwards.
     TearBatch,
+    /// A leader whose clock is behind deals with scheduled times again.
+    RepeatRun,
+    /// Rebalancing moves a task also if that only swaps a difference of one.
+    MoveBackAndForth,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -56,6 +60,8 @@ impl Fault {
         Self::LeadOn,
         Self::OverlookChange,
         Self::TearBatch,
+        Self::RepeatRun,
+        Self::MoveBackAndForth,
     ];
 }
 

@@ -1,6 +1,7 @@
 //! Property tests of whole passes, with random events.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use proptest::prelude::*;
 
@@ -9,6 +10,7 @@ use crate::happenings::{bench, happen, happening};
 use crate::ids::{NetworkId, ServiceId};
 use crate::level::Level;
 use crate::network::Family;
+use crate::objects::Task;
 use crate::reconcile::{self, Reconciler};
 use crate::store::{self, Change, Entropy, Object, State};
 use crate::task_state::{Actor, TaskState, may_move};
@@ -98,11 +100,31 @@ fn check_slots(bench: &Bench) {
         };
         let first = slots.insert((service.id.clone(), task.slot()));
         let start_first = service.spec.name.ends_with("true");
+        // After a move that was given up, both tasks stay until one of them serves.
+        let is_moved = service.balance.is_some() && {
+            let in_slot = |t: &&Arc<Task>| t.is_wanted() && t.slot() == task.slot();
+            state.tasks_of(Some(&service.id)).filter(in_slot).count() == 2
+        };
         assert!(
-            first || start_first || leaves_later(&service.id, task.slot()),
+            first || start_first || is_moved || leaves_later(&service.id, task.slot()),
             "slot {:?} is wanted twice",
             task.slot()
         );
+    }
+}
+
+/// Runs the one further pass that is allowed: if the scheduler has found every node at a service's
+/// maximum of tasks, only the next pass stops the old task of the slot to make room.
+fn make_room(bench: &mut Bench) {
+    let state = &bench.state;
+    let needs_room = state.tasks().any(|new| {
+        let mut others = state.tasks_of(new.service());
+        new.status.state == TaskState::Pending
+            && new.spec.placement.max_replicas > 0
+            && others.any(|old| old.slot() == new.slot() && old.is_serving())
+    });
+    if needs_room {
+        bench.step();
     }
 }
 
@@ -124,6 +146,7 @@ proptest! {
             check_families(&bench.state);
             check_slots(&bench);
             check_index(&bench.state);
+            make_room(&mut bench);
             let again = reconcile::step(&bench.state, bench.now, &mut bench.entropy);
             prop_assert_eq!(again.changes, vec![], "a second pass decides something");
             prop_assert!(again.wake_at.is_none_or(|at| at > bench.now));
@@ -150,6 +173,7 @@ proptest! {
                 partial.apply(partial.version() + 1, decided).unwrap();
             }
             prop_assert_eq!(&partial, &bench.state);
+            make_room(&mut bench);
         }
     }
 

@@ -16,7 +16,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::alarm::Alarms;
+use crate::alarm::{Alarms, Clockwork};
 use crate::difference::Listed as _;
 use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
@@ -39,7 +39,17 @@ pub struct Outcome {
 
 /// Decides what follows from the whole state at the moment `now`.
 pub fn step(state: &State, now: Timestamp, entropy: &mut Entropy) -> Outcome {
-    let pass = Pass::run(state, &Scope::All, now, entropy);
+    step_with(state, now, Clockwork::Runs, entropy)
+}
+
+/// [`step`], with or without what the time alone begins.
+pub(crate) fn step_with(
+    state: &State,
+    now: Timestamp,
+    clockwork: Clockwork,
+    entropy: &mut Entropy,
+) -> Outcome {
+    let pass = Pass::run(state, &Scope::All, (now, clockwork), entropy);
     Outcome {
         changes: pass.changes,
         wake_at: pass.alarms.lowest().copied(),
@@ -56,10 +66,15 @@ struct Pass {
 }
 
 impl Pass {
-    fn run(state: &State, scope: &Scope, now: Timestamp, entropy: &mut Entropy) -> Self {
+    fn run(
+        state: &State,
+        scope: &Scope,
+        (now, clockwork): (Timestamp, Clockwork),
+        entropy: &mut Entropy,
+    ) -> Self {
         let mut tx = Tx::new(state, now, entropy);
         let mut alarms = Alarms::default();
-        orchestrate::run(&mut tx, scope, &mut alarms);
+        orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
         let refused = allocate::run(&mut tx, scope);
         allocate::retire(&mut tx, scope, &mut alarms);
         schedule::run(&mut tx, scope);
@@ -120,7 +135,7 @@ impl Reconciler {
         let first = entropy.clone();
         let mut scope = self.scope(state, now);
         loop {
-            let pass = Pass::run(state, &scope, now, entropy);
+            let pass = Pass::run(state, &scope, (now, Clockwork::Runs), entropy);
             let wider = self.scope(&pass.after, now);
             let (Scope::Only(known), Scope::Only(more)) = (&mut scope, wider) else {
                 return (scope, pass);
@@ -182,7 +197,11 @@ fn concerns_all(before: &State, state: &State) -> bool {
         (is_ingress || is_replaced) && !change.is_alike(|a, b| a.same_for_nodes(b))
     });
     let mut nodes = state.changed_nodes(before);
-    before.cluster() != state.cluster() || nodes.next().is_some() || has_other_networks
+    let has_add_on = |state: &State| state.cron_add_on().is_some();
+    has_add_on(before) != has_add_on(state)
+        || before.cluster() != state.cluster()
+        || nodes.next().is_some()
+        || has_other_networks
 }
 
 /// The services with a retired address that a changed task has or had, or whose network is gone.

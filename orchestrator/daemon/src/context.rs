@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use orchd_link::call_back::CallBack;
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::Driver;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 
 use super::host::Host;
-use super::supervision::Failure;
+use super::supervision::FailureReport;
 
 /// What every member is started with.
 #[derive(Clone)]
@@ -17,5 +18,6 @@ pub(super) struct Context {
     pub options: Arc<Options>,
     pub driver: Driver,
     pub plane: watch::Sender<Option<NetPlane>>,
-    pub failures: mpsc::Sender<Failure>,
+    pub call_backs: broadcast::Sender<CallBack>,
+    pub failures: mpsc::Sender<FailureReport>,
 }

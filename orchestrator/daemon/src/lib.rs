@@ -33,14 +33,16 @@ use orch_core::objects::node::{Availability, Role};
 use orch_core::objects::{ClusterSpec, Network};
 use orchd_cluster::manager::WriteError;
 use orchd_cluster::rpc::control::Control;
+use orchd_link::call_back::CallBack;
 use orchd_link::{ClockOffset, RpcError};
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::{Driver, Port};
 use orchd_trust::pki::PkiError;
+use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::token::TokenError;
 use orchd_trust::seal::{SealError, UnlockKey};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use addresses::WantedAddresses;
@@ -52,6 +54,9 @@ use lifecycle::Owner;
 pub use state_dir::StateDir;
 
 use crate::backup::Backup;
+
+/// Requests for calls back that may wait for the API. A manager has 1,000 clients at most.
+const CALL_BACKS: usize = 1024;
 
 /// This host's relation to a cluster.
 #[derive(Debug, Clone)]
@@ -85,6 +90,8 @@ pub struct Member {
     pub fault: Option<String>,
     /// How far a manager's clock is from this host's, once that is known.
     pub clock: Option<watch::Receiver<Option<ClockOffset>>>,
+    /// Its current certificate.
+    pub credentials: Option<watch::Receiver<Arc<Credentials>>>,
 }
 
 /// `swarm init`.
@@ -281,6 +288,7 @@ pub struct Daemon {
     networks: watch::Receiver<Arc<Vec<Arc<Network>>>>,
     plane: watch::Receiver<Option<NetPlane>>,
     driver: Driver,
+    call_backs: broadcast::Sender<CallBack>,
 }
 
 #[cfg(feature = "fixtures")]
@@ -294,6 +302,7 @@ impl Daemon {
             networks: watch::channel(Arc::default()).1,
             plane: watch::channel(None).1,
             driver: Driver::default(),
+            call_backs: broadcast::Sender::new(1),
         }
     }
 }
@@ -313,6 +322,7 @@ impl Daemon {
         let (networks_tx, networks) = watch::channel(Arc::default());
         let (plane_tx, plane) = watch::channel(None);
         let (failures, failed) = mpsc::channel(8);
+        let call_backs = broadcast::Sender::new(CALL_BACKS);
         let host = ThisHost {
             options: Arc::clone(&options),
             plane: plane.clone(),
@@ -322,6 +332,7 @@ impl Daemon {
             options: Arc::clone(&options),
             driver: driver.clone(),
             plane: plane_tx,
+            call_backs: call_backs.clone(),
             failures,
         };
         let owner = Owner::new(context, state_dir, membership_tx, networks_tx);
@@ -334,6 +345,7 @@ impl Daemon {
                 networks,
                 plane,
                 driver,
+                call_backs,
             },
             lifecycle,
         )
@@ -368,6 +380,11 @@ impl Daemon {
     /// This host's data plane, while it is a member whose agent runs.
     pub fn plane(&self) -> Option<NetPlane> {
         self.plane.borrow().clone()
+    }
+
+    /// The managers' requests for connections to this host, from now on.
+    pub fn call_backs(&self) -> broadcast::Receiver<CallBack> {
+        self.call_backs.subscribe()
     }
 
     /// Makes this host the first manager of a new cluster.

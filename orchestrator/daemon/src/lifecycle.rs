@@ -27,7 +27,7 @@ use super::context::Context;
 use super::join::Joining;
 use super::member::{NodeEvent, Running};
 use super::state_dir::{StateDir, StoredMembership};
-use super::supervision::Failure;
+use super::supervision::{Failure, FailureReport};
 use super::{Command, JoinRequest, LifecycleError, Member, Membership};
 
 /// Pause before a member that failed is started again.
@@ -49,7 +49,7 @@ impl Lifecycle {
     pub(super) fn spawn(
         owner: Owner,
         commands: mpsc::Receiver<Command>,
-        failed: mpsc::Receiver<Failure>,
+        failed: mpsc::Receiver<FailureReport>,
         shutdown: CancellationToken,
     ) -> Self {
         let stop = CancellationToken::new();
@@ -113,7 +113,7 @@ impl Owner {
     async fn run(
         mut self,
         mut commands: mpsc::Receiver<Command>,
-        mut failures: mpsc::Receiver<Failure>,
+        mut failures: mpsc::Receiver<FailureReport>,
         stop: CancellationToken,
     ) {
         let changes = set_address::changes();
@@ -135,7 +135,7 @@ impl Owner {
                     },
                     None => break,
                 },
-                Some(failure) = failures.recv() => self.recover(failure).await,
+                Some(report) = failures.recv() => self.recover_if_current(report).await,
                 news = news(&mut self.running) => self.hear(news).await,
                 () = until(self.retry_at) => tokio::select! {
                     () = self.try_again() => {}
@@ -166,6 +166,12 @@ impl Owner {
         };
         if !answered {
             tracing::debug!("the caller did not wait for the answer");
+        }
+    }
+
+    async fn recover_if_current(&mut self, report: FailureReport) {
+        if let Some(failure) = report.current() {
+            self.recover(failure).await;
         }
     }
 
@@ -322,10 +328,11 @@ impl Owner {
                 self.publish(Membership::Error(reason));
             }
             NodeEvent::Fault(Some(Fault::Copy(reason))) => {
+                // First, because the member may need some seconds to stop.
+                self.give_up(reason);
                 if let Some((running, _)) = self.running.take() {
                     running.stop().await;
                 }
-                self.give_up(reason);
             }
             NodeEvent::Fault(_) => self.publish_member(),
             NodeEvent::Uncertified(reason) => {
@@ -364,6 +371,7 @@ impl Owner {
                 manager: running.control().cloned(),
                 fault: self.misplaced.clone().or_else(|| self.uncertified.clone()),
                 clock: running.clock(),
+                credentials: running.credentials(),
             })));
         }
     }

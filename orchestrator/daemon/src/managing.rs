@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use super::context::Context;
 use super::state_dir::{StateDir, StoredMembership};
-use super::supervision::{Failure, end, report, supervise};
+use super::supervision::{Failure, FailureReport, end, report, supervise};
 use super::{LifecycleError, autolock};
 
 /// A running manager. Dropping it does not stop it: [`Managing::stop`] does.
@@ -36,7 +36,7 @@ pub(super) struct Managing {
     pub since: u64,
     stop: CancellationToken,
     tasks: TaskTracker,
-    failures: mpsc::Sender<Failure>,
+    failures: mpsc::Sender<FailureReport>,
 }
 
 fn failed(what: &str, error: impl std::fmt::Display) -> LifecycleError {
@@ -115,7 +115,7 @@ impl Managing {
         let tick = context.options.tick;
         let (raft, member) = Raft::start(storage, carrier, tick, stop.clone())
             .map_err(|e| failed("cannot start raft", e))?;
-        let failed_raft = failures.clone();
+        let (failed_raft, stops_raft) = (failures.clone(), stop.clone());
         tasks.spawn(async move {
             let (reason, log_is_useless) = match member.await {
                 Ok(Ok(())) => return,
@@ -126,7 +126,7 @@ impl Managing {
                 reason,
                 log_is_useless,
             };
-            report(&failed_raft, failure).await;
+            report(&failed_raft, failure, stops_raft).await;
         });
         let hosts = through(context.plane.subscribe());
         let (handle, leader) = manager::spawn(raft, addresses, hosts, stop.clone());

@@ -221,7 +221,6 @@ impl Running {
         credentials: watch::Sender<Arc<Credentials>>,
     ) -> Result<(), LifecycleError> {
         let seal = dir.seal()?;
-        let options = Arc::clone(&self.context.options);
         let data_path = membership.addresses.data_path;
         let (host, trusting) = (Arc::clone(&self.context.host), credentials.subscribe());
         let config = LinkConfig {
@@ -229,7 +228,7 @@ impl Running {
             address: membership.addresses.advertise,
             managers: membership.managers_to_ask(),
             local: self.local.subscribe(),
-            tick: options.tick,
+            tick: self.context.options.tick,
             describe: move || {
                 let (host, trusting) = (Arc::clone(&host), trusting.clone());
                 async move {
@@ -252,6 +251,7 @@ impl Running {
             uncertified: fault_of_certificate.subscribe(),
             clock: link.clock,
         });
+        let certificates = credentials.subscribe();
         let renewer = Renewer {
             client: client.clone(),
             credentials,
@@ -273,15 +273,15 @@ impl Running {
             data_path_port: membership.data_path_port,
             link: node,
             client,
-            options,
+            options: Arc::clone(&self.context.options),
             driver: self.context.driver.clone(),
             plane: self.context.plane.clone(),
+            call_backs: self.context.call_backs.clone(),
             seal: seal.clone(),
+            credentials: certificates,
         };
-        self.supervise(
-            "the agent",
-            self.context.host.run_agent(agent, self.stop.clone()),
-        );
+        let running = self.context.host.run_agent(agent, self.stop.clone());
+        self.supervise("the agent", running);
         Ok(())
     }
 
@@ -303,6 +303,11 @@ impl Running {
     /// How far a manager's clock is from this host's.
     pub fn clock(&self) -> Option<watch::Receiver<Option<ClockOffset>>> {
         self.node.as_ref().map(|node| node.clock.clone())
+    }
+
+    /// The node's current certificate.
+    pub fn credentials(&self) -> Option<watch::Receiver<Arc<Credentials>>> {
+        self.node.as_ref().map(|node| node.credentials.clone())
     }
 
     /// Calls to the managers.

@@ -1,7 +1,7 @@
 //! Checks what a host needs to be a node. `doctor` shows the same texts as the refusals of `swarm
 //! init` and `swarm join`.
 
-use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -9,6 +9,7 @@ use orch_dataplane::{Check, Firewall, Prober, Purpose, Reached};
 use orchd_link::ClockOffset;
 use orchd_node::agent;
 use orchd_node::engine::Engine;
+use orchd_node::netplane::{NetPlane, NetPlaneError, probe};
 use orchd_node::options::Options;
 use orchd_trust::seal::SealError;
 
@@ -135,17 +136,62 @@ pub fn membership(membership: &Membership) -> Option<Check> {
 ///
 /// When no test packets can be sent.
 pub async fn tunnels(prober: Prober, port: u16) -> Result<Vec<Check>, LifecycleError> {
-    let cannot = |e: String| LifecycleError::Failed(format!("the tunnels cannot be tried: {e}"));
-    let nonce = rand::random();
-    let reached = tokio::task::spawn_blocking(move || prober.run(nonce))
+    let reached = probe(move |nonce| prober.run(nonce))
         .await
-        .map_err(|e| cannot(e.to_string()))?
-        .map_err(|e| cannot(e.to_string()))?;
-    let check = |(peer, reached)| tunnel(peer, reached, port);
+        .map_err(untried)?;
+    let check = |(peer, reached)| tunnel(format!("tunnel to {peer}"), reached, port);
     Ok(reached.into_iter().map(check).collect())
 }
 
-fn tunnel(peer: IpAddr, reached: Reached, port: u16) -> Check {
+fn untried(error: NetPlaneError) -> LifecycleError {
+    LifecycleError::Failed(format!("the tunnels cannot be tried: {error}"))
+}
+
+/// Whether this host encrypts, and whether that reaches the other hosts. No checks while no network
+/// needs it. `port` is this host's UDP port for it.
+///
+/// # Errors
+///
+/// When no test packets can be sent.
+pub async fn encrypted_tunnels(plane: &NetPlane, port: u16) -> Result<Vec<Check>, LifecycleError> {
+    let state = Arc::clone(&plane.encrypted_tunnel().borrow());
+    let found = match (&state.fault, state.implementation) {
+        (Some(fault), _) => Err(fault.clone()),
+        (None, Some(implementation)) => Ok(format!("by {implementation}, on UDP port {port}")),
+        (None, None) => return Ok(Vec::new()),
+    };
+    let fix = "remove the cause: orchd then continues by itself. A kernel with WireGuard needs \
+               neither /dev/net/tun nor the program orchd-wireguard";
+    let mut checks = vec![Check::new("encryption", found, fix)];
+    let prober = plane.look(|plane| Ok(plane.encrypted_prober(None))).await;
+    let Some(prober) = prober.map_err(untried)?.filter(|_| state.fault.is_none()) else {
+        return Ok(checks);
+    };
+    let knocker = prober.clone();
+    let tested = tokio::try_join!(
+        probe(move |nonce| prober.run(nonce)),
+        probe(move |_| knocker.closed())
+    );
+    let (reached, closed) = tested.map_err(untried)?;
+    for (peer, reached) in reached {
+        let name = format!("encrypted tunnel to {peer}");
+        if !closed.contains(&peer) {
+            checks.push(tunnel(name, reached, port));
+            continue;
+        }
+        let port = state.published.get(&peer).map_or(port, |keys| keys.port);
+        let rule = Firewall::of_host().allow_udp(port);
+        let fix = format!("see whether that host runs, and open the port there: {rule}");
+        checks.push(Check::new(
+            name,
+            Err(format!("its UDP port {port} is closed")),
+            &fix,
+        ));
+    }
+    Ok(checks)
+}
+
+fn tunnel(name: String, reached: Reached, port: u16) -> Check {
     let (found, fix) = match reached {
         Reached::Whole(size) => (
             Ok(format!("packets of up to {size} bytes come back")),
@@ -182,7 +228,7 @@ fn tunnel(peer: IpAddr, reached: Reached, port: u16) -> Check {
             ),
         ),
     };
-    Check::new(format!("tunnel to {peer}"), found, &fix)
+    Check::new(name, found, &fix)
 }
 
 /// Whether the manager's clock and this host's are close enough for certificates and tokens.

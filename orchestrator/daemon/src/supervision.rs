@@ -34,6 +34,26 @@ impl Failure {
     }
 }
 
+/// A failure on its way to the owner of the membership, which may be busy with a command.
+#[derive(Debug)]
+pub(super) struct FailureReport {
+    failure: Failure,
+    /// Stops the part that has failed.
+    stop: CancellationToken,
+}
+
+impl FailureReport {
+    /// The failure, unless the failed part has been stopped since: its successor must not be
+    /// stopped for it. A useless log always counts, because the successor would use that log too.
+    pub fn current(self) -> Option<Failure> {
+        let is_about_the_log = match &self.failure {
+            Failure::Managing { log_is_useless, .. } => *log_is_useless,
+            Failure::Restart(_) => false,
+        };
+        (is_about_the_log || !self.stop.is_cancelled()).then_some(self.failure)
+    }
+}
+
 /// Waits for tasks whose stop was requested.
 pub(super) async fn end(tasks: &TaskTracker) {
     tasks.close();
@@ -50,7 +70,7 @@ pub(super) async fn end(tasks: &TaskTracker) {
 pub(super) fn supervise(
     tasks: &TaskTracker,
     stop: &CancellationToken,
-    failures: mpsc::Sender<Failure>,
+    failures: mpsc::Sender<FailureReport>,
     (name, failure): (&'static str, fn(String) -> Failure),
     task: impl Future<Output = anyhow::Result<()>> + Send + 'static,
 ) {
@@ -62,13 +82,22 @@ pub(super) fn supervise(
                 Ok(()) => format!("{name} ended"),
                 Err(error) => format!("{name} failed: {error:#}"),
             };
-            report(&failures, failure(reason)).await;
+            report(&failures, failure(reason), stop).await;
         }
     });
 }
 
-pub(super) async fn report(failures: &mpsc::Sender<Failure>, failure: Failure) {
-    if failures.send(failure).await.is_err() {
+/// Reports a failure. `stop` is the token of the failed part.
+pub(super) async fn report(
+    failures: &mpsc::Sender<FailureReport>,
+    failure: Failure,
+    stop: CancellationToken,
+) {
+    if failures
+        .send(FailureReport { failure, stop })
+        .await
+        .is_err()
+    {
         tracing::debug!("a failure while orchd stops");
     }
 }

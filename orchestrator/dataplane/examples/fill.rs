@@ -13,7 +13,10 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use orch_core::ids::NetworkId;
 use orch_core::network::{Backend, DesiredNetwork, Frontend, OverlayNetwork, Pool, Subnet, Vni};
-use orch_dataplane::{Attachment, Config, DataPlane, TableSizes, VXLAN_PORT};
+use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
+use orch_dataplane::{
+    Attachment, Config, DataPlane, ENCRYPTION_PORT, EncryptionConfig, TableSizes, VXLAN_PORT,
+};
 
 const VNI: Vni = Vni(4096);
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 64, 0, 1);
@@ -43,6 +46,13 @@ async fn build(node: IpAddr, services: u32) -> Result<DataPlane, Box<dyn Error>>
         vxlan_port: VXLAN_PORT,
         bpf_dir: "/sys/fs/bpf/orch".into(),
         table_sizes: TableSizes::default(),
+        // No network is encrypted, so none of this is used.
+        encryption: EncryptionConfig {
+            port: ENCRYPTION_PORT,
+            keys: OwnKeys::settled(PrivateKey::new([0; 32])),
+            program: "orchd-wireguard".into(),
+            run_dir: "/run".into(),
+        },
     };
     let mut plane = DataPlane::open(config).await?;
     plane.apply(&desired(node, services)?).await?;
@@ -69,6 +79,7 @@ fn desired(node: IpAddr, services: u32) -> Result<DesiredNetwork, Box<dyn Error>
             gateway: GATEWAY.into(),
         }],
         internal: false,
+        encryption: Default::default(),
     };
     let backend = Backend {
         vni: VNI,

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use orch_ebpf_common::flow::{FLOW_ENTRIES, FRAGMENT_ENTRIES, OPENING_ENTRIES};
 use orch_ebpf_common::service::AFFINITY_ENTRIES;
 
+use crate::wireguard::OwnKeys;
+
 /// The settings of a data plane.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -17,6 +19,21 @@ pub struct Config {
     pub bpf_dir: PathBuf,
     /// Sizes of the tables.
     pub table_sizes: TableSizes,
+    /// The encrypted tunnel. It exists only while a network needs it.
+    pub encryption: EncryptionConfig,
+}
+
+/// The settings of a host's encrypted tunnel.
+#[derive(Debug, Clone)]
+pub struct EncryptionConfig {
+    /// Its UDP port.
+    pub port: u16,
+    /// The host's keys at the start.
+    pub keys: OwnKeys,
+    /// The program `orchd-wireguard`, for kernels without WireGuard.
+    pub program: PathBuf,
+    /// The folder for that program's sockets.
+    pub run_dir: PathBuf,
 }
 
 /// Numbers of entries in the tables that the programs fill. Their memory is allocated at the start;

@@ -86,6 +86,9 @@ pub enum Error {
     /// The node's address is not an address of this host.
     #[error("no device of this host has the node's address {0}: join with one that it has")]
     NoNodeAddress(IpAddr),
+    /// An action that failed a moment ago was not tried again; this is the message of its error.
+    #[error("{0}")]
+    Repeated(String),
     /// An attachment is not acceptable.
     #[error("cannot attach endpoint {endpoint}: {reason}")]
     Attachment {

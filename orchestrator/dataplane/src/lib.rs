@@ -12,6 +12,7 @@
 //! | `maps` | the desired state as content of BPF maps, and how maps get it: pure, except for `pins`, `migrate` and the maps themselves |
 //! | `programs` | the BPF programs in the kernel, and how they stay attached |
 //! | `devices`, `netlink` | the host's devices, addresses and ports, and their purposes; messages to and from the kernel |
+//! | [`wireguard`] | the devices that encrypt packets between hosts, and their keys |
 //! | `diagnose` | what a host lacks, what the maps hold, what happened to packets, and what would happen to one |
 //! | `lost`, `sockets` | ends connections whose other end was on a host that is lost |
 //! | `datagrams` | leads UDP sockets to ports that were published after they had connected |
@@ -31,25 +32,29 @@ mod programs;
 mod sandbox;
 mod sockets;
 mod system;
+pub mod wireguard;
 
 pub use attachment::Attachment;
-pub use config::{Config, TableSizes};
+pub use config::{Config, EncryptionConfig, TableSizes};
 pub use devices::host_ranges::host_ranges;
 pub use devices::underlay::packet_bytes;
 pub use diagnose::doctor::{Check, Firewall, Purpose, Severity, doctor, verify_ahead};
 pub use diagnose::events::{FlowDecision, FlowEvent, FlowEvents};
 pub use diagnose::flows::{FlowEntry, FlowExit, FlowOrigin, FlowState, FlowTables};
 pub use diagnose::inspect::{Difference, Inspection, MapContent};
-pub use diagnose::probe::{Prober, Reached, answers_ping};
+pub use diagnose::probe::{EncryptedProber, Prober, Reached, answers_ping};
 pub use diagnose::shown::protocol_name;
 pub use diagnose::trace;
 pub use error::Error;
 pub use maps::shares::FlowShares;
 pub use netlink::Changes;
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
-pub use plane::{DataPlane, NameServer, Trial};
+pub use plane::{DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
 pub use sandbox::Namespace;
 pub use sockets::socket_address;
 
 /// UDP port of the tunnels of a cluster that has no other one; the same as Docker's.
 pub const VXLAN_PORT: u16 = 4789;
+/// UDP port of the encrypted tunnel unless a host has another one. It has the number of the
+/// managers' TCP port, and lies outside the range from which sockets get their ports.
+pub const ENCRYPTION_PORT: u16 = 2377;

@@ -1,5 +1,6 @@
 //! The data plane of one host, with the calls for its owner.
 
+mod encryption;
 mod endpoints;
 mod host;
 mod lost;
@@ -24,7 +25,7 @@ use crate::datagrams;
 use crate::devices::outside::{self, Outside};
 use crate::devices::{self, SparePair};
 use crate::diagnose::inspect::Inspection;
-use crate::diagnose::probe::Prober;
+use crate::diagnose::probe::{ASKER, Prober};
 use crate::maps::Maps;
 use crate::maps::diff::repairs;
 use crate::maps::pins::Pins;
@@ -34,9 +35,13 @@ use crate::netlink::{Changes, Netlink};
 use crate::programs::links::Links;
 use crate::programs::{Programs, realtime};
 use crate::sandbox::{Cookies, Namespace};
+use encryption::Encryption;
+use endpoints::Sizes;
 use host::HostState;
 
+pub use encryption::EncryptedTunnel;
 pub use name_server::NameServer;
+pub use readings::TableFill;
 pub use trial::Trial;
 
 /// The data plane of the network namespace in which it was opened.
@@ -54,6 +59,9 @@ pub struct DataPlane {
     programs: Programs,
     maps: Maps,
     host: HostState,
+    encryption: Encryption,
+    /// Whether the programs of an earlier daemon took a network for encrypted.
+    encrypted_before: bool,
     /// The current content of the maps.
     held: Tables,
     /// This host's configuration, as the programs have it; `None` before the first one.
@@ -78,8 +86,8 @@ pub struct DataPlane {
     arriving: BTreeSet<String>,
     /// Ids of endpoints whose containers may forward packets.
     routers: BTreeSet<String>,
-    /// The packet size of tasks for which the running containers' devices are set.
-    sized_for: u32,
+    /// The packet sizes of tasks for which the running containers' devices are set.
+    sized_for: Sizes,
     /// The cookies of the containers' network namespaces.
     cookies: Cookies,
     /// The veth pair for the next endpoint, with its program attached.
@@ -118,7 +126,10 @@ impl DataPlane {
         let maps = Maps::open(programs.ebpf())?;
         let held = maps.read()?;
         let attachments = devices::attachments(&netlink, held.attachments.keys()).await?;
+        let plain_mtu = sized_for.unwrap_or_else(|| host.underlay.task_mtu(node, None));
         let mut plane = Self {
+            encryption: Encryption::found(&config.encryption, &netlink, &held).await?,
+            encrypted_before: maps.config()?.flags & HostConfig::ENCRYPTS != 0,
             node,
             vxlan_port: config.vxlan_port,
             pins,
@@ -126,7 +137,7 @@ impl DataPlane {
             outside,
             routers: held.routers(&attachments),
             attachments,
-            sized_for: sized_for.unwrap_or_else(|| host.underlay.task_mtu(node, None)),
+            sized_for: Sizes::new(plain_mtu, &held),
             cookies: Cookies::default(),
             arriving: BTreeSet::new(),
             spare: None,
@@ -177,6 +188,7 @@ impl DataPlane {
         self.lost.retain(|host| desired.down.contains(host));
         let before = self.desired.replace(desired);
         if let Some(before) = before.filter(|_| !self.is_stale && self.in_charge)
+            && self.sync_keys(&before).await
             && self.sync_entries(&before).await
         {
             return Ok(());
@@ -214,6 +226,7 @@ impl DataPlane {
         let mut again = self.host.repairs(&restored.changed);
         has_changed |= host.paths != self.host.paths;
         self.host = host;
+        has_changed |= self.restore_encryption().await;
         self.configure()?;
         // A container's devices disappear with its namespace, even without a detach. Its attachment
         // must then be removed, because it would hide that another host has the address by now.
@@ -306,6 +319,7 @@ impl DataPlane {
             peers: peers.into_iter().flatten().copied().collect(),
             link: self.host.devices.host_link.index,
             mtu: self.task_mtu() as usize,
+            port: ASKER,
         }
     }
 

@@ -12,17 +12,18 @@ use orch_core::dispatch::{Acknowledgement, TaskReport};
 use orch_core::ids::NetworkId;
 use orch_core::level::Level;
 use orch_core::network::Family;
+use orch_core::objects::encryption::EncryptionReport;
 use orch_core::objects::node::{NodeDescription, TakenPort, TlsInfo};
 use orch_core::objects::{HostRanges, HostVolumes, Task};
 use orch_proto::ca_client::CaClient;
 use orch_proto::dispatcher_client::DispatcherClient;
 use orch_proto::managers_client::ManagersClient;
 use orch_proto::{
-    AcknowledgeRequest, AttachRequest, DetachRequest, EnrollRequest, EnrollResponse,
-    HeartbeatRequest, LeaveRequest, LogLine, LogRequest, NameAttachmentRequest,
-    RenewCertificateRequest, ReportHostRequest, ReportPortsRequest, ReportRangesRequest,
-    ReportTasksRequest, ReportTlsRequest, ReportVolumesRequest, SyncAttachmentsRequest,
-    WatchLogRequestsRequest,
+    AcknowledgeRequest, AttachRequest, CallBackRequest, DetachRequest, EnrollRequest,
+    EnrollResponse, HeartbeatRequest, LeaveRequest, LogLine, LogRequest, NameAttachmentRequest,
+    RenewCertificateRequest, ReportEncryptionRequest, ReportHostRequest, ReportPortsRequest,
+    ReportRangesRequest, ReportTasksRequest, ReportTlsRequest, ReportVolumesRequest,
+    SyncAttachmentsRequest, WatchLogRequestsRequest,
 };
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
 use orchd_trust::pki::tls;
@@ -31,6 +32,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
+use super::call_back::CallBack;
 use super::clock::ClockOffset;
 use super::connection::Connected;
 use super::leader_search::LeaderSearch;
@@ -217,6 +219,22 @@ impl ManagerClient {
             .map(drop)
     }
 
+    /// Reports this host's encrypted tunnel; `None` if it has none.
+    pub async fn report_encryption(
+        &self,
+        report: Option<&EncryptionReport>,
+    ) -> Result<(), RpcError> {
+        let request = ReportEncryptionRequest {
+            report: wire::encode(&report)?,
+        };
+        self.call(
+            request,
+            |mut c, r| async move { c.report_encryption(r).await },
+        )
+        .await
+        .map(drop)
+    }
+
     /// Reports which local volumes this host's engine has.
     pub async fn report_volumes(&self, volumes: &HostVolumes) -> Result<(), RpcError> {
         let request = ReportVolumesRequest {
@@ -329,6 +347,14 @@ impl ManagerClient {
         let connected = connection::connect(&manager, tls::client(&credentials)?).await?;
         let mut client = dispatcher(connected.channel);
         Ok(client.send_log(lines).await.map(drop)?)
+    }
+
+    /// What this node needs to answer a manager's request for a connection.
+    pub fn call_back(&self, request: CallBackRequest) -> CallBack {
+        CallBack {
+            request,
+            credentials: Arc::clone(&self.credentials.borrow()),
+        }
     }
 
     /// Reports that this node leaves.

@@ -12,6 +12,12 @@ const HARDWARE_ID: &str = "/sys/class/dmi/id/product_uuid";
 /// The id that the kernel draws at each boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+/// The name of this host.
+pub fn name() -> String {
+    let name = fs::read_to_string("/proc/sys/kernel/hostname");
+    name.unwrap_or_default().trim().to_owned()
+}
+
 /// This host's identity, without its engine's id.
 pub fn identity() -> HostIdentity {
     HostIdentity {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::RangedI64ValueParser;
-use clap::{Parser, Subcommand};
+use clap::{ArgGroup, Parser, Subcommand, ValueEnum};
 use orch_core::time::parse_span;
 use orch_dataplane::TableSizes;
 use orchd_standin::protocol;
@@ -13,6 +13,8 @@ use orchd_standin::protocol;
 /// Turns this host into a node of a cluster whose service traffic is carried by eBPF.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "orchd", version, about)]
+#[command(group(ArgGroup::new("tcp").args(["host", "metrics_addr", "page_addr"]).multiple(true)))]
+#[command(group(ArgGroup::new("clients").args(["tlscacert", "read_token_file"]).multiple(true)))]
 pub struct Options {
     /// Folder of everything that must survive a restart
     #[arg(long, value_name = "DIR", default_value = "/var/lib/orchd")]
@@ -23,20 +25,42 @@ pub struct Options {
     /// Serve the API at this address too, tcp://ADDRESS[:PORT], to clients with a certificate.
     /// Every such client controls this host
     #[arg(short = 'H', long, value_name = "URL", value_parser = parse_tcp_url,
-        requires_all = ["tlscacert", "tlscert", "tlskey"])]
+        requires_all = ["clients", "tlscert", "tlskey"])]
     pub host: Option<String>,
     /// Certificates of the authorities that must have signed the certificates of clients at --host
     #[arg(long, value_name = "FILE", requires = "host")]
     pub tlscacert: Option<PathBuf>,
-    /// Certificate that orchd shows to clients at --host
-    #[arg(long, value_name = "FILE", requires = "host")]
+    /// Certificate that orchd shows to clients at --host, --metrics-addr and --page-addr
+    #[arg(long, value_name = "FILE", requires_all = ["tcp", "tlskey"])]
     pub tlscert: Option<PathBuf>,
     /// Private key of that certificate
-    #[arg(long, value_name = "FILE", requires = "host")]
+    #[arg(long, value_name = "FILE", requires = "tlscert")]
     pub tlskey: Option<PathBuf>,
     /// Accepted for compatibility with dockerd: clients at --host always need a certificate
     #[arg(long, requires = "host")]
     pub tlsverify: bool,
+    /// File with a token. Clients at --host that send it need no certificate, and may only read
+    /// the swarm's objects, without the values of variables and configs
+    #[arg(long, value_name = "FILE", requires = "host")]
+    pub read_token_file: Option<PathBuf>,
+    /// Serve metrics for Prometheus at this address. Beyond loopback, this needs --tlscert,
+    /// --tlskey and --metrics-token-file
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub metrics_addr: Option<SocketAddr>,
+    /// File with the token that readers of the metrics must send
+    #[arg(long, value_name = "FILE", requires = "metrics_addr")]
+    pub metrics_token_file: Option<PathBuf>,
+    /// Serve the page at this address while this host is a manager; `orchctl page` prints a link
+    /// to it. Beyond loopback, this needs --tlscert and --tlskey
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub page_addr: Option<SocketAddr>,
+    /// A name by which browsers may ask for the page, besides this host's name and addresses
+    #[arg(long, value_name = "NAME", requires = "page_addr")]
+    pub page_name: Vec<String>,
+    /// Refuse exec, attach, cp, logs, top, stats and inspect of this host's containers from other
+    /// hosts
+    #[arg(long)]
+    pub no_remote_exec: bool,
     /// Socket of the host's container engine
     #[arg(
         long = "engine",
@@ -71,6 +95,11 @@ pub struct Options {
     /// to 30 of them without a leader. Use more on slow machines and over long distances
     #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = parse_tick)]
     pub tick: Duration,
+    /// UDP port at which this host takes the packets of encrypted networks. It is open only while
+    /// the swarm has such a network
+    #[arg(long, value_name = "PORT", default_value_t = orch_dataplane::ENCRYPTION_PORT,
+        value_parser = clap::value_parser!(u16).range(1..))]
+    pub encryption_port: u16,
     /// Let containers of the swarm be privileged, have devices of this host, or security options
     /// that Swarm does not have, where a service asks for it
     #[arg(long)]
@@ -78,9 +107,21 @@ pub struct Options {
     /// What is logged: error, warn, info, debug, trace, or directives such as `orchd=debug`
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
+    /// How the log is written
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
     /// What to do instead of running the daemon.
     #[command(subcommand)]
     pub action: Option<Action>,
+}
+
+/// The form of the log's lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// Lines for people
+    Text,
+    /// One JSON object per line
+    Json,
 }
 
 /// What orchd does besides running.
@@ -91,11 +132,11 @@ pub enum Action {
     Cleanup,
 }
 
-/// Files for TLS with certificates on both sides, in PEM.
+/// Files for TLS, in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Authorities that sign clients' certificates.
-    pub ca: PathBuf,
+    /// Authorities that sign clients' certificates; without them, no client has one.
+    pub ca: Option<PathBuf>,
     /// The server's certificate.
     pub certificate: PathBuf,
     /// Its private key.
@@ -108,14 +149,37 @@ impl Options {
         self.run_dir.join("docker.sock")
     }
 
-    /// The address at which the API is served over TCP, and the files for its TLS.
-    pub fn remote(&self) -> Option<(&str, TlsFiles)> {
-        let files = TlsFiles {
-            ca: self.tlscacert.clone()?,
+    /// The files for TLS, if there are any.
+    pub fn tls_files(&self) -> Option<TlsFiles> {
+        Some(TlsFiles {
+            ca: self.tlscacert.clone(),
             certificate: self.tlscert.clone()?,
             key: self.tlskey.clone()?,
+        })
+    }
+
+    /// The address at which the API is served over TCP, and the files for its TLS.
+    pub fn remote(&self) -> Option<(&str, TlsFiles)> {
+        Some((self.host.as_deref()?, self.tls_files()?))
+    }
+
+    /// Refuses addresses at which other hosts could read metrics or the page without protection.
+    pub fn check_exposure(&self) -> Result<(), String> {
+        let is_exposed = |address: Option<SocketAddr>| {
+            address.is_some_and(|address| !address.ip().to_canonical().is_loopback())
         };
-        Some((self.host.as_deref()?, files))
+        let has_tls = self.tls_files().is_some();
+        let (option, needed) = if is_exposed(self.page_addr) && !has_tls {
+            ("--page-addr", "--tlscert and --tlskey")
+        } else if is_exposed(self.metrics_addr) && !(has_tls && self.metrics_token_file.is_some()) {
+            let needed = "--tlscert, --tlskey and --metrics-token-file";
+            ("--metrics-addr", needed)
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "{option}: other hosts can reach this address, so it needs {needed}; or use 127.0.0.1"
+        ))
     }
 
     /// The sizes of the data plane's tables.
@@ -222,6 +286,32 @@ mod tests {
             &["--tlsverify"],
         ] {
             assert!(Options::try_parse_from([&["orchd"], bare].concat()).is_err());
+        }
+    }
+
+    #[test]
+    fn metrics_and_page_beyond_loopback_need_their_protection() {
+        let tls = "--tlscert a --tlskey b";
+        for (words, is_accepted) in [
+            (
+                "--metrics-addr 127.0.0.1:1 --page-addr [::1]:2".into(),
+                true,
+            ),
+            ("--page-addr 0.0.0.0:2".into(), false),
+            (format!("--page-addr 0.0.0.0:2 {tls}"), true),
+            (format!("--metrics-addr 192.0.2.1:1 {tls}"), false),
+            ("--metrics-addr [::]:1 --metrics-token-file c".into(), false),
+            (
+                format!("--metrics-addr [::]:1 --metrics-token-file c {tls}"),
+                true,
+            ),
+            (format!("-H tcp://0.0.0.0 --read-token-file c {tls}"), true),
+            (format!("-H tcp://0.0.0.0 {tls}"), false),
+            (tls.to_owned(), false),
+        ] {
+            let options = Options::try_parse_from(["orchd"].into_iter().chain(words.split(' ')));
+            let accepted = options.is_ok_and(|options| options.check_exposure().is_ok());
+            assert_eq!(accepted, is_accepted, "{words}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Completions for shells: words come from clap, names from the daemon.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ffi::{OsStr, OsString},
     time::Duration,
 };
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::{Command, CommandFactory as _, Parser, builder::Resettable};
 use clap_complete::{
     CompleteEnv, Shell,
-    engine::{ArgValueCompleter, CompletionCandidate},
+    engine::{ArgValueCompleter, CompletionCandidate, ValueCompleter},
     env::Shells,
 };
 use serde_json::Value;
@@ -48,6 +48,8 @@ enum Kind {
     Service,
     /// `SERVICE=REPLICAS`
     Scaled,
+    /// A running task, or its service.
+    Task,
     Node,
     Network,
     Secret,
@@ -61,6 +63,7 @@ impl Kind {
         Some(match (noun, placeholder) {
             (_, "SERVICE" | "SERVICE|TASK") => Self::Service,
             (_, "SERVICE=REPLICAS") => Self::Scaled,
+            (_, "TASK") => Self::Task,
             (_, "NODE") => Self::Node,
             (_, "NETWORK") => Self::Network,
             ("secret", "NAME") | (_, "SECRET") => Self::Secret,
@@ -85,6 +88,10 @@ impl Kind {
                 let stack = &service["Spec"]["Labels"]["com.docker.stack.namespace"];
                 stack.as_str().map(str::to_owned)
             }),
+            Self::Task => Ok(task_words(
+                &ask(&typed, "/services")?,
+                &ask(&typed, "/tasks")?,
+            )),
             Self::Node => words("/nodes", &named),
             Self::Network => words("/networks", &named),
             Self::Secret => words("/secrets", &named),
@@ -95,6 +102,26 @@ impl Kind {
             }
         }
     }
+}
+
+/// The services with running tasks, and those tasks that have a slot: `web`, `web.1`, `web.2`.
+fn task_words(services: &[Value], tasks: &[Value]) -> BTreeSet<String> {
+    let names: BTreeMap<_, _> = services
+        .iter()
+        .map(|service| (service["ID"].as_str(), name(service)))
+        .collect();
+    let mut words = BTreeSet::new();
+    for task in tasks
+        .iter()
+        .filter(|task| task["Status"]["State"] == "running")
+    {
+        if let Some(Some(service)) = names.get(&task["ServiceID"].as_str()) {
+            words.insert((*service).to_owned());
+            let slot = task["Slot"].as_u64().filter(|slot| *slot > 0);
+            words.extend(slot.map(|slot| format!("{service}.{slot}")));
+        }
+    }
+    words
 }
 
 /// The command line with completions for its arguments.
@@ -113,6 +140,9 @@ fn with_names(command: Command, noun: &str) -> Command {
             }
             let placeholder = arg.get_value_names().and_then(<[_]>::first);
             match placeholder.and_then(|placeholder| Kind::of(noun, placeholder)) {
+                Some(kind) if !is_new && arg.is_trailing_var_arg_set() => {
+                    arg.add(ArgValueCompleter::new(FirstWord(kind)))
+                }
                 Some(kind) if !is_new => arg.add(ArgValueCompleter::new(move |typed: &OsStr| {
                     candidates(kind, &typed.to_string_lossy())
                 })),
@@ -123,6 +153,22 @@ fn with_names(command: Command, noun: &str) -> Command {
             // Offers one word for each verb, without aliases.
             with_names(command.visible_alias(Resettable::Reset), &verb)
         })
+}
+
+/// Completes a name, but not the words of a command that follow it.
+struct FirstWord(Kind);
+
+impl ValueCompleter for FirstWord {
+    fn complete(&self, typed: &OsStr) -> Vec<CompletionCandidate> {
+        candidates(self.0, &typed.to_string_lossy())
+    }
+
+    fn complete_at(&self, place: usize, typed: &OsStr) -> Vec<CompletionCandidate> {
+        match place {
+            0 => self.complete(typed),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// The values of a flag, if there are only a few.
@@ -207,8 +253,24 @@ mod tests {
         assert!(completes(&["service", "ps"], "services"));
         assert!(completes(&["service", "create"], "network"));
         assert!(completes(&["secret", "rm"], "names"));
+        assert!(completes(&["logs"], "task"));
         assert!(!completes(&["secret", "create"], "name"));
         assert!(!completes(&["network", "create"], "name"));
+    }
+
+    #[test]
+    fn tasks_are_completed_only_while_they_run() {
+        use serde_json::json;
+        let service = |name| json!({"ID": name, "Spec": {"Name": name}});
+        let task =
+            |id, slot, state| json!({"ServiceID": id, "Slot": slot, "Status": {"State": state}});
+        let tasks = [
+            task("web", 1, "failed"),
+            task("web", 2, "running"),
+            task("agent", 0, "running"),
+        ];
+        let words = task_words(&["web", "agent", "idle"].map(service), &tasks);
+        assert_eq!(Vec::from_iter(words), ["agent", "web", "web.2"]);
     }
 
     #[test]

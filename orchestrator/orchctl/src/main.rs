@@ -7,6 +7,7 @@ use orchctl::{
     args::{Cli, said},
     client::with_causes,
     commands, completion, output,
+    shell::Exit,
 };
 
 /// docker's exit code for a command line that cannot be understood.
@@ -36,6 +37,10 @@ async fn run() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_broken_pipe(&error) => BROKEN_PIPE.into(),
         Err(error) => {
+            if let Some(Exit(code)) = error.downcast_ref() {
+                // Does not wait for output that is blocked, as the end of the runtime would.
+                std::process::exit((*code).into());
+            }
             output::diagnostic(&with_causes(error.as_ref()));
             ExitCode::FAILURE
         }
@@ -68,21 +73,17 @@ fn usage_exit(error: &clap::Error) -> ExitCode {
 
 /// A hint for commands that `docker` has and orchctl lacks.
 fn of_the_engine(typed: &str) -> Option<String> {
-    const COMMANDS: [&str; 26] = [
-        "attach",
+    const COMMANDS: [&str; 22] = [
         "build",
         "compose",
         "container",
-        "cp",
         "create",
-        "exec",
         "image",
         "images",
         "inspect",
         "kill",
         "load",
         "login",
-        "logs",
         "port",
         "ps",
         "pull",
@@ -98,7 +99,6 @@ fn of_the_engine(typed: &str) -> Option<String> {
     ];
     let tasks = match typed {
         "ps" => ". For tasks: orchctl service ps SERVICE",
-        "logs" => ". For tasks: orchctl service logs SERVICE",
         "inspect" => ". For services: orchctl service inspect SERVICE",
         _ => "",
     };

@@ -6,30 +6,39 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::Context as _;
+use orchd_node::options::LogFormat;
+use serde_json::json;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Starts the log, with everything of this level and above.
-pub fn start(level: &str) -> anyhow::Result<()> {
+pub fn start(level: &str, format: LogFormat) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(level)
         .with_context(|| format!("--log-level: \"{level}\" is not a level or directive"))?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(Log {
-            is_journal: is_journal(),
-        })
-        .with_ansi(io::stderr().is_terminal())
-        .init();
+    let is_journal = is_journal();
+    let log = tracing_subscriber::fmt().with_env_filter(filter);
+    let log = log.with_writer(Log { is_journal });
+    match format {
+        LogFormat::Text => log.with_ansi(io::stderr().is_terminal()).init(),
+        LogFormat::Json => log.json().flatten_event(true).init(),
+    }
     Ok(())
 }
 
 /// Writes why the daemon ends, also if the log has not started.
-pub fn fail(reason: &str) {
+pub fn fail(reason: &str, format: LogFormat) {
     let mut line = Line {
         priority: is_journal().then(|| priority(Level::ERROR)),
     };
-    let message = format!("orchd: {reason}\n");
+    let message = match format {
+        LogFormat::Text => format!("orchd: {reason}\n"),
+        LogFormat::Json => {
+            let now = jiff::Timestamp::now().to_string();
+            let line = json!({ "timestamp": now, "level": "ERROR", "message": reason });
+            format!("{line}\n")
+        }
+    };
     // Without standard error there is no other place for it.
     drop(line.write_all(message.as_bytes()));
 }

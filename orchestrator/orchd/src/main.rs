@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Parser;
 use orchd_daemon::{Daemon, StateDir};
-use orchd_node::options::{Action, Options};
+use orchd_node::options::{Action, LogFormat, Options};
 use orchd_node::plugin::Driver;
 use orchd_node::sockets::Sockets;
 use orchd_standin::systemd;
@@ -26,11 +26,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let options = Options::try_parse().unwrap_or_else(|error| refuse_options(&error));
+    let format = options.log_format;
     match start(options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let reason = format!("{error:#}");
-            log::fail(&reason);
+            log::fail(&reason, format);
             refuse(&reason);
             ExitCode::FAILURE
         }
@@ -44,7 +45,7 @@ fn refuse_options(error: &clap::Error) -> ! {
         let words = words.trim_start_matches("error: ").trim_end();
         refuse(words);
         if log::is_journal() {
-            log::fail(words);
+            log::fail(words, LogFormat::Text);
             std::process::exit(error.exit_code());
         }
     }
@@ -58,7 +59,7 @@ fn refuse(reason: &str) {
 }
 
 fn start(options: Options) -> anyhow::Result<()> {
-    log::start(&options.log_level)?;
+    log::start(&options.log_level, options.log_format)?;
     allow_many_files()?;
     let sockets = Sockets::from_systemd().context("cannot use the sockets that systemd passes")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -82,6 +83,7 @@ fn allow_many_files() -> anyhow::Result<()> {
 }
 
 async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
+    options.check_exposure().map_err(anyhow::Error::msg)?;
     tokio::spawn(systemd::report_life());
     let state_dir = StateDir::open(&options.state_dir)?;
     let api = sockets.listen(&options.api_socket())?;

@@ -22,6 +22,12 @@ pub const VIP: Ipv4Addr = Ipv4Addr::new(10, 0, 10, 100);
 pub const NODE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The other host.
 pub const OTHER_NODE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
+/// The address of this host inside the encrypted tunnel.
+pub const INNER: Ipv4Addr = Ipv4Addr::new(239, 0, 0, 1);
+/// The address of the other host inside the encrypted tunnel.
+pub const OTHER_INNER: Ipv4Addr = Ipv4Addr::new(239, 0, 0, 2);
+/// The UDP port of this host's WireGuard device.
+pub const ENCRYPTION_PORT: u16 = 4790;
 /// A machine outside the cluster.
 pub const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 5);
 

@@ -22,6 +22,7 @@ use tempfile::TempDir;
 
 mod cast;
 mod config;
+mod encryption;
 mod names;
 mod run;
 mod tunnel;

@@ -3,6 +3,7 @@
 //!
 //! One lab serves for all of this, because hosts take a while to boot.
 
+mod encryption;
 mod packages;
 mod standin;
 
@@ -49,12 +50,14 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         guide::play(stage, &reader, FIRST_PAGE)?;
         let internet = Place::Namespace(INTERNET.to_owned());
         probe::serve(&internet, INTERNET, PORT, &[INTERNET_SERVER.to_owned()])?;
+        let capture = encryption::begin(stage)?;
         let tasks = serve(stage)?;
         answers_everywhere(stage)?;
         for task in &tasks {
             reaches_the_outside(stage, task)?;
             finds_names(stage, task)?;
         }
+        encryption::outlives_orchd(stage, &capture)?;
         lab::on_all(stage.cluster.hosts(), power::reboot)?;
         let claim = "all hosts are back after a reboot";
         stage.orchctl_until(stage.host(1)?, "node ls", claim, |list| {
@@ -63,6 +66,7 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         })?;
         stage.running("web", 3)?;
         answers_everywhere(stage)?;
+        encryption::is_back(stage, capture)?;
         let mut hosts = stage.cluster.hosts().iter();
         hosts.try_for_each(|host| is_well(stage, *host))?;
         for &host in stage.cluster.hosts().iter().rev() {

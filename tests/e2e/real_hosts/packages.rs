@@ -16,10 +16,11 @@ use crate::harness::in_unwatched_lab;
 const PORT: u16 = 7007;
 const PUBLISHED: u16 = 8088;
 /// Prints everything that only orchd creates in a host's kernel and engine: devices, pinned BPF
-/// objects, containers and networks.
+/// objects, the process that encrypts, containers and networks.
 const TRACES: &str = "
     ip -oneline link | grep -E ': (orch|o[vp][0-9a-f]+)'
     ls -d /sys/fs/bpf/orch
+    pgrep --list-name --exact orchd-wireguard
     docker ps --all --quiet
     docker network ls --filter driver=orchd --format '{{.Name}}'";
 /// A configuration that makes networkd take over all devices whose names begin with `o`, as those
@@ -37,7 +38,7 @@ fn package_upgrade_keeps_connections_and_its_removal_leaves_nothing_on_the_host(
     };
     in_unwatched_lab(options, |stage| {
         let host = stage.host(1)?;
-        stage.orchctl(host, "network create --driver overlay net")?;
+        stage.orchctl(host, "network create --driver overlay --opt encrypted net")?;
         stage.orchctl(
             host,
             &format!(
@@ -72,7 +73,7 @@ fn runs(stage: &Stage, host: Host) -> Result<()> {
         let container = container.get(..12).context("it has no container yet")?;
         contains(
             &output.stdout,
-            &["orch0", "/sys/fs/bpf/orch", container, "net"],
+            &["orch0", "orch-wg", "/sys/fs/bpf/orch", container, "net"],
         )
     });
     output.map(drop)

@@ -12,7 +12,7 @@ use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State;
 use orch_core::task_state::DesiredState;
 
-use super::{Violation, ensure};
+use super::{Violation, clockwork, ensure};
 
 /// Checks the running tasks that an entry stops only because their node is drained. Either a
 /// replacement already serves clients, or the node's drain order is stop-first and the number of
@@ -84,11 +84,13 @@ fn is_settled(state: &State, task: &Task) -> bool {
 }
 
 /// The number of slots of a service that have a wanted task which does not serve clients yet. Tasks
-/// on drained nodes do not count.
+/// on drained nodes do not count, nor does the new task of a move.
 fn missing(state: &State, service: &ServiceId) -> usize {
     let drained =
         |t: &Task| node_of(state, t).is_some_and(|n| n.spec.availability == Availability::Drain);
+    let moving = state.service(service).and_then(|s| clockwork::moving(s));
     let of_service = state.tasks().filter(|t| t.service() == Some(service));
+    let of_service = of_service.filter(|t| moving.is_none_or(|moving| moving.new != t.id));
     let to_come = of_service.filter(|t| t.is_wanted() && !drained(t) && !is_settled(state, t));
     to_come
         .filter_map(|t| t.slot())

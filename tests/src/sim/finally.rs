@@ -58,6 +58,11 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
     }
     for service in state.services() {
         service_is_at_rest(state, service)?;
+        let balance = service.balance.as_ref();
+        ensure!(
+            balance.is_none_or(|balance| !balance.is_asked && balance.moving.is_none()),
+            "a rebalancing does not end: {service:#?}"
+        );
     }
     engines_run_what_the_store_says(state, hosts)
 }
@@ -155,7 +160,8 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
         !updating || !blocked.is_empty(),
         "an update does not end: {service:#?}"
     );
-    if !updating {
+    let is_between_runs = service.runs.as_ref().is_some_and(|r| r.current.is_none());
+    if !updating && !is_between_runs {
         as_many_as_asked(state, service, &slots)?;
     }
     let paused = service
@@ -219,12 +225,14 @@ fn as_many_as_asked(state: &State, service: &Service, slots: &Slots) -> Result<(
 }
 
 /// Checks that, after an update or a drain, every wanted task has the newest spec and is the only
-/// wanted task in its slot.
+/// wanted task in its slot. A scheduled run may end with the spec that it began with.
 fn all_is_handed_over(service: &Service, wanted: &[&Task]) -> Result<(), Violation> {
     let mut slots = BTreeSet::new();
     for task in wanted {
+        let run = service.runs.as_ref().and_then(|runs| runs.current);
+        let is_of_run = run.is_some_and(|version| task.spec_version >= version);
         ensure!(
-            is_up_to_date(service, task) && slots.insert(task.slot()),
+            (is_of_run || is_up_to_date(service, task)) && slots.insert(task.slot()),
             "an old task still runs: {task:#?}"
         );
     }

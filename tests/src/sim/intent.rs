@@ -57,7 +57,7 @@ pub(super) enum Intent {
         node: NodeId,
         host: usize,
     },
-    /// Make all nodes active, so that they take tasks.
+    /// Make all nodes active, so that they take tasks. Some users also rebalance all services.
     ActivateAll,
     /// Remove all services, and all attachments of containers.
     RemoveEverything,
@@ -174,6 +174,10 @@ fn activate_all(tx: &mut Tx<'_>, group: &Group) -> Result<(), ControlError> {
     for (id, version, mut spec) in nodes {
         spec.availability = Availability::Active;
         control::update_node(tx, &id, version, spec, group)?;
+    }
+    // The faults have crowded the tasks, and none ends this rebalancing early.
+    if user::options::are_used(tx) {
+        control::rebalance(tx, &[])?;
     }
     Ok(())
 }

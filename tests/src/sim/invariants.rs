@@ -158,7 +158,8 @@ fn task_is_whole(state: &State, task: &Task) -> Result<(), Violation> {
 }
 
 /// Checks that a slot has at most one wanted task. It may have more if its service is updated
-/// start-first, or if a node with one of the slot's tasks is drained start-first.
+/// start-first, or if a node with one of the slot's tasks is drained start-first. It may have two
+/// if its service was rebalanced: after a move that was given up, both stay until one serves.
 fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
     let mut wanted = BTreeMap::<(&ServiceId, &SlotId), u64>::new();
     for task in state.tasks().filter(|t| t.desired <= DesiredState::Running) {
@@ -168,7 +169,9 @@ fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
     }
     for ((id, slot), count) in wanted {
         let overlapping = || {
-            state.service(id).is_some_and(|s| may_overlap(s))
+            state
+                .service(id)
+                .is_some_and(|s| may_overlap(s) || (count == 2 && s.balance.is_some()))
                 || drains::may_overlap(state, id, slot)
         };
         ensure!(
@@ -315,8 +318,9 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
 }
 
 /// Checks which addresses of tasks redirect clients to other tasks. The address of a wanted task
-/// must not. If the service uses DNS round robin, the address of a stopping task must, because
-/// clients may still have this address in their caches.
+/// must not, unless its host is lost. With DNS round robin or behind a proxy, the address of a
+/// stopping task must, because clients may still have this address in their caches. A
+/// global task stands for its host, so without a proxy it keeps its address when the host is lost.
 fn retired_addresses_are_nobodys(state: &State, desired: &DesiredNetwork) -> Result<(), Violation> {
     let retired = |vni, address| {
         let pool = desired.frontends.get(&Frontend::Vip { vni, address });
@@ -324,8 +328,13 @@ fn retired_addresses_are_nobodys(state: &State, desired: &DesiredNetwork) -> Res
     };
     for task in state.tasks().filter(|t| t.holds_addresses()) {
         let service = task.service().and_then(|id| state.service(id));
-        let round_robin =
-            service.is_some_and(|s| s.endpoint.spec.mode == EndpointMode::DnsRoundRobin);
+        let has_proxy = service.is_some_and(|s| s.spec.labels.contains_key("traefik.enable"));
+        let is_cached = has_proxy
+            || service.is_some_and(|s| s.endpoint.spec.mode == EndpointMode::DnsRoundRobin);
+        let is_replica = task.slot().is_some_and(|slot| slot.number().is_some());
+        let is_lost = (has_proxy || (is_cached && is_replica))
+            && task.is_serving()
+            && !is_serving(state, task);
         for attachment in &task.attachments {
             let Some(network) = state.network(&attachment.network) else {
                 continue;
@@ -333,11 +342,11 @@ fn retired_addresses_are_nobodys(state: &State, desired: &DesiredNetwork) -> Res
             for address in attachment.addresses.iter().map(|a| a.addr()) {
                 let leads = retired(network.vni, address);
                 ensure!(
-                    !(task.is_wanted() && leads),
+                    !(task.is_wanted() && leads) || is_lost,
                     "{address} redirects to other tasks, but belongs to {task:#?}"
                 );
                 ensure!(
-                    leads || !(round_robin && task.is_leaving()),
+                    leads || !(is_lost || (is_cached && task.is_leaving())),
                     "new clients of {address} still reach {task:#?}"
                 );
             }

@@ -7,6 +7,7 @@ use orch_core::level::Level;
 use orch_core::store::{self, Change, State};
 use orch_core::time::Timestamp;
 
+use super::clockwork::Clockwork;
 use super::{Violation, drains, ensure, invariants, placement, release};
 
 /// Number of past states that are kept, to compare snapshots with them.
@@ -30,6 +31,7 @@ pub(super) struct Ledger {
     leaders: BTreeMap<u64, u64>,
     /// Raft ids that a node had and no longer has.
     former: BTreeSet<u64>,
+    clockwork: Clockwork,
     /// Index of the last entry whose commit was acknowledged to a client.
     pub acknowledged: u64,
 }
@@ -100,6 +102,7 @@ impl Ledger {
             placement::is_possible(&before, &self.state, &changes)?;
             invariants::anytime(&self.state)?;
             drains::keep_their_word(&before, &self.state)?;
+            self.clockwork.check(&before, &self.state)?;
         }
         self.states.insert(index, self.state.clone());
         if self.states.len() > KEPT {

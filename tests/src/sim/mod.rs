@@ -10,6 +10,7 @@
 //! the state that its specs ask for. In the third, all services are removed, and none of their
 //! tasks may be left. Invariants are checked after every entry of the log.
 
+mod clockwork;
 mod dice;
 mod disk;
 mod drains;

@@ -1,6 +1,7 @@
 //! Simulated users, who make random requests at random times.
 
 mod files;
+pub(super) mod options;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -30,6 +31,9 @@ use super::dice::Dice;
 
 /// Makes a random request. Many of these requests are invalid, so that the leader must refuse them.
 pub(super) fn act(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
+    if let Some(result) = options::rebalance(tx, dice) {
+        return result;
+    }
     match (dice.number(0..=99), any_service(tx, dice)) {
         (0..=19, _) | (_, None) => create_service(tx, dice),
         (20..=59, Some((id, version))) => update_service(tx, dice, &id, version),
@@ -55,7 +59,7 @@ fn create_service(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
     let name = format!("s{}", dice.number(0..=5));
     let order = order_of(&name);
     let mode = mode(dice);
-    let spec = ServiceSpec {
+    let mut spec = ServiceSpec {
         name,
         labels: progress_deadline(dice),
         task: TaskSpec {
@@ -82,6 +86,7 @@ fn create_service(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
         }),
         endpoint: endpoint(dice),
     };
+    options::label(tx, &mut spec, dice);
     control::create_service(tx, spec).map(|_| ())
 }
 
@@ -275,6 +280,7 @@ fn create_network(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
         ipv6,
         ipam,
         mtu: None,
+        encrypted: None,
     };
     control::create_network(tx, spec).map(|_| ())
 }

@@ -6,6 +6,27 @@ use std::fmt;
 
 use serde::Serialize;
 
+use Implementation::{Module, Userspace};
+
+/// An implementation of WireGuard. orchd uses the module wherever the kernel has it, so only one of
+/// the two can be measured on a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Implementation {
+    /// The program `orchd-wireguard`.
+    Userspace,
+    /// The kernel's module.
+    Module,
+}
+
+impl fmt::Display for Implementation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Userspace => "userspace",
+            Self::Module => "module",
+        })
+    }
+}
+
 /// A route from a client to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Route {
@@ -60,6 +81,14 @@ pub enum Route {
     /// Through a host on which nft translates the addresses of this number of services, to the last
     /// of these services.
     Nft(u16),
+    /// Like `Underlay`, but through a WireGuard tunnel between the two namespaces.
+    WireGuard(Implementation),
+    /// Like `TaskThere`, but on an encrypted network.
+    EncryptedTask(Implementation),
+    /// Like `VipThere`, but on an encrypted network.
+    EncryptedVip(Implementation),
+    /// Like `DockerOverlay`, but on an encrypted network.
+    DockerEncrypted,
 }
 
 impl Route {
@@ -88,6 +117,10 @@ impl Route {
             Self::HaProxy => "HAProxy, host with the server",
             Self::Ours(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
+            Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
+            Self::EncryptedTask(by) => return format!("task to task, encrypted ({by})"),
+            Self::EncryptedVip(by) => return format!("VIP, encrypted ({by})"),
+            Self::DockerEncrypted => "Docker's encrypted overlay",
         };
         fixed.to_owned()
     }
@@ -192,6 +225,8 @@ const THROUGH: &[(Metric, f64)] = &[(Metric::P50, 1.25)];
 const AS_MASQUERADED: &[(Metric, f64)] = &[(Metric::Rate, 1.00)];
 const THAN_NFT: &[(Metric, f64)] = &[(Metric::Rate, 1.10)];
 const OWN_LOOPBACK: &[(Metric, f64)] = &[(Metric::Throughput, 0.95)];
+/// Aims for an encrypted network, as ratios to the same WireGuard between two plain namespaces.
+const AS_WIREGUARD: &[(Metric, f64)] = &[(Metric::P50, 1.10), (Metric::Throughput, 0.90)];
 
 const fn pair(
     measured: Route,
@@ -205,6 +240,16 @@ const fn pair(
         metrics,
         aims,
     }
+}
+
+/// A route of an encrypted network, compared with bare WireGuard of the same implementation.
+const fn against_wireguard(measured: Route, by: Implementation) -> Pair {
+    pair(measured, Route::WireGuard(by), PLAIN, AS_WIREGUARD)
+}
+
+/// The route between tasks of an encrypted network, compared with another one without an aim.
+const fn encrypted_against(by: Implementation, baseline: Route) -> Pair {
+    pair(Route::EncryptedTask(by), baseline, PLAIN, &[])
 }
 
 /// All comparisons. Those without aims only help to judge the others.
@@ -221,6 +266,14 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::DockerOverlay, Route::Underlay, PATH, &[]),
     pair(Route::TaskThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
     pair(Route::VipThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
+    against_wireguard(Route::EncryptedTask(Userspace), Userspace),
+    against_wireguard(Route::EncryptedVip(Userspace), Userspace),
+    encrypted_against(Userspace, Route::TaskThere),
+    encrypted_against(Userspace, Route::DockerEncrypted),
+    against_wireguard(Route::EncryptedTask(Module), Module),
+    against_wireguard(Route::EncryptedVip(Module), Module),
+    encrypted_against(Module, Route::TaskThere),
+    encrypted_against(Module, Route::DockerEncrypted),
     pair(Route::PublishedDirect, Route::Underlay, PLAIN, &[]),
     pair(Route::Routed, Route::Underlay, PLAIN, &[]),
     pair(Route::PublishedThrough, Route::Underlay, PLAIN, THROUGH),

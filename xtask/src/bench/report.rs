@@ -19,6 +19,30 @@ pub struct Report {
     pub seconds: u32,
     /// Results of all pairs.
     pub results: Vec<PairResult>,
+    /// The pairs that this machine cannot measure.
+    pub not_measured: Vec<NotMeasured>,
+}
+
+/// Two routes that were not compared, because this machine lacks one of them.
+#[derive(Debug, Serialize)]
+pub struct NotMeasured {
+    /// Name of the route that would be judged.
+    pub measured: String,
+    /// Name of the route that would be the baseline.
+    pub baseline: String,
+    /// The reason, on one line.
+    pub reason: String,
+}
+
+impl NotMeasured {
+    /// Notes that a pair was left out. The lines of `reason` are joined.
+    pub fn new(pair: &Pair, reason: &str) -> Self {
+        Self {
+            measured: pair.measured.title(),
+            baseline: pair.baseline.title(),
+            reason: reason.lines().collect::<Vec<_>>().join(" "),
+        }
+    }
 }
 
 /// All rounds of the comparison of two routes, and their summary.
@@ -139,6 +163,15 @@ impl Report {
         );
         text.push_str(&self.table());
         text.push_str(&format!("\n{}\n", self.verdict()));
+        if !self.not_measured.is_empty() {
+            text.push('\n');
+        }
+        for pair in &self.not_measured {
+            text.push_str(&format!(
+                "- {}, against {}: not measured, because {}\n",
+                pair.measured, pair.baseline, pair.reason
+            ));
+        }
         text.push_str("\n![the ratios as a picture](datapath.svg)\n");
         text
     }
@@ -222,6 +255,7 @@ mod tests {
             machine: Machine::example(),
             seconds: 3,
             results: vec![PairResult::new(&pair, rounds.to_vec())],
+            not_measured: Vec::new(),
         }
     }
 
@@ -276,6 +310,21 @@ mod tests {
         ] {
             assert!(page.contains(wanted), "{wanted} is not in {page}");
         }
+    }
+
+    #[test]
+    fn pair_that_is_not_measured_is_listed_with_its_reason() {
+        let pair = Pair {
+            baseline: Route::Underlay,
+            measured: Route::DockerEncrypted,
+            metrics: &[Metric::P50],
+            aims: &[],
+        };
+        let mut report = report();
+        report.not_measured = vec![NotMeasured::new(&pair, "ESP is\nmissing")];
+        let line = "\n- Docker's encrypted overlay, against bare underlay: not measured, because \
+                    ESP is missing\n";
+        assert!(report.markdown().contains(line));
     }
 
     #[test]

@@ -4,6 +4,10 @@
 //! of them except `caller` are published. The lab also has plain namespaces, containers that the
 //! engine runs without orchd, and two more hosts whose engines form a Docker swarm.
 //!
+//! The services `encrypted-caller` and `encrypted-far` run on the first and the second host, on an
+//! encrypted network. Docker's encrypted overlay has two further hosts, because its IPsec policies
+//! and firewall rules would slow down Docker's plain routes.
+//!
 //! The containers only sleep. Clients and servers are processes of this machine that enter the
 //! containers' network namespaces. As containers, they would also need time for cgroups and for the
 //! system call filter, but the benchmark should show the cost of the network alone.
@@ -11,14 +15,18 @@
 use anyhow::{Result, bail};
 
 use super::many::{self, Many};
-use super::measure::PORTS;
-use super::paths::Route;
-use super::plain;
+use super::measure::{self, PORTS};
+use super::paths::{Implementation, Route};
+use super::wireguard::{self, Tunnel};
+use super::{kernel, plain};
 use crate::lab::place::{Place, inspect};
 use crate::lab::{self, CLIENT, Daemon, Host, Lab, Options};
 use crate::story::cluster::Cluster;
 
 const NETWORK: &str = "bench";
+const ENCRYPTED_NETWORK: &str = "bench-encrypted";
+const ENCRYPTED_CALLER: &str = "encrypted-caller";
+const ENCRYPTED_FAR: &str = "encrypted-far";
 const BRIDGED_CLIENT: &str = "bridged-client";
 const BRIDGED_SERVER: &str = "bridged-server";
 const OVERLAY_CLIENT: &str = "overlay-client";
@@ -84,31 +92,73 @@ pub struct Scene {
     second: Host,
     /// Two hosts outside of orchd's cluster. Their engines form a Docker swarm.
     docker: [Host; 2],
-    _many: Many,
+    /// The WireGuard of both the hosts and the bare tunnel.
+    implementation: Implementation,
+    /// The route through Docker's encrypted overlay, or the reason why there is none.
+    docker_encrypted: Result<Probe, String>,
+    _tunnel: Tunnel,
+    _many: Option<Many>,
 }
 
 impl Scene {
-    /// Starts the lab, and makes everything that the routes need.
-    pub fn build() -> Result<Self> {
+    /// Starts the lab, and makes everything that the routes need. The hosts with many services take
+    /// long to make, so they are made only if one of `routes` needs them.
+    pub fn build(routes: &[Route], implementation: Implementation) -> Result<Self> {
+        let lack_of_esp = kernel::lack_of_esp()?;
+        let bystanders = if lack_of_esp.is_some() { 2 } else { 4 };
         let lab = Lab::up(Options {
-            bystanders: 2,
-            ..Options::swarm(4)
+            bystanders,
+            ..Options::swarm(2 + bystanders)
         })?;
-        let &[first, second, third, fourth] = lab.hosts() else {
-            bail!("the lab should have four hosts");
+        let &[first, second, third, fourth, ref further @ ..] = lab.hosts() else {
+            bail!("the lab should have at least four hosts");
         };
+        if implementation == Implementation::Userspace {
+            wireguard::use_release_build(first)?;
+            wireguard::use_release_build(second)?;
+        }
         plain::create()?;
         create_services(first, second)?;
+        create_encrypted_services(first, second)?;
         create_containers(second)?;
         let docker = [third, fourth];
         create_container(third, BRIDGED_CLIENT, Vec::new())?;
-        create_overlay(docker)?;
+        create_overlay(docker, "")?;
+        let docker_encrypted = match lack_of_esp {
+            Some(reason) => Err(reason),
+            // Docker also needs modules of the firewall, which differ between its releases.
+            None => create_encrypted_overlay(further)
+                .map_err(|error| format!("Docker's encrypted overlay does not work: {error:#}")),
+        };
+        let needs_many = |route: &Route| matches!(route, Route::Ours(_) | Route::Nft(_));
         Ok(Self {
             lab,
             first,
             second,
             docker,
-            _many: many::create()?,
+            implementation,
+            docker_encrypted,
+            _tunnel: wireguard::create(implementation)?,
+            _many: routes
+                .iter()
+                .any(needs_many)
+                .then(many::create)
+                .transpose()?,
+        })
+    }
+
+    /// The reason why a route cannot be measured on this machine. `None` if it can.
+    pub fn lack(&self, route: Route) -> Option<&str> {
+        if route == Route::DockerEncrypted {
+            return self.docker_encrypted.as_ref().err().map(String::as_str);
+        }
+        let (Route::WireGuard(by) | Route::EncryptedTask(by) | Route::EncryptedVip(by)) = route
+        else {
+            return None;
+        };
+        (by != self.implementation).then_some(match by {
+            Implementation::Module => "the kernel has no WireGuard module",
+            Implementation::Userspace => "the kernel has the WireGuard module, which orchd uses",
         })
     }
 
@@ -124,6 +174,10 @@ impl Scene {
         let from_outside = |host: Host, server, offset| {
             let client = Place::Namespace(CLIENT.to_owned());
             Ok(Probe::new(client, host.address(), server).published(offset))
+        };
+        let encrypted = |address| {
+            let (client, server) = (task(first, ENCRYPTED_CALLER)?, task(second, ENCRYPTED_FAR)?);
+            Ok(Probe::new(client, address, server))
         };
         let own = || "127.0.0.1".to_owned();
         match route {
@@ -164,6 +218,12 @@ impl Scene {
             }
             Route::DockerBridge => between([second; 2], BRIDGED_CLIENT, BRIDGED_SERVER),
             Route::DockerOverlay => between(self.docker, OVERLAY_CLIENT, OVERLAY_SERVER),
+            Route::WireGuard(_) => Ok(through_bare_tunnel()),
+            Route::EncryptedTask(_) => {
+                encrypted(cluster.address(&cluster.only(ENCRYPTED_FAR)?, ENCRYPTED_NETWORK)?)
+            }
+            Route::EncryptedVip(_) => encrypted(cluster.vip(ENCRYPTED_FAR, ENCRYPTED_NETWORK)?),
+            Route::DockerEncrypted => self.docker_encrypted.clone().map_err(anyhow::Error::msg),
         }
     }
 
@@ -182,6 +242,16 @@ fn between(hosts: [Host; 2], client: &str, server: &str) -> Result<Probe> {
         inspect(hosts[1], server, format)?,
         Place::container(hosts[1], server)?,
     ))
+}
+
+/// The route between two plain namespaces through WireGuard.
+fn through_bare_tunnel() -> Probe {
+    let (client, server) = (wireguard::CLIENT, wireguard::SERVER);
+    Probe::new(
+        Place::Namespace(client.namespace.to_owned()),
+        server.address.to_owned(),
+        Place::Namespace(server.namespace.to_owned()),
+    )
 }
 
 fn create_services(first: Host, second: Host) -> Result<()> {
@@ -210,6 +280,23 @@ fn create_services(first: Host, second: Host) -> Result<()> {
     Ok(())
 }
 
+/// Makes an encrypted network, and a service on it for each of the two hosts.
+fn create_encrypted_services(first: Host, second: Host) -> Result<()> {
+    lab::orchctl(first)
+        .words("network create --driver overlay --opt encrypted")
+        .arg(ENCRYPTED_NETWORK)
+        .ok()?;
+    for (name, host) in [(ENCRYPTED_CALLER, first), (ENCRYPTED_FAR, second)] {
+        let constraint = format!("node.hostname=={}", host.name());
+        lab::orchctl(first)
+            .args(["service", "create", "--network", ENCRYPTED_NETWORK])
+            .args(["--name", name, "--constraint", &constraint])
+            .words(SLEEP)
+            .ok()?;
+    }
+    Ok(())
+}
+
 /// Starts a client and a server as plain containers on the engine's own bridge. The engine
 /// publishes the server's ports.
 fn create_containers(host: Host) -> Result<()> {
@@ -226,8 +313,21 @@ fn create_container(host: Host, name: &str, ports: Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Makes a Docker swarm of two engines, with a client on one and a server on the other.
-fn create_overlay([manager, worker]: [Host; 2]) -> Result<()> {
+/// Makes a Docker swarm of two hosts with an encrypted overlay, and returns the route through it.
+/// Fails if the overlay carries no traffic.
+fn create_encrypted_overlay(hosts: &[Host]) -> Result<Probe> {
+    let &[manager, worker] = hosts else {
+        bail!("the lab should have two hosts for it");
+    };
+    create_overlay([manager, worker], "--opt encrypted")?;
+    let probe = between([manager, worker], OVERLAY_CLIENT, OVERLAY_SERVER)?;
+    measure::ready(&probe, &Route::DockerEncrypted.title())?;
+    Ok(probe)
+}
+
+/// Makes a Docker swarm of two engines, with a client on one and a server on the other. `options`
+/// are further words for `docker network create`.
+fn create_overlay([manager, worker]: [Host; 2], options: &str) -> Result<()> {
     let engine = |host, words: &str| lab::docker(host, Daemon::Engine).words(words).ok();
     engine(
         manager,
@@ -238,7 +338,7 @@ fn create_overlay([manager, worker]: [Host; 2]) -> Result<()> {
     engine(worker, &join)?;
     engine(
         manager,
-        &format!("network create --driver overlay --attachable {NETWORK}"),
+        &format!("network create --driver overlay --attachable {options} {NETWORK}"),
     )?;
     for (host, name) in [(manager, OVERLAY_CLIENT), (worker, OVERLAY_SERVER)] {
         let run = format!("run --detach --name {name} --network {NETWORK} {SLEEP}");

@@ -18,14 +18,14 @@ const TICK: Duration = Duration::from_millis(50);
 pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     match daemon {
         Daemon::Engine => start_engine(host),
-        Daemon::Orchd => start_orchd(host, None, &[]),
+        Daemon::Orchd => start_orchd(host, &[], &[]),
     }?;
     host.answers(daemon)
 }
 
 /// Starts orchd with additional options, and waits until it answers requests.
 pub fn start_with(host: Host, options: &[String]) -> Result<()> {
-    start_orchd(host, None, options)?;
+    start_orchd(host, &[], options)?;
     host.answers(Daemon::Orchd)
 }
 
@@ -33,7 +33,20 @@ pub fn start_with(host: Host, options: &[String]) -> Result<()> {
 /// time. The library libfaketime shows the wrong time to orchd only. A namespace could not do that,
 /// because all namespaces share the machine's wall clock (time_namespaces(7)).
 pub fn start_by_clock(host: Host, clock: &Path) -> Result<()> {
-    start_orchd(host, Some(clock), &[])?;
+    let variables = [
+        // The dynamic linker replaces `$LIB` by the name of the system's folder for libraries.
+        "LD_PRELOAD=/usr/$LIB/faketime/libfaketime.so.1".to_owned(),
+        format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
+        "FAKETIME_CACHE_DURATION=1".to_owned(),
+        "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
+    ];
+    start_with_variables(host, &variables, &[])
+}
+
+/// Starts orchd on a thin host with environment variables (`NAME=VALUE`) and additional options,
+/// and waits until it answers requests.
+pub fn start_with_variables(host: Host, variables: &[String], options: &[String]) -> Result<()> {
+    start_orchd(host, variables, options)?;
     host.answers(Daemon::Orchd)
 }
 
@@ -63,7 +76,7 @@ fn start_engine(host: Host) -> Result<()> {
     host.start(Daemon::Engine, &dockerd.to_string_lossy(), &args)
 }
 
-fn start_orchd(host: Host, clock: Option<&Path>, options: &[String]) -> Result<()> {
+fn start_orchd(host: Host, variables: &[String], options: &[String]) -> Result<()> {
     let orchd = workspace::binary("orchd");
     if !orchd.exists() {
         bail!("{} is not there: cargo build -p orchd", orchd.display());
@@ -80,20 +93,9 @@ fn start_orchd(host: Host, clock: Option<&Path>, options: &[String]) -> Result<(
     args.extend_from_slice(options);
     verdicts::give(host)?;
     let orchd = orchd.to_string_lossy();
-    let Some(clock) = clock else {
+    if variables.is_empty() {
         return host.start(Daemon::Orchd, &orchd, &args);
-    };
-    let variables = [
-        // The dynamic linker replaces `$LIB` by the name of the system's folder for libraries.
-        "LD_PRELOAD=/usr/$LIB/faketime/libfaketime.so.1".to_owned(),
-        format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
-        "FAKETIME_CACHE_DURATION=1".to_owned(),
-        "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-    ];
-    let args: Vec<String> = variables
-        .into_iter()
-        .chain([orchd.into_owned()])
-        .chain(args)
-        .collect();
+    }
+    let args = [variables, &[orchd.into_owned()], &args].concat();
     host.start(Daemon::Orchd, "env", &args)
 }

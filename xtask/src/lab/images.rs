@@ -23,8 +23,8 @@ pub struct Image {
     pub name: &'static str,
     /// Name of the image's tar file.
     pub file: &'static str,
-    command: &'static str,
-    fill: fn(&Path) -> Result<()>,
+    pub(super) command: &'static str,
+    pub(super) fill: fn(&Path) -> Result<()>,
 }
 
 /// The two images of the lab: busybox, and Redis. The second one also has Redis's command line
@@ -46,17 +46,27 @@ pub const IMAGES: [Image; 2] = [
 
 /// Makes the tar files of the images, unless they exist.
 pub fn prepare() -> Result<()> {
-    for image in &IMAGES {
-        let tar = image.tar();
+    IMAGES.iter().try_for_each(Image::prepare)
+}
+
+/// Imports both images into the Docker Engine of a host, unless the engine has them.
+pub fn import(host: Host) -> Result<()> {
+    IMAGES.iter().try_for_each(|image| image.import_into(host))
+}
+
+impl Image {
+    /// Makes the image's tar file, unless it exists.
+    pub(super) fn prepare(&self) -> Result<()> {
+        let tar = self.tar();
         if tar.exists() {
-            continue;
+            return Ok(());
         }
         let tree = tar.with_extension("tree");
         if tree.exists() {
             fs::remove_dir_all(&tree)?;
         }
         skeleton(&tree)?;
-        (image.fill)(&tree).with_context(|| format!("cannot make the image {}", image.name))?;
+        (self.fill)(&tree).with_context(|| format!("cannot make the image {}", self.name))?;
         let partial = tar.with_extension("partial");
         Cmd::new("tar")
             .words("--sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -cf")
@@ -67,26 +77,22 @@ pub fn prepare() -> Result<()> {
             .ok()?;
         fs::rename(&partial, &tar)?;
         fs::remove_dir_all(&tree)?;
+        Ok(())
     }
-    Ok(())
-}
 
-/// Imports both images into the Docker Engine of a host, unless the engine has them.
-pub fn import(host: Host) -> Result<()> {
-    for image in &IMAGES {
+    /// Imports the image into the Docker Engine of a host, unless the engine has it.
+    pub fn import_into(&self, host: Host) -> Result<()> {
         let (status, _) = host
             .api(Daemon::Engine)
-            .get(&format!("/images/{}/json", image.name))?;
+            .get(&format!("/images/{}/json", self.name))?;
         if status == 200 {
-            continue;
+            return Ok(());
         }
         let docker = super::docker(host, Daemon::Engine);
-        image.import(docker, &image.tar()).limit(secs(120)).ok()?;
+        self.import(docker, &self.tar()).limit(secs(120)).ok()?;
+        Ok(())
     }
-    Ok(())
-}
 
-impl Image {
     /// The path of the image's tar file. [`prepare`] makes the file.
     pub fn tar(&self) -> PathBuf {
         workspace::target().join("lab/images").join(self.file)
@@ -120,7 +126,7 @@ fn skeleton(tree: &Path) -> Result<()> {
     Ok(())
 }
 
-fn busybox(tree: &Path) -> Result<()> {
+pub(super) fn busybox(tree: &Path) -> Result<()> {
     fs::copy("/bin/busybox", tree.join("bin/busybox"))?;
     for applet in Cmd::new("/bin/busybox").arg("--list").ok()?.lines() {
         if applet != "busybox" {
@@ -132,7 +138,6 @@ fn busybox(tree: &Path) -> Result<()> {
 
 fn redis(tree: &Path) -> Result<()> {
     busybox(tree)?;
-    let mut libraries = BTreeSet::new();
     // In Debian, redis-server and redis-check-rdb are the same program, which behaves according to
     // its name. The lab copies redis-check-rdb and calls the copy redis-server, because the package
     // with redis-check-rdb installs no service on this machine. The `ping` of iputils is copied,
@@ -142,6 +147,12 @@ fn redis(tree: &Path) -> Result<()> {
         ("redis-cli", "redis-cli"),
         ("ping", "ping"),
     ];
+    add_programs(tree, &programs)
+}
+
+/// Copies programs of this machine with their libraries. Each has its name here, and in the image.
+pub(super) fn add_programs(tree: &Path, programs: &[(&str, &str)]) -> Result<()> {
+    let mut libraries = BTreeSet::new();
     for (program, name) in programs {
         let file = setup::find(program).with_context(|| format!("{program} is missing"))?;
         fs::copy(&file, tree.join("usr/local/bin").join(name))?;

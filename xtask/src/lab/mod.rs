@@ -20,6 +20,7 @@ mod lock;
 pub mod place;
 pub mod power;
 pub mod probe;
+pub mod proxies;
 mod sweep;
 mod thin;
 mod verdicts;
@@ -35,10 +36,11 @@ use crate::cmd::Cmd;
 use crate::engines::Engine;
 use crate::{wait, workspace};
 pub use cluster::form as form_cluster;
+pub use daemons::start_with_variables;
 use environment::Environment;
 pub use full::{debian, install_package};
 pub use host::{Daemon, Host};
-pub use images::{IMAGES, prepare as prepare_images};
+pub use images::{IMAGES, Image, prepare as prepare_images};
 use layout::Description;
 pub use layout::{
     CLIENT, DEFAULT_MTU, INTERNET, INTERNET_SERVER, Kind, MAX_NODES, PREFIX_LEN, RUN, STATE,

@@ -10,10 +10,11 @@ use crate::cmd::Cmd;
 use crate::workspace;
 
 /// The programs that are installed, and the folder of each.
-pub const PROGRAMS: [(&str, &str); 3] = [
+pub const PROGRAMS: [(&str, &str); 4] = [
     ("orchd", "usr/bin"),
     ("orchctl", "usr/bin"),
     ("orchd-standin", "usr/lib/orchd"),
+    ("orchd-wireguard", "usr/lib/orchd"),
 ];
 
 /// Copies all files of the package or tarball to their places below the folder `root`.

@@ -14,6 +14,10 @@ use crate::workspace;
 /// A file is a licence if its name, in capitals, begins with one of these words.
 const FILES: [&str; 4] = ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"];
 
+/// The first lines of the text. The Mozilla Public License requires them (section 3.2).
+const SOURCES: &str = "The source code of each library is at https://crates.io/crates/NAME/VERSION.\n\
+    The text of MPL-2.0 is in /usr/share/common-licenses and at https://mozilla.org/MPL/2.0/.\n\n";
+
 /// The texts of all licences. Each text appears once, below the names of the libraries that have
 /// it.
 pub fn text(arch: Arch) -> Result<String> {
@@ -48,7 +52,7 @@ pub fn text(arch: Arch) -> Result<String> {
             text.trim()
         )
     });
-    Ok(parts.collect())
+    Ok(SOURCES.to_owned() + &parts.collect::<String>())
 }
 
 /// The ids of all Rust packages that are linked into orchd, orchctl or orchd-standin.

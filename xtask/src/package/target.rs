@@ -11,7 +11,8 @@ use crate::{setup, workspace};
 /// Builds the programs that users install. Returns the folder that contains them.
 pub(super) fn build(arch: Arch) -> Result<PathBuf> {
     let cargo = workspace::cargo()
-        .words("build --release --package orchd --package orchctl --package orchd-standin");
+        .words("build --release --package orchd --package orchctl --package orchd-standin")
+        .words("--package orch-dataplane");
     let (cargo, folder) = match arch.is_foreign() {
         false => (cargo, workspace::target()),
         true => {

@@ -40,11 +40,11 @@ impl Program {
         })
     }
 
-    /// The command that runs this test program. If `isolated` is given, the program becomes an
-    /// argument of that command, which runs it in namespaces of its own. Each test also prints the
-    /// time that it took, which needs an unstable option of the test runner.
-    pub fn cmd(&self, isolated: Option<Cmd>) -> Cmd {
-        let cmd = match isolated {
+    /// The command that runs this test program. If `starter` is given, the program becomes an
+    /// argument of that command, which runs it in namespaces of its own or with a low priority.
+    /// Each test also prints the time that it took, which needs an unstable option of the runner.
+    pub fn cmd(&self, starter: Option<Cmd>) -> Cmd {
+        let cmd = match starter {
             Some(cmd) => cmd.arg(&self.file),
             None => Cmd::new(&self.file),
         };

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::programs::Program;
+use crate::cmd::Cmd;
 use crate::engines::{self, Engine};
 use crate::interrupt;
 use crate::isolation;
@@ -19,7 +20,7 @@ use crate::vm;
 use crate::wait::secs;
 
 /// Number of scenarios that run at the same time, each with its own lab.
-const AT_ONCE: usize = 3;
+const AT_ONCE: usize = 4;
 
 /// The scenarios that take the most time. They are started first, so that none of them still runs
 /// when all others have ended.
@@ -53,8 +54,8 @@ const ALONE: &[&str] = &[
 /// Beginning of the names of all scenarios with full hosts, which boot Debian with systemd.
 const REAL_HOSTS: &str = "real_hosts::";
 
-/// Time limit of a scenario that runs on emulated machines.
-const EMULATED: Duration = secs(3600);
+/// Time limit of scenarios that run in turn, some of them on emulated machines.
+const IN_TURN: Duration = secs(3600);
 
 /// The output of a scenario that has ended, and whether the scenario passed.
 struct Played {
@@ -97,14 +98,12 @@ pub fn play(
     Ok(failed == 0)
 }
 
-/// Runs scenarios on emulated machines, one after the other. Passes each line of their output to
-/// `on_line` as soon as it arrives. Returns whether all scenarios passed.
+/// Runs scenarios on emulated machines, as [`play_in_turn`] does.
 pub fn play_on_machines(
     program: &Program,
     filter: Option<&str>,
-    mut on_line: impl FnMut(&str),
+    on_line: impl FnMut(&str),
 ) -> Result<bool> {
-    const PLACE: &str = "vm";
     let names = program.tests(filter)?;
     if names.is_empty() {
         return Ok(true);
@@ -112,14 +111,24 @@ pub fn play_on_machines(
     // Everything that the machines need is prepared now, because they have no network from which
     // they could download packages.
     vm::machine::prepare()?;
+    play_in_turn(program, &names, "vm", on_line)
+}
+
+/// Runs scenarios one after the other, isolated under the name `place`. Passes each line of their
+/// output to `on_line` as soon as it arrives. Returns whether all scenarios passed.
+pub fn play_in_turn(
+    program: &Program,
+    names: &[String],
+    place: &str,
+    mut on_line: impl FnMut(&str),
+) -> Result<bool> {
     let mut held = true;
     for name in names {
-        let status = program
-            .cmd(Some(isolation::cmd(PLACE)?))
-            .args(["--exact", &name, "--nocapture"])
-            .limit(EMULATED)
+        let status = isolated(program, place)?
+            .args(["--exact", name, "--nocapture"])
+            .limit(IN_TURN)
             .follow(&mut on_line);
-        isolation::clean(PLACE)?;
+        isolation::clean(place)?;
         interrupt::check()?;
         held &= status? == 0;
     }
@@ -169,16 +178,20 @@ fn play_at_once(
     })
 }
 
-fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
+/// The command that runs a test program isolated, with the chosen release of Docker Engine.
+fn isolated(program: &Program, place: &str) -> Result<Cmd> {
     let engine = Engine::chosen()?;
-    let cmd = program
-        .cmd(Some(isolation::cmd(place)?))
+    Ok(program
+        .cmd(Some(isolation::cmd(place)))
         .env(engines::VARIABLE, engine.release())
         // Scenarios also run the `docker` CLI. With this search path, they find it even on machines
         // where Docker is not installed.
-        .env("PATH", engine.path());
+        .env("PATH", engine.path()))
+}
+
+fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
     let mut lines = Vec::new();
-    let status = cmd
+    let status = isolated(program, place)?
         .args(["--exact", name])
         .limit(secs(900))
         .follow(|line| lines.push(line.to_owned()));

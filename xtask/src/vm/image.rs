@@ -37,6 +37,7 @@ const MODULES: &[&str] = &[
     "udp_diag",
     "veth",
     "vxlan",
+    "wireguard",
 ];
 /// Kernel modules that an emulated machine needs to read its disk.
 const DISK_MODULES: &[&str] = &["virtio_pci", "virtio_blk", "ext4"];

@@ -45,6 +45,12 @@ impl VxlanHeader {
             _ => None,
         }
     }
+
+    /// The published port that [`Self::naming`] has put into the header, or zero.
+    #[inline(always)]
+    pub const fn published_port(&self) -> Be16 {
+        Be16::new(self.flags.get() as u16)
+    }
 }
 
 /// All headers between the outer Ethernet header of a tunnel packet over IPv4 and the inner packet.
@@ -77,6 +83,7 @@ mod tests {
         assert_eq!(header.network, Be32::from_bytes([0, 0x12, 0x34, 0]));
         let naming = VxlanHeader::naming(Vni::new(0x1234), Be16::new(8080));
         assert_eq!(naming.flags, Be32::from_bytes([0x88, 0, 0x1f, 0x90]));
+        assert_eq!(naming.published_port(), Be16::new(8080));
         for header in [header, naming] {
             assert_eq!(header.vni(), Some(Vni::new(0x1234)));
         }

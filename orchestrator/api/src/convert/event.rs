@@ -15,11 +15,11 @@ use crate::filters::Filters;
 /// A change of an object of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    kind: &'static str,
-    action: &'static str,
+    pub kind: &'static str,
+    pub action: &'static str,
     id: String,
     pub at: Timestamp,
-    attributes: BTreeMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// Builder for an event's attributes.
@@ -67,10 +67,10 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<ClusterEvent> {
     }
     for change in new.changed_networks(old) {
         let about = |change: &Changed<'_, _>| {
-            // An update is no event, because a network changes whenever an address is allocated.
+            // A network changes whenever an address is allocated, which is no event.
             let network: &orch_core::objects::Network = change.any()?;
-            let lasts = change.old.is_some() && change.new.is_some();
-            (!lasts).then(|| Attributes::named(&network.spec.name).with("type", "overlay"))
+            let is_same = change.is_alike(|old, new| old.spec == new.spec);
+            (!is_same).then(|| Attributes::named(&network.spec.name).with("type", "overlay"))
         };
         events.extend(event(
             "network",

@@ -53,9 +53,6 @@ pub enum ConvertError {
         /// The value as JSON.
         value: String,
     },
-    /// An option that orchd lacks, with what to do instead.
-    #[error("{0}")]
-    Unavailable(&'static str),
     /// A value that makes no sense.
     #[error("invalid {field}: {reason}")]
     Invalid {

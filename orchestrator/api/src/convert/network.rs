@@ -8,6 +8,7 @@ use orch_core::agent::container_name;
 use orch_core::allocate::AddressBook;
 use orch_core::ids::NetworkId;
 use orch_core::network::Family;
+use orch_core::objects::encryption::EncryptedOption;
 use orch_core::objects::network::{IpamConfig, Network, NetworkSpec};
 use orch_core::objects::{Node, Service, Task};
 use orch_core::store::State;
@@ -29,10 +30,8 @@ const IPAM_DRIVER: &str = "default";
 const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// The option that says how large packets between the hosts may be.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
-/// The option that asks for encryption. Docker takes any value of it for yes.
+/// The option that asks for encryption.
 const ENCRYPTED_OPTION: &str = "encrypted";
-const NOT_ENCRYPTED: &str = "orchd does not encrypt traffic between hosts: leave the option \
-    \"encrypted\" out, and connect the hosts by a private network or a VPN such as WireGuard";
 /// Bytes of [`MTU_OPTION`] that the tunnel's own headers take, as Docker counts them.
 const TUNNEL_HEADERS: u16 = 50;
 
@@ -51,6 +50,11 @@ pub fn decode(input: &Value) -> Result<NetworkSpec, ConvertError> {
         ipv6: wire.enable_ipv6.unwrap_or_default(),
         ipam: ranges.collect::<Result<_, _>>()?,
         mtu,
+        encrypted: wire
+            .options
+            .get(ENCRYPTED_OPTION)
+            .cloned()
+            .map(EncryptedOption),
     };
     if wire.enable_ipv4 == Some(false) {
         return Err(ConvertError::UnsupportedValue {
@@ -89,7 +93,9 @@ pub fn render(network: &Network) -> Value {
         .spec
         .mtu
         .map(|mtu| (MTU_OPTION, mtu.saturating_add(TUNNEL_HEADERS).to_string()));
-    let options: BTreeMap<_, _> = mtu.into_iter().chain([vni]).collect();
+    let encrypted = network.spec.encrypted.clone();
+    let encrypted = encrypted.map(|option| (ENCRYPTED_OPTION, option.0));
+    let options: BTreeMap<_, _> = mtu.into_iter().chain([vni]).chain(encrypted).collect();
     json!({
         "Name": network.spec.name,
         "Id": network.id.as_str(),
@@ -231,12 +237,10 @@ pub fn render_for_task(network: &Network) -> Value {
     object(network.id.as_str(), &network.meta, fields)
 }
 
-/// Reads the one option that there is: the size of packets.
+/// Reads the size of packets, and refuses unknown options.
 fn decode_options(options: &BTreeMap<String, String>) -> Result<Option<u16>, ConvertError> {
-    if options.contains_key(ENCRYPTED_OPTION) {
-        return Err(ConvertError::Unavailable(NOT_ENCRYPTED));
-    }
     let mut others = options.clone();
+    others.remove(ENCRYPTED_OPTION);
     let mtu = others.remove(MTU_OPTION);
     refuse_options("Options", &others)?;
     let parse = |text: String| {
@@ -250,7 +254,7 @@ fn decode_options(options: &BTreeMap<String, String>) -> Result<Option<u16>, Con
     mtu.map(parse).transpose()
 }
 
-/// Refuses driver options. Some say all by their key (`encrypted`), so that the comparison with
+/// Refuses driver options. Some say all by their key, so that the comparison with
 /// what is kept would not see them.
 pub fn refuse_options(field: &str, options: &BTreeMap<String, String>) -> Result<(), ConvertError> {
     match options.keys().next() {
@@ -401,7 +405,7 @@ mod tests {
     #[test]
     fn invalid_or_unsupported_network_fields_are_refused_with_the_reason() {
         let cases = [
-            ("/Options", json!({"encrypted": ""}), "WireGuard"),
+            ("/Options", json!({"Encrypted": ""}), "Options.Encrypted"),
             ("/Options", json!({"encryptet": ""}), "Options.encryptet"),
             ("/Options", json!({MTU_OPTION: "1e3"}), "is no number"),
             ("/ConfigOnly", json!(true), "ConfigOnly"),

@@ -74,11 +74,15 @@ pub fn render(service: &Service) -> Value {
     if let Some(previous) = &service.previous_spec {
         out["PreviousSpec"] = render_spec(previous);
     }
-    if let Some(job) = &service.job {
-        out["JobStatus"] = json!({
-            "JobIteration": { "Index": service.job_iteration() },
-            "LastExecution": rfc3339(job.started_at),
-        });
+    // Docker's CLI crashes on a job without this, also before its first run.
+    if service.runs_once() {
+        out["JobStatus"] = json!({ "JobIteration": { "Index": service.job_iteration() } });
+        if let Some(job) = &service.job {
+            out["JobStatus"]["LastExecution"] = json!(rfc3339(job.started_at));
+        }
+        if let Some(runs) = &service.runs {
+            out["JobStatus"]["Ended"] = json!(runs.current.is_none());
+        }
     }
     if let Some(status) = &service.update_status {
         out["UpdateStatus"] = render_update_status(status);

@@ -96,7 +96,7 @@ pub async fn services(State(api): State<Api>, turns: Turns) -> Result<Json<Value
 
 /// Reads the connection tables, and returns what `digest` makes of them. Both may take a second, so
 /// neither the data plane's owner nor a thread that answers clients does it.
-async fn read<T: Send + 'static>(
+pub(super) async fn read<T: Send + 'static>(
     plane: &NetPlane,
     digest: impl FnOnce(Vec<FlowEntry>) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -127,7 +127,7 @@ fn sent(lines: Vec<Bytes>, TableTurn { own, all }: TableTurn) -> impl Stream<Ite
 }
 
 /// Whether this host chose the backend of this connection.
-fn is_led(entry: &FlowEntry) -> bool {
+pub(super) fn is_led(entry: &FlowEntry) -> bool {
     matches!(entry.origin, FlowOrigin::Vip | FlowOrigin::Published)
 }
 

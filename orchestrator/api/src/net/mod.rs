@@ -6,6 +6,7 @@
 mod flows;
 mod target;
 mod trace;
+pub mod traffic;
 
 use axum::Json;
 use axum::extract::State;

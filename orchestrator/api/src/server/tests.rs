@@ -15,7 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::{proxy, registry};
+use crate::listener::acceptor;
+use crate::registry;
+use crate::upstream::Upstream;
 
 /// Longer than any step takes. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -62,7 +64,9 @@ impl Setup {
 
     /// Listens on TCP too, and returns the address.
     pub(crate) async fn listen_tls(&self, files: &TlsFiles) -> String {
-        let listener = Listener::tls("127.0.0.1:0", files).await.unwrap();
+        let listener = Listener::tcp("127.0.0.1:0", Some(acceptor(files, false).unwrap()))
+            .await
+            .unwrap();
         let Listener::Tls(tcp, _) = &listener else {
             panic!("it listens on TCP");
         };
@@ -117,8 +121,8 @@ fn serve(socket: &Path, engine: &Path, limits: Limits, shutdown: CancellationTok
         .route("/_ping", axum::routing::get(async || "OK"))
         .route("/distribution/{*rest}", axum::routing::get(ask_registry))
         .fallback(forward)
-        .with_state(upstream.clone());
-    let server = Server::new(router, upstream, limits);
+        .with_state(upstream);
+    let server = Server::new(router, Places::new(limits), limits);
     let listener = Listener::Local(Sockets::default().listen(socket).unwrap());
     let serving = server.clone();
     tokio::spawn(async move { serving.listen(listener, shutdown).await });

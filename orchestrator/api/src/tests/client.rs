@@ -196,7 +196,7 @@ impl Authority {
 
     fn server(&self) -> TlsFiles {
         TlsFiles {
-            ca: self.file("ca"),
+            ca: Some(self.file("ca")),
             certificate: self.file("server"),
             key: self.file("server-key"),
         }
@@ -287,20 +287,20 @@ async fn tcp_client_may_end_its_input_before_its_connection_is_hijacked() {
     read_until(&mut client, "late").await;
 }
 
-#[tokio::test]
-async fn unusable_tls_files_are_refused_with_their_option_or_the_reason() {
+#[test]
+fn unusable_tls_files_are_refused_with_their_option_or_the_reason() {
     let ours = Authority::new();
-    let message = async |files: TlsFiles| {
-        let bound = crate::listener::Listener::tls("127.0.0.1:0", &files).await;
+    let message = |files: TlsFiles| {
+        let bound = crate::listener::acceptor(&files, false);
         format!("{:#}", bound.err().expect("it is refused"))
     };
     let mut files = ours.server();
-    files.ca = ours.file("nosuch");
-    assert!(message(files).await.starts_with("--tlscacert: cannot read"));
+    files.ca = Some(ours.file("nosuch"));
+    assert!(message(files).starts_with("--tlscacert: cannot read"));
     let mut files = ours.server();
     files.certificate = ours.file("server-key");
-    assert!(message(files).await.starts_with("--tlscert: "));
+    assert!(message(files).starts_with("--tlscert: "));
     let mut files = ours.server();
     files.key = ours.file("client-key");
-    assert!(message(files).await.contains("do not go together"));
+    assert!(message(files).contains("do not go together"));
 }

@@ -30,14 +30,14 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const REQUESTS: usize = 3000;
 
 /// A manager's API on a socket, with no engine behind it.
-struct Host {
-    manager: TestManager,
+pub(super) struct Host {
+    pub(super) manager: TestManager,
     folder: tempfile::TempDir,
     _shutdown: tokio_util::sync::DropGuard,
 }
 
 impl Host {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let (root, credentials) = cluster(1);
         let certificate = RootCertificate::from_pem(&root.certificate_pem).unwrap();
         let manager = TestManager::start(root, new_tokens(certificate.digest())).await;
@@ -50,6 +50,7 @@ impl Host {
             manager: Some(control),
             fault: None,
             clock: None,
+            credentials: None,
         };
         let folder = tempfile::tempdir().unwrap();
         let options = options(folder.path());
@@ -73,12 +74,12 @@ impl Host {
         self.folder.path().join("run/docker.sock")
     }
 
-    fn state(&self) -> Store {
+    pub(super) fn state(&self) -> Store {
         self.manager.handle.state()
     }
 
     /// Sends a request, and returns the status and the body of the answer.
-    async fn ask(&self, request: &Asked) -> (StatusCode, Value) {
+    pub(super) async fn ask(&self, request: &Asked) -> (StatusCode, Value) {
         let mut stream = UnixStream::connect(self.socket()).await.unwrap();
         // The server may refuse the request before all of it is sent.
         drop(stream.write_all(&request.bytes()).await);
@@ -92,7 +93,7 @@ impl Host {
         (status, serde_json::from_str(body).unwrap_or(Value::Null))
     }
 
-    async fn want(&self, method: &str, target: &str, body: Value) -> Value {
+    pub(super) async fn want(&self, method: &str, target: &str, body: Value) -> Value {
         let request = Asked::new(method, target, &body);
         let (status, answer) = self.ask(&request).await;
         assert!(status.is_success(), "{status} {answer} answers {request:?}");
@@ -102,7 +103,7 @@ impl Host {
 
 /// A request as it is sent.
 #[derive(Clone)]
-struct Asked {
+pub(super) struct Asked {
     method: String,
     target: String,
     kind: String,
@@ -122,7 +123,7 @@ impl std::fmt::Debug for Asked {
 }
 
 impl Asked {
-    fn new(method: &str, target: &str, body: &Value) -> Self {
+    pub(super) fn new(method: &str, target: &str, body: &Value) -> Self {
         Self {
             method: method.to_owned(),
             target: target.to_owned(),
@@ -152,7 +153,8 @@ impl Asked {
     }
 }
 
-/// Valid requests for a cluster with these objects.
+/// Valid requests for a cluster with these objects. The manager's node is too old for encryption,
+/// so the switch of a network is refused at once, and does not wait for hosts.
 fn sensible(state: &Store) -> Vec<Asked> {
     let node = NodeId::from_random(MANAGER);
     let versions = [

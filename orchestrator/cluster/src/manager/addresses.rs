@@ -100,6 +100,7 @@ mod tests {
             manager: Some(ManagerStatus { raft_id, address }),
             taken_ports: Default::default(),
             certificate_refusal: None,
+            encryption: None,
         };
         let mut state = State::default();
         state.apply(1, [Change::Put(node.into())]).unwrap();

@@ -88,6 +88,7 @@ pub fn spawn(
         addresses,
         writes,
         sessions: sessions.clone(),
+        callers: Default::default(),
     };
     let leader = Leader {
         leadership: raft.leadership(),

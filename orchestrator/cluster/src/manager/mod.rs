@@ -5,6 +5,7 @@
 //! changes through raft.
 
 mod addresses;
+pub mod callers;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 pub mod hosts;
@@ -59,6 +60,7 @@ pub struct ManagerHandle {
     addresses: ManagerAddresses,
     writes: mpsc::Sender<leader::Write>,
     sessions: mpsc::Sender<SessionEvent>,
+    pub(crate) callers: callers::Callers,
 }
 
 impl ManagerHandle {

@@ -22,12 +22,14 @@ mod transport;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use orch_core::consensus::{ConsensusError, Group, Leadership, MembershipChange};
 use orch_core::control::ControlError;
 use orch_core::store::{self, ApplyError, Change, DecodeError, State};
 use orchd_trust::seal::{Seal, SealError};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -169,6 +171,11 @@ enum Request {
     TransferTo(u64),
 }
 
+/// The times from proposing an entry until it is durable and applied, for metrics. The buckets go
+/// from 1 ms to 4 s.
+pub static COMMIT_SECONDS: LazyLock<Histogram> =
+    LazyLock::new(|| Histogram::new(exponential_buckets(0.001, 2.0, 13)));
+
 /// Handle to this host's member of the raft group.
 #[derive(Debug, Clone)]
 pub struct Raft {
@@ -280,8 +287,11 @@ impl Raft {
         let data = store::encode_entry(&state, &store::merged(changes))
             .map_err(|e| ProposeError::Encoding(e.to_string()))?;
         let (done, outcome) = oneshot::channel();
+        let began = std::time::Instant::now();
         self.request(Request::Propose { data, done }).await?;
-        outcome.await.map_err(|_| ProposeError::Stopping)?
+        let state = outcome.await.map_err(|_| ProposeError::Stopping)??;
+        COMMIT_SECONDS.observe(began.elapsed().as_secs_f64());
+        Ok(state)
     }
 
     /// The state with everything that was committed when this was called. Waits while there is no

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::store::State;
 use orchd_link::connection::CONNECT_TIMEOUT;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::{PkiError, tls};
@@ -15,7 +14,9 @@ use tokio_rustls::{TlsAcceptor, server};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use super::call_back;
 use super::places::Places;
+use crate::manager::ManagerHandle;
 
 /// Connections after their TLS handshake that wait for the server.
 const ACCEPTED: usize = 64;
@@ -57,11 +58,11 @@ fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, PkiError> {
 }
 
 /// Accepts connections and does their TLS handshakes until `stop` is cancelled. The port is free
-/// when the task has ended. `state` has the nodes.
+/// when the task has ended. Returns the connections for gRPC; calls back go to `manager`.
 pub(super) fn accept(
     listener: TcpListener,
     mut identification: Identification,
-    state: watch::Receiver<State>,
+    manager: ManagerHandle,
     stop: CancellationToken,
 ) -> (JoinHandle<()>, ReceiverStream<Accepted>) {
     let (out, accepted) = mpsc::channel(ACCEPTED);
@@ -82,11 +83,12 @@ pub(super) fn accept(
                     continue;
                 }
             };
-            let Some(place) = places.take(peer.ip(), &state.borrow()) else {
+            let Some(place) = places.take(peer.ip(), &manager.state()) else {
                 tracing::debug!(%peer, "too many connections are silent: this one is closed");
                 continue;
             };
             let (acceptor, out) = (identification.latest(), out.clone());
+            let callers = manager.callers.clone();
             tokio::spawn(async move {
                 let shaking = async {
                     let _turn = place.turn().await;
@@ -95,6 +97,13 @@ pub(super) fn accept(
                 let shaken = tokio::time::timeout(CONNECT_TIMEOUT, shaking).await;
                 drop(place);
                 match shaken {
+                    Ok(Ok(stream)) if call_back::is_call_back(&stream) => {
+                        let receiving = call_back::receive(&callers, stream);
+                        let received = tokio::time::timeout(CONNECT_TIMEOUT, receiving).await;
+                        if let Err(error) = received.unwrap_or_else(|late| Err(late.into())) {
+                            tracing::debug!(%peer, %error, "a call back was refused");
+                        }
+                    }
                     Ok(Ok(stream)) => {
                         if out.send(Ok(stream)).await.is_err() {
                             tracing::debug!(%peer, "connection after the server stopped");

@@ -51,6 +51,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/SyncAttachments", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportPorts", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportRanges", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportEncryption", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportVolumes", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportTls", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/WatchLogRequests", ANY_MEMBER),
@@ -63,6 +64,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Managers/Control", MANAGERS),
     ("/orch.node.v1.Managers/ReadLogs", MANAGERS),
     ("/orch.node.v1.Managers/InForce", MANAGERS),
+    ("/orch.node.v1.Managers/RequestCallBack", MANAGERS),
 ];
 
 /// The member that makes a call; services find it in the request's extensions.

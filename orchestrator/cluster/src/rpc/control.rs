@@ -8,7 +8,9 @@ use std::time::Duration;
 use orch_core::control::{self, Command, ControlError};
 use orch_core::store::State;
 use orch_proto::managers_client::ManagersClient;
-use orch_proto::{ControlRequest, InForceRequest, LogLine, ReadLogsRequest};
+use orch_proto::{
+    ControlRequest, InForceRequest, LogLine, ReadLogsRequest, RequestCallBackRequest,
+};
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::watch;
@@ -97,8 +99,8 @@ impl Control {
         }
     }
 
-    /// Has the leader run a command. Returns the id of the object that it created, if any. Waits up
-    /// to 10 s for a leader.
+    /// Has the leader run a command. Returns the id of the object or the number of the run that it
+    /// created, if any. Waits up to 10 s for a leader.
     pub async fn run(&self, command: Command) -> Result<Option<String>, WriteError> {
         self.until_led(|| self.attempt(&command)).await
     }
@@ -141,10 +143,22 @@ impl Control {
         .await
     }
 
-    /// Whether the data planes of all ready nodes have what [`state`](Self::state) says. Asks the
+    /// Has the leader ask a node to connect to this manager.
+    pub(super) async fn request_call_back(
+        &self,
+        request: &RequestCallBackRequest,
+    ) -> Result<(), WriteError> {
+        self.until_led(async || {
+            let leader = self.manager.leader().ok_or(WriteError::NotLeader)?;
+            let mut leader = self.connect(leader).await?;
+            answered(leader.request_call_back(request.clone()).await).map(drop)
+        })
+        .await
+    }
+
+    /// Whether the data planes of all ready nodes have what the state says at `version`. Asks the
     /// leader, which knows it.
-    pub async fn is_in_force(&self) -> Result<bool, WriteError> {
-        let version = self.state().version();
+    pub async fn is_in_force(&self, version: u64) -> Result<bool, WriteError> {
         self.until_led(async || {
             let leader = self.manager.leader().ok_or(WriteError::NotLeader)?;
             let request = InForceRequest { version };

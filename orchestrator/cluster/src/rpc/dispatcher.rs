@@ -17,11 +17,12 @@ use orch_proto::{
     AcknowledgeRequest, AcknowledgeResponse, AttachRequest, AttachResponse, ClaimRequest,
     ClaimResponse, DetachRequest, DetachResponse, HeartbeatRequest, HeartbeatResponse,
     LeaveRequest, LeaveResponse, LogLine, LogRequest, NameAttachmentRequest,
-    NameAttachmentResponse, ReportHostRequest, ReportHostResponse, ReportPortsRequest,
-    ReportPortsResponse, ReportRangesRequest, ReportRangesResponse, ReportTasksRequest,
-    ReportTasksResponse, ReportTlsRequest, ReportTlsResponse, ReportVolumesRequest,
-    ReportVolumesResponse, SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
-    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    NameAttachmentResponse, ReportEncryptionRequest, ReportEncryptionResponse, ReportHostRequest,
+    ReportHostResponse, ReportPortsRequest, ReportPortsResponse, ReportRangesRequest,
+    ReportRangesResponse, ReportTasksRequest, ReportTasksResponse, ReportTlsRequest,
+    ReportTlsResponse, ReportVolumesRequest, ReportVolumesResponse, SendLogResponse,
+    SessionMessage, SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse,
+    WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -131,6 +132,11 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         };
         let description: NodeDescription =
             wire::decode_request("node description", &request.description)?;
+        // Before the session counts as opened: a node that is refused each time must not seem
+        // alive.
+        let (state, host) = (self.manager.state(), &description.hostname);
+        control::check_session_level(&state, host, description.level)
+            .map_err(|error| write_refused(error.into()))?;
         let claimant = Claimant {
             host: description.host.clone(),
             address,
@@ -325,6 +331,19 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             .await
             .map_err(write_refused)?;
         Ok(Response::new(ReportPortsResponse {}))
+    }
+
+    async fn report_encryption(
+        &self,
+        request: Request<ReportEncryptionRequest>,
+    ) -> Result<Response<ReportEncryptionResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let report = wire::decode_request("encryption report", &request.into_inner().report)?;
+        self.manager
+            .write(move |tx| control::report_encryption(tx, &node, report))
+            .await
+            .map_err(write_refused)?;
+        Ok(Response::new(ReportEncryptionResponse {}))
     }
 
     async fn report_ranges(

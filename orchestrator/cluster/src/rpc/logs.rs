@@ -29,7 +29,7 @@ use orchd_link::log_block::{self, LogPosition};
 /// Requests that may wait for their node.
 const QUEUE: usize = 64;
 /// Time that a node has to begin with its answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// Time that it has to continue a log that broke off in the middle.
 const PATIENCE_TO_CONTINUE: Duration = Duration::from_secs(30);
 /// Pause after an answer that broke off before its first line.
@@ -156,6 +156,16 @@ impl Logs {
         }
     }
 
+    /// Sends a request to a node. Waits for the node without a limit: after a change of the leader,
+    /// the nodes need a moment to connect.
+    pub(super) async fn send(&self, node: &NodeId, request: LogRequest) -> Option<()> {
+        let mut nodes = self.nodes.subscribe();
+        let is_there = |ask: &mpsc::Sender<_>| !ask.is_closed();
+        let came = nodes.wait_for(|nodes| nodes.get(node).is_some_and(is_there));
+        let ask = came.await.ok()?.get(node)?.clone();
+        ask.send(request).await.ok()
+    }
+
     /// Asks a node for the log of a container.
     async fn ask(
         &self,
@@ -164,7 +174,6 @@ impl Logs {
         options: LogOptions,
         patience: Duration,
     ) -> Result<Answer, &'static str> {
-        let mut nodes = self.nodes.subscribe();
         let id = format!("{:032x}", rand::random::<u128>());
         let (reader, answer) = oneshot::channel();
         let expected = Expected {
@@ -177,13 +186,10 @@ impl Logs {
             container: container.to_owned(),
             options: Some(options),
             takes_blocks: true,
+            call_back: None,
         };
         let answered = async {
-            // After a change of the leader, the nodes need a moment to connect.
-            let is_there = |ask: &mpsc::Sender<_>| !ask.is_closed();
-            let came = nodes.wait_for(|nodes| nodes.get(node).is_some_and(is_there));
-            let ask = came.await.ok()?.get(node)?.clone();
-            ask.send(request).await.ok()?;
+            self.send(node, request).await?;
             answer.await.ok()
         };
         let answered = tokio::time::timeout(patience, answered).await;
@@ -459,42 +465,4 @@ fn readable(message: LogLine, takes_blocks: bool) -> Vec<LogLine> {
 }
 
 #[cfg(test)]
-mod tests {
-    use orch_core::store::Change;
-    use orch_core::task_state::{DesiredState, TaskState};
-
-    use super::*;
-    use crate::fixtures::{replica, service};
-
-    #[test]
-    fn followed_log_of_a_task_ends_when_fully_read_and_that_of_a_service_never_ends() {
-        let (web, task) = (service(1, "web"), TaskId::from_random(10));
-        let (of_task, of_service) = (
-            ReadLogsRequest {
-                task_id: task.to_string(),
-                ..ReadLogsRequest::default()
-            },
-            ReadLogsRequest {
-                service_id: web.id.to_string(),
-                ..ReadLogsRequest::default()
-            },
-        );
-        let with = |status| {
-            let mut replica = replica(10, &web, DesiredState::Running);
-            replica.status.state = status;
-            let mut state = State::default();
-            state.apply(1, vec![Change::Put(replica.into())]).unwrap();
-            state
-        };
-        let (running, ended) = (with(TaskState::Running), with(TaskState::Complete));
-        let known = |progress| BTreeMap::from([(task.clone(), progress)]);
-        let nothing = BTreeMap::new();
-        assert!(is_complete(&of_task, &running, &known(Progress::Read)));
-        assert!(is_complete(&of_task, &ended, &nothing));
-        assert!(is_complete(&of_task, &State::default(), &nothing));
-        assert!(!is_complete(&of_task, &running, &nothing));
-        let lost = Progress::Interrupted(Heard::default());
-        assert!(!is_complete(&of_task, &ended, &known(lost)));
-        assert!(!is_complete(&of_service, &ended, &known(Progress::Read)));
-    }
-}
+mod tests;

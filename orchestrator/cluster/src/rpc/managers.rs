@@ -7,8 +7,9 @@ use orch_core::consensus;
 use orch_core::control::{self, Command};
 use orch_core::level::Level;
 use orch_proto::{
-    CarryResponse, ControlRequest, ControlResponse, EnrollRequest, EnrollResponse, InForceRequest,
-    InForceResponse, LogLine, RaftPiece, ReadLogsRequest, managers_server,
+    CallBackRequest, CarryResponse, ControlRequest, ControlResponse, EnrollRequest, EnrollResponse,
+    InForceRequest, InForceResponse, LogLine, LogRequest, RaftPiece, ReadLogsRequest,
+    RequestCallBackRequest, RequestCallBackResponse, managers_server,
 };
 use orchd_trust::pki::Identity;
 use tokio::sync::mpsc;
@@ -21,7 +22,7 @@ use super::access::Peer;
 use super::carrier::{FROM_ADDRESS, FROM_ID, Inbound, Inbox};
 use super::control::run_here;
 use super::feed::Source;
-use super::logs::Logs;
+use super::logs::{Logs, PATIENCE};
 use super::refused::write_refused;
 use crate::manager::{ManagerHandle, WriteError};
 use orchd_link::wire;
@@ -179,6 +180,30 @@ impl managers_server::Managers for Managers {
     ) -> Result<Response<InForceResponse>, Status> {
         let in_force = self.source.is_in_force(request.into_inner().version);
         Ok(Response::new(InForceResponse { in_force }))
+    }
+
+    async fn request_call_back(
+        &self,
+        request: Request<RequestCallBackRequest>,
+    ) -> Result<Response<RequestCallBackResponse>, Status> {
+        let state = self.manager.state();
+        let caller = state.node(&Peer::of(&request)?.node);
+        let caller = caller.and_then(|node| node.manager.as_ref());
+        let caller = caller.ok_or_else(|| Status::unavailable("this manager is still joining"))?;
+        let RequestCallBackRequest { node_id, id } = request.into_inner();
+        let node = control::find_node(&state, &node_id).map_err(|e| write_refused(e.into()))?;
+        let manager = caller.address.to_string();
+        let request = LogRequest {
+            call_back: Some(CallBackRequest { id, manager }),
+            ..LogRequest::default()
+        };
+        match tokio::time::timeout(PATIENCE, self.logs.send(&node.id, request)).await {
+            Ok(Some(())) => Ok(Response::new(RequestCallBackResponse {})),
+            Ok(None) | Err(_) => Err(Status::unavailable(format!(
+                "the orchd of host {} does not answer: see `systemctl status orchd` there",
+                node.name()
+            ))),
+        }
     }
 
     type ReadLogsStream = ReceiverStream<Result<LogLine, Status>>;

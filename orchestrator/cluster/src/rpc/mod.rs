@@ -7,6 +7,7 @@
 //! | `places` | how many connections an address may have before it shows who it is |
 //! | `server`, `ca`, `dispatcher`, `feed`, `logs`, `managers` | the calls that a manager takes |
 //! | `control`, `log_reader`, `carrier` | a manager's calls to the other managers |
+//! | `call_back` | a manager's connections to nodes, which the nodes open |
 //! | `refused` | refused writes on the wire |
 //! | `pace` | a rate limiter |
 //!
@@ -15,6 +16,7 @@
 mod accept;
 mod access;
 mod ca;
+pub mod call_back;
 pub mod carrier;
 pub mod control;
 mod dispatcher;

@@ -57,7 +57,7 @@ pub(super) async fn serve_with(
     let shown = credentials.clone();
     let identification = Identification::new(credentials)?;
     let (accepting, incoming) =
-        accept::accept(listener, identification, manager.watch(), stop.clone());
+        accept::accept(listener, identification, manager.clone(), stop.clone());
     let logs = Logs::default();
     let dispatcher = Dispatcher::new(manager.clone(), logs.clone(), stop.clone());
     let source = dispatcher.source();

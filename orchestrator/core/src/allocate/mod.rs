@@ -14,10 +14,10 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
+pub use crate::objects::options::endpoint::REST;
 pub use addresses::{AddressBook, AddressError, Usage};
 pub use ports::check_ports;
-pub use retired::REST;
-pub(crate) use retired::settle as retire;
+pub(crate) use retired::{held_by_others, settle as retire};
 pub use subnets::{choose_ranges, free_vni, subnets};
 
 use std::collections::BTreeSet;

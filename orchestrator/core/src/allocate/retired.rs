@@ -1,7 +1,7 @@
-//! Retired addresses: those of ended tasks, in services with DNS round robin.
+//! Retired addresses: those of ended tasks, in services whose clients use the addresses of tasks.
 //!
-//! Clients keep an address for longer than DNS allows. For a while after its task has ended, the
-//! address is routed to other running tasks of the service. The service stores which addresses
+//! Clients of DNS and proxies keep an address for too long. For a while after its task has ended,
+//! the address is routed to other running tasks of the service. The service stores which addresses
 //! these are, because tasks are deleted at once when a service is scaled down, and all nodes must
 //! get the same list. While a task that must stop still runs, its address is taken from the task
 //! itself ([`Task::is_leaving`]).
@@ -13,14 +13,12 @@ use std::time::Duration;
 
 use crate::alarm::Alarms;
 use crate::ids::NetworkId;
-use crate::objects::service::{EndpointMode, RetiredAddress};
+use crate::objects::service::RetiredAddress;
 use crate::objects::{Service, Task};
 use crate::scope::Scope;
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
 
-/// For how long a retired address is routed to other tasks of the service.
-pub const REST: Duration = Duration::from_secs(300);
 /// Limit of retired addresses of one service, which keeps the latest: a service whose tasks fail
 /// all the time must not fill the nodes' tables.
 const MAX_RETIRED: usize = 1024;
@@ -30,7 +28,8 @@ type Retired = BTreeMap<(NetworkId, IpAddr), Timestamp>;
 /// Stores the addresses of tasks that have ended, and removes those that have expired or that
 /// another task has now.
 pub(crate) fn settle(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
-    let concerned = |s: &&Arc<Service>| is_round_robin(s) || !s.endpoint.retired.is_empty();
+    let concerned =
+        |s: &&Arc<Service>| s.rest_of_addresses().is_some() || !s.endpoint.retired.is_empty();
     let services: Vec<Service> = scope
         .services(tx)
         .filter(concerned)
@@ -38,11 +37,11 @@ pub(crate) fn settle(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
         .collect();
     for mut service in services {
         let mut retired = Retired::new();
-        if is_round_robin(&service) {
+        if let Some(rest) = service.rest_of_addresses() {
             let kept = service.endpoint.retired.iter();
             retired.extend(kept.map(|r| ((r.network.clone(), r.address), r.until)));
             // Several tasks may have had the address; the last one counts.
-            for (key, until) in ended(tx, &service) {
+            for (key, until) in ended(tx, &service, rest) {
                 let known = retired.entry(key).or_default();
                 *known = until.max(*known);
             }
@@ -61,23 +60,32 @@ pub(crate) fn settle(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
     }
 }
 
-fn is_round_robin(service: &Service) -> bool {
-    service.endpoint.spec.mode == EndpointMode::DnsRoundRobin
-}
-
 /// The addresses of the service's tasks that served and ended recently, and when each address
 /// expires.
-fn ended(tx: &Tx<'_>, service: &Service) -> Retired {
+fn ended(tx: &Tx<'_>, service: &Service, rest: Duration) -> Retired {
     let mut ended = Retired::new();
-    let served = |t: &&Arc<Task>| t.running_since.is_some() && t.status.state.is_terminal();
-    for task in tx.tasks_of(Some(&service.id)).filter(served) {
-        let until = task.status.since + REST;
+    for task in served(tx, service) {
+        let until = task.status.since + rest;
         for key in addresses(task).filter(|_| until > tx.now()) {
             let known = ended.entry(key).or_default();
             *known = until.max(*known);
         }
     }
     ended
+}
+
+fn served<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Arc<Task>> {
+    let tasks = state.tasks_of(Some(&service.id));
+    tasks.filter(|task| task.running_since.is_some() && task.status.state.is_terminal())
+}
+
+/// The addresses that a service may retire as soon as the tasks that have them now must stop.
+pub(crate) fn held_by_others(state: &State, service: &Service) -> Vec<(NetworkId, IpAddr)> {
+    if service.rest_of_addresses().is_none() {
+        return Vec::new();
+    }
+    let former = served(state, service).flat_map(|task| addresses(task));
+    former.filter(|address| is_held(state, address)).collect()
 }
 
 /// Whether a task that is not to be stopped has the address.

@@ -3,7 +3,6 @@
 use super::AddressBook;
 use super::endpoints::Refusals;
 use crate::ids::NetworkId;
-use crate::network::networks_of;
 use crate::objects::task::NetworkAttachment;
 use crate::objects::{Network, Service, Task};
 use crate::scope::Scope;
@@ -17,7 +16,10 @@ pub(super) fn settle(tx: &mut Tx<'_>, scope: &Scope, book: &mut AddressBook, ref
         .filter(|t| t.status.state == TaskState::New && t.is_wanted())
         .map(|t| Task::clone(t))
         .collect();
-    new.sort_by(|a, b| (a.meta.created_at, a.slot()).cmp(&(b.meta.created_at, b.slot())));
+    // The id makes the order the same in every scope.
+    new.sort_by(|a, b| {
+        (a.meta.created_at, a.slot(), &a.id).cmp(&(b.meta.created_at, b.slot(), &b.id))
+    });
     new.retain_mut(|task| !give(tx, task, book, refusals));
     // The reasons are those at the end of the pass, when all tasks have got what is available.
     for mut task in new {
@@ -66,7 +68,7 @@ fn attachments(
     service: &Service,
     book: &mut AddressBook,
 ) -> Result<Vec<NetworkAttachment>, String> {
-    let wanted = networks_of(tx, &service.spec);
+    let wanted = tx.networks_of(&service.spec);
     if wanted.is_empty() && !service.spec.is_on_host() {
         return Err("there is no ingress network to attach the task to".to_owned());
     }

@@ -14,7 +14,9 @@ use crate::objects::network::INGRESS;
 use crate::objects::node::{
     Availability, ManagerStatus, NodeDescription, NodeState, NodeStatus, Role,
 };
+use crate::objects::options::cluster::CRON_ZONE;
 use crate::objects::{Cluster, ClusterSpec, Labels, Meta, NetworkSpec, Node, NodeSpec};
+use crate::orchestrate::cron;
 use crate::store::Tx;
 use crate::validate;
 
@@ -122,6 +124,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         }),
         taken_ports: BTreeSet::new(),
         certificate_refusal: None,
+        encryption: None,
     });
     let ingress = NetworkSpec {
         name: INGRESS.to_owned(),
@@ -132,6 +135,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         ipv6: false,
         ipam: Vec::new(),
         mtu: None,
+        encrypted: None,
     };
     super::create_network(tx, ingress).map(|_| ())
 }
@@ -180,6 +184,9 @@ pub fn update_cluster(
     validate::cluster_spec(&spec)?;
     let mut cluster = Cluster::clone(current);
     cluster.unlock_key = unlock_key(&spec, cluster.unlock_key, secrets.unlock_key)?;
+    if cluster.spec.labels.get(CRON_ZONE) != spec.labels.get(CRON_ZONE) {
+        cron::change_zone(tx);
+    }
     cluster.spec = spec;
     if let Some(tokens) = secrets.tokens {
         cluster.join_tokens = tokens;

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::features;
 use super::{
-    ControlError, NewSecrets, create_file, create_network, create_service, give_credentials,
-    label_file, remove_file, remove_network, remove_node, remove_service, replace_file,
-    rollback_service, update_cluster, update_node, update_service,
+    ControlError, NewSecrets, Switch, create_file, create_network, create_service,
+    give_credentials, label_file, rebalance, remove_file, remove_network, remove_node,
+    remove_service, replace_file, rollback_service, run_service, switch_encryption, update_cluster,
+    update_node, update_service,
 };
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
@@ -39,12 +40,18 @@ pub enum Command {
     },
     /// [`rollback_service`]
     RollbackService { id: ServiceId, version: u64 },
+    /// [`run_service`]
+    RunService(ServiceId),
+    /// [`rebalance`]
+    Rebalance(Vec<ServiceId>),
     /// [`remove_service`]
     RemoveService(ServiceId),
     /// [`create_network`]
     CreateNetwork(Box<NetworkSpec>),
     /// [`remove_network`]
     RemoveNetwork(NetworkId),
+    /// [`switch_encryption`]
+    SwitchEncryption { id: NetworkId, step: Switch },
     /// [`create_file`]
     CreateFile { kind: FileKind, spec: FileSpec },
     /// [`label_file`]
@@ -86,8 +93,8 @@ impl Command {
     }
 }
 
-/// Runs a command; returns the id of the object that it created, if any. `managers` is the raft
-/// group as its leader knows it.
+/// Runs a command; returns the id of the object or the number of the run that it created, if any.
+/// `managers` is the raft group as its leader knows it.
 pub fn run(
     tx: &mut Tx<'_>,
     command: Command,
@@ -135,8 +142,11 @@ pub fn run(
             }
         }
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
+        Command::RunService(id) => return run_service(tx, &id).map(|run| Some(run.to_string())),
+        Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::RemoveService(id) => remove_service(tx, &id),
         Command::RemoveNetwork(id) => remove_network(tx, &id),
+        Command::SwitchEncryption { id, step } => switch_encryption(tx, &id, step),
         Command::UpdateNode { id, version, spec } => update_node(tx, &id, version, spec, managers),
         Command::RemoveNode { id, force } => remove_node(tx, &id, force),
         Command::UpdateCluster {

@@ -3,9 +3,18 @@
 //! Only what an older orchd would misread or lose belongs here. What it can ignore without harm
 //! does not need a level.
 
-use super::{Command, ControlError};
+use std::sync::Arc;
+
+use super::network::encrypts_by_default;
+use super::{Command, ControlError, encryption};
 use crate::level::{Level, below};
+use crate::objects::options::cluster::CRON_ZONE;
 use crate::objects::options::container::ENGINE_SOCKET;
+use crate::objects::options::cron::has_options;
+use crate::objects::options::endpoint::RETIRED;
+use crate::objects::options::rebalance::REBALANCE;
+use crate::objects::{Node, ServiceSpec};
+use crate::orchestrate::cron;
 use crate::store::State;
 
 /// A feature that is newer than the first release.
@@ -17,7 +26,10 @@ struct Feature {
     /// The first orchd with this level.
     version: &'static str,
     /// Whether a command uses it.
-    is_used: fn(&Command) -> bool,
+    is_used: fn(&State, &Command) -> bool,
+    /// Whether it also concerns nodes without tasks. Then a node that has gone back below the
+    /// cluster's level, and so gets no tasks, prevents it too.
+    concerns_all_nodes: bool,
 }
 
 const FEATURES: &[Feature] = &[
@@ -26,7 +38,41 @@ const FEATURES: &[Feature] = &[
         name: ENGINE_SOCKET,
         level: Level(2),
         version: "0.2.0",
-        is_used: |command| has_container_label(command, ENGINE_SOCKET),
+        is_used: |_, command| has_container_label(command, ENGINE_SOCKET),
+        concerns_all_nodes: false,
+    },
+    // Older nodes send the packets of every network in plain text.
+    Feature {
+        name: "an encrypted network",
+        level: encryption::LEVEL,
+        version: encryption::VERSION,
+        is_used: asks_for_encryption,
+        concerns_all_nodes: true,
+    },
+    // An older leader runs a scheduled job at once, and forgets which runs have begun.
+    Feature {
+        name: "a scheduled job",
+        level: cron::LEVEL,
+        version: "0.3.0",
+        is_used: |_, command| asks_for_schedule(command),
+        concerns_all_nodes: false,
+    },
+    // An older leader refuses every later update of a service with a label that it does not know.
+    Feature {
+        name: "rebalancing",
+        level: cron::LEVEL,
+        version: "0.3.0",
+        is_used: |_, command| {
+            matches!(command, Command::Rebalance(_)) || has_label(command, REBALANCE)
+        },
+        concerns_all_nodes: false,
+    },
+    Feature {
+        name: RETIRED,
+        level: Level(3),
+        version: "0.3.0",
+        is_used: |_, command| has_label(command, RETIRED),
+        concerns_all_nodes: false,
     },
 ];
 
@@ -35,11 +81,15 @@ const NAMED: usize = 3;
 
 /// Fails unless every node understands the features that a command uses.
 pub(crate) fn check(state: &State, command: &Command) -> Result<(), ControlError> {
-    let above = |feature: &&Feature| feature.level > state.level() && (feature.is_used)(command);
-    let Some(feature) = FEATURES.iter().find(above) else {
-        return Ok(());
-    };
-    let older = below(state, feature.level);
+    let mut used = FEATURES.iter().filter(|f| (f.is_used)(state, command));
+    used.try_for_each(|feature| check_nodes(state, feature))
+}
+
+fn check_nodes(state: &State, feature: &Feature) -> Result<(), ControlError> {
+    let is_new = feature.level > state.level();
+    let counts =
+        |node: &&Arc<Node>| is_new || (feature.concerns_all_nodes && node.description.is_some());
+    let older = below(state, feature.level).filter(counts);
     let mut older: Vec<String> = older
         .map(|node| match &node.description {
             Some(known) => format!("{} has {}", node.name(), known.orchd_version()),
@@ -62,21 +112,48 @@ pub(crate) fn check(state: &State, command: &Command) -> Result<(), ControlError
     )))
 }
 
+fn asks_for_schedule(command: &Command) -> bool {
+    if let Command::UpdateCluster { spec, .. } = command {
+        return spec.labels.contains_key(CRON_ZONE);
+    }
+    matches!(command, Command::RunService(_))
+        || spec_of(command).is_some_and(|spec| has_options(&spec.labels))
+}
+
 fn has_container_label(command: &Command, label: &str) -> bool {
+    spec_of(command).is_some_and(|spec| spec.task.container.labels.contains_key(label))
+}
+
+fn has_label(command: &Command, label: &str) -> bool {
+    spec_of(command).is_some_and(|spec| spec.labels.contains_key(label))
+}
+
+fn spec_of(command: &Command) -> Option<&ServiceSpec> {
     match command {
-        Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
-            spec.task.container.labels.contains_key(label)
-        }
+        Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => Some(spec),
         Command::RollbackService { .. }
+        | Command::RunService(_)
+        | Command::Rebalance(_)
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)
+        | Command::SwitchEncryption { .. }
         | Command::CreateFile { .. }
         | Command::LabelFile { .. }
         | Command::ReplaceFile { .. }
         | Command::RemoveFile(_)
         | Command::UpdateNode { .. }
         | Command::RemoveNode { .. }
-        | Command::UpdateCluster { .. } => false,
+        | Command::UpdateCluster { .. } => None,
+    }
+}
+
+fn asks_for_encryption(state: &State, command: &Command) -> bool {
+    if let Command::CreateNetwork(spec) = command {
+        spec.is_encrypted() || (spec.encrypted.is_none() && encrypts_by_default(state))
+    } else if let Command::UpdateCluster { spec, .. } = command {
+        spec.options().encrypt_networks && !encrypts_by_default(state)
+    } else {
+        matches!(command, Command::SwitchEncryption { .. })
     }
 }

@@ -91,8 +91,9 @@ pub fn replace_file(
     let new = create_file(tx, kind, spec)?;
     let users: Vec<Service> = tx
         .services_with(id)
-        // An update would run a job again, so a job keeps the old content.
-        .filter(|service| uses(service, id) && !service.spec.mode.is_job())
+        // An update would run a job again, so one without a schedule keeps the old content.
+        .filter(|service| uses(service, id))
+        .filter(|service| !service.spec.mode.is_job() || service.runs.is_some())
         .filter(|service| !except.contains(&service.spec.name))
         .map(|service| Service::clone(service))
         .collect();

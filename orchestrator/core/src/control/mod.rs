@@ -7,6 +7,8 @@
 mod attachment;
 mod cluster;
 mod command;
+mod container;
+mod encryption;
 mod features;
 mod file;
 mod find;
@@ -23,6 +25,11 @@ pub use attachment::{
 };
 pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster};
 pub use command::{Command, run};
+pub use container::{TaskContainer, choose_container, find_container, task_name};
+pub use encryption::{
+    Switch, absent_hosts, check_session_level, encryption_warnings, report_encryption,
+    switch_encryption, untested_hosts,
+};
 pub use file::{create_file, label_file, remove_file, replace_file};
 pub use find::{find_file, find_network, find_node, find_service, find_task};
 pub use manager::{
@@ -34,8 +41,8 @@ pub use node::{
     report_ports, report_ranges, report_tls, report_volumes, update_node,
 };
 pub use service::{
-    create_service, give_credentials, remove_service, rollback_service, service_warnings,
-    spec_warnings, update_service,
+    create_service, give_credentials, rebalance, remove_service, rollback_service, run_service,
+    schedule_warning, service_warnings, spec_warnings, update_service,
 };
 pub use task::report_tasks;
 

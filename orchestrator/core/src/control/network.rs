@@ -7,6 +7,7 @@ use super::ControlError;
 use crate::allocate;
 use crate::ids::{NetworkId, NodeId};
 use crate::network::is_on_down_node;
+use crate::objects::encryption::EncryptedOption;
 use crate::objects::net::overlap;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Meta, Network, NetworkSpec, Node, Service, Task};
@@ -30,6 +31,9 @@ pub fn create_network(tx: &mut Tx<'_>, mut spec: NetworkSpec) -> Result<NetworkI
             other.id
         )));
     }
+    if spec.encrypted.is_none() && encrypts_by_default(tx) {
+        spec.encrypted = Some(EncryptedOption::default());
+    }
     allocate::choose_ranges(tx, &mut spec)?;
     let subnets = allocate::subnets(tx, &spec)?;
     let random = tx.random();
@@ -43,8 +47,15 @@ pub fn create_network(tx: &mut Tx<'_>, mut spec: NetworkSpec) -> Result<NetworkI
         subnets,
         last_address: None,
         last_address_v6: None,
+        is_prepared: false,
     });
     Ok(id)
+}
+
+/// Whether new networks are encrypted unless their option says otherwise.
+pub(super) fn encrypts_by_default(state: &State) -> bool {
+    let cluster = state.cluster();
+    cluster.is_some_and(|cluster| cluster.spec.options().encrypt_networks)
 }
 
 /// Removes a network that nothing uses.

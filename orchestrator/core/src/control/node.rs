@@ -60,6 +60,7 @@ pub fn admit_node(
         manager: None,
         taken_ports: BTreeSet::new(),
         certificate_refusal: None,
+        encryption: None,
     });
     Ok(())
 }
@@ -72,6 +73,7 @@ pub fn open_session(
     address: IpAddr,
 ) -> Result<(), ControlError> {
     let old = get(tx, id)?;
+    super::encryption::check_session_level(tx, &description.hostname, description.level)?;
     let mut node = old.clone();
     node.description = Some(description);
     node.status = NodeStatus {

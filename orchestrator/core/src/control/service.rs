@@ -4,11 +4,17 @@ use super::ControlError;
 use crate::allocate;
 use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
+use crate::network::Protocol;
 use crate::objects::node::TakenPort;
+use crate::objects::options::cron::{CRON, Overlap, Schedule, has_same_times, is_for_add_on};
+use crate::objects::options::rebalance::is_automatic;
 use crate::objects::service::{PublishMode, UpdateState, UpdateStatus};
 use crate::objects::task::INTERFACE_SYSCTLS;
-use crate::objects::{JobRun, Meta, RegistryCredentials, Service, ServiceSpec, Task};
-use crate::orchestrate;
+use crate::objects::{
+    Balance, JobRun, Meta, RegistryCredentials, Runs, Service, ServiceSpec, Task,
+};
+use crate::orchestrate::rebalance::why_fixed;
+use crate::orchestrate::{self, cron};
 use crate::references::{check_files, check_networks};
 use crate::schedule::Preference;
 use crate::store::{ObjectKey, State, Tx};
@@ -38,7 +44,9 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
             name: spec.name,
         });
     }
-    let job = spec.mode.is_job().then(|| JobRun::begin(tx.now()));
+    validate::schedule(&spec)?;
+    let runs = cron::schedule_of(tx, &spec).map(|_| Runs::from(tx.now()));
+    let job = (spec.mode.is_job() && runs.is_none()).then(|| JobRun::begin(tx.now()));
     tx.put(Service {
         id: id.clone(),
         meta: Meta::default(),
@@ -49,6 +57,8 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
         update_status: None,
         job,
         credentials: None,
+        runs,
+        balance: None,
     });
     Ok(id)
 }
@@ -79,6 +89,7 @@ pub fn update_service(
     }
     validate::service_spec(&spec)?;
     validate::service_update(&service.spec, &spec)?;
+    validate::schedule(&spec)?;
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
@@ -120,7 +131,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     let current = service.spec.clone();
     let mut service = with_spec(tx, service, *previous);
     service.previous_spec = Some(Box::new(current));
-    service.update_status = service.job.is_none().then(|| UpdateStatus {
+    service.update_status = (!service.runs_once()).then(|| UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: tx.now(),
         completed_at: None,
@@ -132,14 +143,83 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
 
 /// The service with another spec. `spec_version` counts the changes that concern its tasks.
 fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
-    if let Some(job) = &mut service.job {
-        *job = JobRun::begin(tx.now());
+    let is_scheduled = cron::schedule_of(tx, &spec).is_some();
+    if is_scheduled {
+        cron::adopt(tx, &mut service, tx.now());
     }
-    if service.spec.task != spec.task || service.job.is_some() {
+    if spec.mode.is_job() && !is_scheduled {
+        service.runs = None;
+        cron::begin(&mut service, tx.now());
+    } else if service.spec.task != spec.task {
         service.spec_version += 1;
+    }
+    if let Some(runs) = &mut service.runs
+        && !has_same_times(&service.spec.labels, &spec.labels)
+    {
+        runs.handled = runs.handled.max(tx.now());
+    }
+    // A user's change comes first. One that changes nothing, as most deployments, stops nothing.
+    if let Some(balance) = service
+        .balance
+        .as_mut()
+        .filter(|of| of.is_asked && service.spec != spec)
+    {
+        let failure = Some("the service was changed meanwhile".to_owned());
+        // Without the hosts, an automatic rebalancing is due again later.
+        **balance = Balance {
+            failure,
+            ..Balance::default()
+        };
     }
     service.spec = spec;
     service
+}
+
+/// Begins a run of a job now. Returns its [number](Service::job_iteration).
+pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError> {
+    let mut service = get(tx, id)?;
+    let name = &service.spec.name;
+    let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.overlap);
+    let refusal = if !service.runs_once() {
+        format!("service {name} is no job that orchd runs: see \"orchctl service ls\"")
+    } else if overlap != Some(Overlap::Replace) && cron::still_works(tx, &service) {
+        format!("job {name} still runs: wait for its end, see \"orchctl service ps {name}\"")
+    } else {
+        cron::begin(&mut service, tx.now());
+        let run = service.job_iteration();
+        tx.put(service);
+        return Ok(run);
+    };
+    Err(ControlError::FailedPrecondition(refusal))
+}
+
+/// Lets the tasks of these services be moved to better places. Without any, those of all services
+/// that can be rebalanced.
+pub fn rebalance(tx: &mut Tx<'_>, ids: &[ServiceId]) -> Result<(), ControlError> {
+    let obstacle = |service: &Service| {
+        let updating = service
+            .is_updating()
+            .then_some("its update is not finished");
+        why_fixed(&service.spec).or(updating)
+    };
+    let services: Vec<Service> = match ids {
+        [] => tx
+            .services()
+            .filter(|s| obstacle(s).is_none())
+            .map(|s| Service::clone(s))
+            .collect(),
+        ids => ids.iter().map(|id| get(tx, id)).collect::<Result<_, _>>()?,
+    };
+    if let Some((service, why)) = services.iter().find_map(|s| Some((s, obstacle(s)?))) {
+        let words = format!("service {} is not rebalanced: {why}", service.spec.name);
+        return Err(ControlError::FailedPrecondition(words));
+    }
+    for mut service in services {
+        let balance = service.balance.get_or_insert_default();
+        (balance.is_asked, balance.is_by_label, balance.failure) = (true, false, None);
+        tx.put(service);
+    }
+    Ok(())
 }
 
 /// Removes a service. Its tasks must stop, and are deleted once they have.
@@ -157,7 +237,8 @@ pub fn remove_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlErro
     Ok(())
 }
 
-/// Warnings about parts of a spec that have no effect.
+/// Warnings about parts of a spec that have no effect, and about hosts that its encrypted networks
+/// do not reach.
 pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let preferences = spec.task.placement.preferences.iter();
     let preferences = preferences.filter_map(|text| Preference::parse(text).err());
@@ -175,7 +256,64 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         };
         (!unused.is_empty()).then(words)
     });
-    preferences.chain(options).collect()
+    let mut networks = state.networks_of(spec).into_iter();
+    let is_encrypted =
+        networks.any(|(id, _)| state.network(id).is_some_and(|n| n.spec.is_encrypted()));
+    let hosts = is_encrypted.then(|| super::encryption_warnings(state));
+    preferences
+        .chain(options)
+        .chain(port_of_tunnel(state, spec))
+        .chain(schedule_warning(state, spec))
+        .chain(rebalance_warning(spec))
+        .chain(hosts.into_iter().flatten())
+        .collect()
+}
+
+/// A warning if labels of swarm-cronjob ask for a schedule that orchd does not follow.
+pub fn schedule_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    if spec.labels.contains_key(CRON) || !is_for_add_on(&spec.labels) {
+        return None;
+    }
+    if let Some(add_on) = state.cron_add_on() {
+        let add_on = &add_on.spec.name;
+        return Some(format!(
+            "orchd leaves this schedule to the service {add_on}; remove that to let orchd run it"
+        ));
+    }
+    let why = match Schedule::of(spec) {
+        Err(error) => error.to_string(),
+        Ok(None) => "its tasks run all the time; give it 0 replicas or another restart \
+                     condition than \"any\""
+            .to_owned(),
+        Ok(Some(_)) if state.level() < cron::LEVEL => {
+            "that needs orchd 0.3.0 on every node; see \"orchctl node ls\"".to_owned()
+        }
+        Ok(Some(_)) => return None,
+    };
+    Some(format!("this service runs on no schedule: {why}"))
+}
+
+fn rebalance_warning(spec: &ServiceSpec) -> Option<String> {
+    let why = why_fixed(spec).filter(|_| is_automatic(&spec.labels) == Ok(true))?;
+    Some(format!("this service is never rebalanced: {why}"))
+}
+
+/// A warning if a service publishes the UDP port of a host's encrypted tunnel.
+fn port_of_tunnel(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let udp = spec
+        .endpoint
+        .ports
+        .iter()
+        .filter(|p| p.protocol == Protocol::Udp);
+    let is_of_tunnel = |port: &u16| {
+        let mut tunnels = state.nodes().filter_map(|node| node.encryption.as_ref());
+        tunnels.any(|tunnel| tunnel.report.keys.port == *port)
+    };
+    let port = udp.filter_map(|port| port.published).find(is_of_tunnel)?;
+    Some(format!(
+        "port {port}/udp belongs to the tunnel of encrypted networks, so its clients do not reach \
+         the service: publish another one"
+    ))
 }
 
 /// Warnings about published ports on which a process of a host listens too.

@@ -17,6 +17,8 @@ use crate::objects::{Cluster, NodeSpec};
 use crate::store::Tx;
 use crate::task_state::{DesiredState, TaskState};
 
+mod containers;
+mod encryption;
 mod files;
 mod locking;
 mod managers;

@@ -146,7 +146,8 @@ impl Listed for Network {
     /// Ignores which addresses were given last: that changes with every task of the cluster, and
     /// nodes do not need it.
     fn same_for_nodes(&self, other: &Self) -> bool {
-        self.spec == other.spec && self.vni == other.vni && self.subnets == other.subnets
+        (&self.spec, self.vni, &self.subnets) == (&other.spec, other.vni, &other.subnets)
+            && self.is_prepared == other.is_prepared
     }
 }
 

@@ -18,6 +18,7 @@ use crate::ids::{NodeId, TaskId};
 use crate::network::{self, Vni};
 use crate::objects::Task;
 use crate::objects::node::NodeState;
+use crate::objects::options::endpoint::keeps_traefik_off_tasks;
 use crate::objects::service::EndpointMode;
 use crate::store::State;
 use crate::task_state::DesiredState;
@@ -144,7 +145,10 @@ impl Leaving {
 
 /// Whether clients use the task's own address, where no node counts connections.
 fn talks_directly(state: &State, task: &Task) -> bool {
+    let service = task.service().and_then(|id| state.service(id));
+    let service = service.filter(|service| !keeps_traefik_off_tasks(&service.spec.labels));
     network::endpoint_mode(state, task) == EndpointMode::DnsRoundRobin
+        || service.is_some_and(|service| service.rest_of_addresses().is_some())
 }
 
 fn endpoints(state: &State, task: &Task) -> Vec<(Vni, IpAddr)> {
@@ -354,6 +358,20 @@ mod tests {
         let until = scene.bench.now + DRAIN;
         (0..3).for_each(|node| scene.acknowledge(node));
         assert_eq!(scene.told(), (GOES_ON, Some(until)));
+    }
+
+    #[test]
+    fn task_behind_traefik_gets_its_whole_drain_time_unless_traefik_uses_the_virtual_address() {
+        for (value, goes_on) in [("false", true), ("true", false)] {
+            let labels = [
+                ("orch.endpoint.drain", "30s"),
+                ("traefik.swarm.lbswarm", value),
+            ];
+            let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned()));
+            let mut scene = Scene::with_labels(labels.into(), EndpointMode::Vip);
+            (0..3).for_each(|node| scene.acknowledge(node));
+            assert_eq!(scene.told().0 == GOES_ON, goes_on, "{value}");
+        }
     }
 
     #[test]

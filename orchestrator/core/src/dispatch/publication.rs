@@ -68,9 +68,10 @@ impl Publication {
         &self.state
     }
 
-    /// Whether the data planes of all ready nodes have what the state says at `version`.
+    /// Whether the data planes of all ready nodes have what the state says at `version`. Later
+    /// changes do not count, because they never end in a busy cluster.
     pub fn is_in_force(&self, version: u64, said: &InForce) -> bool {
-        self.state.version() >= version && said.version >= self.network_version
+        self.state.version() >= version && said.version >= self.network_version.min(version)
     }
 
     /// The assignment of a node; `None` if there is no such node.

@@ -194,6 +194,14 @@ fn change_is_in_force_once_all_nodes_have_applied_it() {
         }
         assert!(is_in_force(&publication, &acknowledged));
     }
+    // The change stays in force while the next one is on its way.
+    let version = bench.state.version();
+    bench.scale(&service, 4);
+    bench.simulate_nodes();
+    publication.follow(&bench.state).unwrap();
+    let said = InForce::among(&bench.state, &acknowledged);
+    assert!(publication.is_in_force(version, &said));
+    assert!(!publication.is_in_force(bench.state.version(), &said));
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::control::{self, Command, ControlError};
-use crate::fixture::{Bench, service_spec, underlay};
+use crate::fixture::{Bench, service_spec, underlay, with_labels};
 use crate::objects::node::NodeDescription;
 use crate::objects::options::container::ENGINE_SOCKET;
+use crate::objects::service::ServiceMode;
 use crate::task_state::TaskState;
 
 impl Bench {
@@ -118,4 +119,31 @@ fn node_below_the_cluster_level_keeps_its_tasks_and_gets_no_others() {
     assert_eq!(task.status.state, TaskState::Running);
     bench.scale(&service, 4);
     assert_eq!(there(&bench).len(), 1);
+}
+
+#[test]
+fn schedules_rebalancing_and_retired_addresses_wait_for_level_3() {
+    let create = |name: &str, label| {
+        let mut spec = with_labels(service_spec(name, 1), &[label]);
+        spec.mode = ServiceMode::GlobalJob;
+        Command::CreateService {
+            spec: Box::new(spec),
+            credentials: None,
+        }
+    };
+    let retired = "orch.endpoint.retired";
+    for (command, name) in [
+        (create("a", ("orch.cron", "@daily")), "a scheduled job"),
+        (create("b", ("orch.rebalance", "true")), "rebalancing"),
+        (Command::Rebalance(Vec::new()), "rebalancing"),
+        (create("c", (retired, "5s")), retired),
+    ] {
+        let mut bench = Bench::with_nodes(1);
+        bench.register(0, Level(2));
+        let refused = bench.run(command.clone()).unwrap_err().to_string();
+        let words = format!("{name} needs orchd 0.3.0 on every node; n1 has 0.2.0");
+        assert_eq!(refused, words);
+        bench.register(0, Level(3));
+        bench.run(command).unwrap();
+    }
 }

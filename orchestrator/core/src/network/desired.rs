@@ -2,6 +2,7 @@
 //! [`published_here`] is what one node has in addition.
 
 mod follow;
+mod hosts;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,15 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use follow::CommonNetwork;
+use hosts::is_down;
 
 use super::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Sources, Vni,
 };
 use crate::ids::{NetworkId, NodeId, ServiceId};
-use crate::objects::node::NodeState;
+use crate::objects::options::endpoint::rest_of_addresses;
 use crate::objects::service::{EndpointMode, PublishMode};
 use crate::objects::task::{RemovedService, TaskOwner};
-use crate::objects::{EndpointOptions, Network, Node, Service, ServiceSpec, Task};
+use crate::objects::{EndpointOptions, Network, Service, Task};
 use crate::planted::{self, Fault};
 use crate::store::State;
 use crate::task_state::TaskState;
@@ -43,10 +45,11 @@ pub fn common(state: &State) -> DesiredNetwork {
         tasks: state.tasks().collect(),
         ..View::without_objects(state)
     };
-    view.add_hosts();
+    hosts::set(&mut view.out, state);
     for network in state.networks() {
         add_network(&mut view.out, network);
     }
+    view.out.note_encryption();
     view.add_objects();
     view.out
 }
@@ -83,10 +86,6 @@ pub(crate) fn removed_service(state: &State, service: &Service) -> RemovedServic
         drain: options.drain,
         mode: service.endpoint.spec.mode,
     }
-}
-
-fn is_down(node: &Node) -> bool {
-    node.status.state == NodeState::Down
 }
 
 /// Whether a task's node is down. The task may still run there.
@@ -131,6 +130,7 @@ fn add_network(out: &mut DesiredNetwork, network: &Network) {
         name: network.spec.name.to_lowercase(),
         subnets: network.subnets.clone(),
         internal: network.spec.internal,
+        encryption: network.encryption(),
     };
     out.networks.insert(network.vni, overlay);
 }
@@ -178,19 +178,6 @@ impl<'a> View<'a> {
         self.state.network(network).map(|network| network.vni)
     }
 
-    fn add_hosts(&mut self) {
-        let (down, others): (Vec<_>, Vec<_>) = self.state.nodes().partition(|n| is_down(n));
-        let addresses = |nodes: Vec<&Arc<Node>>| -> BTreeSet<IpAddr> {
-            nodes.into_iter().filter_map(|n| n.underlay()).collect()
-        };
-        let (down, others) = (addresses(down), addresses(others));
-        self.out.peers = &down | &others;
-        // A host that left and joined again is two nodes with one address.
-        self.out.down = &down - &others;
-        let nodes = self.state.nodes();
-        self.out.packet_bytes = nodes.filter_map(|node| node.packet_bytes()).min();
-    }
-
     /// A task stays reachable until it has ended, also while it is being stopped.
     fn add_endpoints(&mut self) {
         let placed = |task: &&&Arc<Task>| PLACED.contains(&task.status.state);
@@ -231,8 +218,9 @@ impl<'a> View<'a> {
     }
 
     /// Published ports route to a task's address in its first network that has the client's
-    /// family, or one that the data plane can translate to. In host mode only the node's own tasks
-    /// answer, and where there is none the port is not taken at all.
+    /// family, or one that the data plane can translate to. If the task has encrypted networks,
+    /// only these count. In host mode only the node's own tasks answer, and where there is none the
+    /// port is not taken at all.
     fn add_published(
         &mut self,
         service: &Service,
@@ -343,10 +331,10 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The families of which a service's tasks have addresses.
+    /// The families of the addresses at which published ports can reach a service's tasks.
     fn families(&self, service: &Service) -> BTreeSet<Family> {
-        let networks = networks_of(self.state, &service.spec).into_iter();
-        let known = networks.filter_map(|(id, _)| self.state.network(id));
+        let networks = self.state.networks_of(&service.spec).into_iter();
+        let known = self.for_published_ports(networks.map(|(id, _)| id));
         let families = known.flat_map(|network| {
             let has_ipv6 = service.spec.task.has_ipv6(&network.id);
             let families = network.families().into_iter();
@@ -355,20 +343,45 @@ impl<'a> View<'a> {
         families.collect()
     }
 
-    /// A task's address of a family in the first of its networks that has one.
+    /// A task's address of a family in the first of its networks for published ports that has one.
     fn first_address(&self, task: &Task, family: Family) -> Option<(Vni, IpAddr)> {
-        let mut addresses = self.addresses(task).into_iter();
-        addresses.find(|(_, address)| Family::of(*address) == family)
+        let networks = task.attachments.iter().map(|attached| &attached.network);
+        self.for_published_ports(networks).find_map(|network| {
+            let mut addresses = task.addresses_in(&network.id);
+            Some((network.vni, addresses.find(|a| Family::of(*a) == family)?))
+        })
     }
 
-    /// With DNS round robin, the address of a task is routed to other tasks of its service as soon
-    /// as it no longer serves, unless another task has got the address since.
+    /// The encrypted ones of these networks, or all of them if none is encrypted.
+    fn for_published_ports<'b>(
+        &self,
+        ids: impl Iterator<Item = &'b NetworkId> + Clone,
+    ) -> impl Iterator<Item = &'a Arc<Network>> {
+        let state = self.state;
+        let networks = ids.filter_map(move |id| state.network(id));
+        let has_encrypted = networks.clone().any(|network| network.spec.is_encrypted());
+        networks.filter(move |network| network.spec.is_encrypted() == has_encrypted)
+    }
+
+    /// If clients use the addresses of tasks, that of a task leads to other tasks of its service as
+    /// soon as it must stop or its host is lost, unless another task has got the address since.
     fn add_retired(&mut self, serving: &BTreeMap<&ServiceId, Vec<&Arc<Task>>>) {
         let mut leaving = BTreeMap::<_, Vec<_>>::new();
         let mut held = BTreeSet::new();
+        // The task of a global service stays on a lost host. It stands for that host, for example
+        // to a monitor, unless a label says that a proxy uses its address.
+        let is_replaceable = |task: &Task| {
+            let service = task.service().and_then(|id| self.state.service(id));
+            let by_label =
+                service.and_then(|s| rest_of_addresses(&s.spec.labels, EndpointMode::Vip));
+            by_label.is_some() || task.slot().is_some_and(|slot| slot.number().is_some())
+        };
+        let is_lost = |task: &Task| {
+            task.is_serving() && !is_on_living_node(task, self.state) && is_replaceable(task)
+        };
         for task in self.tasks.iter().filter(|t| t.holds_addresses()) {
             match task.service() {
-                Some(service) if task.is_leaving() => {
+                Some(service) if task.is_leaving() || is_lost(task) => {
                     let addresses = leaving.entry(service).or_default();
                     addresses.extend(self.addresses(task));
                 }
@@ -376,8 +389,8 @@ impl<'a> View<'a> {
                 _ => {}
             }
         }
-        let round_robin = |s: &&&Arc<Service>| s.endpoint.spec.mode == EndpointMode::DnsRoundRobin;
-        for service in self.services.iter().filter(round_robin) {
+        let retires = |s: &&&Arc<Service>| s.rest_of_addresses().is_some();
+        for service in self.services.iter().filter(retires) {
             let retired = service.endpoint.retired.iter();
             let retired = retired.filter_map(|r| Some((self.vni(&r.network)?, r.address)));
             let mut gone = leaving.remove(&service.id).unwrap_or_default();
@@ -468,23 +481,4 @@ pub(crate) fn endpoint_mode(state: &State, task: &Task) -> EndpointMode {
     let removed = task.removed_service.as_ref().map(|removed| removed.mode);
     let of_service = service.map(|s| s.endpoint.spec.mode);
     of_service.or(removed).unwrap_or_default()
-}
-
-/// The networks that a service's tasks are attached to, with its aliases there: those it names, or
-/// the ingress network. Tasks on their host's own network have none.
-pub(crate) fn networks_of<'a>(
-    state: &'a State,
-    spec: &'a ServiceSpec,
-) -> Vec<(&'a NetworkId, &'a [String])> {
-    let named = spec.networks();
-    if spec.is_on_host() {
-        return Vec::new();
-    }
-    if named.is_empty() {
-        return Vec::from_iter(state.ingress().map(|ingress| (&ingress.id, &[][..])));
-    }
-    named
-        .iter()
-        .map(|n| (&n.target, n.aliases.as_slice()))
-        .collect()
 }

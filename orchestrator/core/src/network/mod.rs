@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 pub use desired::{CommonNetwork, common, desired, published_here};
-pub(crate) use desired::{
-    drain_time, endpoint_mode, is_on_down_node, networks_of, removed_service,
-};
+pub(crate) use desired::{drain_time, endpoint_mode, is_on_down_node, removed_service};
 
 pub use names::{Known, reverse_name};
 
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
+use crate::objects::encryption::{Encryption, HostKeys};
 pub use crate::objects::net::{Family, Frontend, Protocol, Sources, Subnet, Vni};
 
 /// An overlay network as a data plane sees it.
@@ -39,6 +39,20 @@ pub struct OverlayNetwork {
     pub subnets: Vec<Subnet>,
     /// Whether tasks on it must not reach the outside.
     pub internal: bool,
+    /// How its packets travel between hosts.
+    #[serde(default, skip_serializing_if = "Encryption::is_plain")]
+    pub encryption: Encryption,
+}
+
+/// A host's end of the encrypted tunnel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EncryptingHost {
+    /// The number from which its addresses inside the tunnel follow.
+    pub number: u16,
+    /// Its public keys.
+    pub keys: HostKeys,
+    /// Whether it cannot encrypt at the moment. Connections to it are refused meanwhile.
+    pub has_fault: bool,
 }
 
 /// The backends of a frontend, and how clients reach them.
@@ -114,9 +128,40 @@ pub struct DesiredNetwork {
     /// LAN, no router tells a sender that a packet is too big for its receiver.
     #[serde(default)]
     pub packet_bytes: Option<u32>,
+    /// Whether a network needs the encrypted tunnel.
+    #[serde(default)]
+    pub uses_encryption: bool,
+    /// The hosts that have reported their keys, by their underlay addresses.
+    #[serde(default)]
+    pub encrypting: BTreeMap<IpAddr, EncryptingHost>,
 }
 
 impl DesiredNetwork {
+    /// Whether the network with this number is encrypted.
+    pub fn is_encrypted(&self, vni: Vni) -> bool {
+        let network = self.networks.get(&vni);
+        network.is_some_and(|network| network.encryption == Encryption::Encrypted)
+    }
+
+    /// Whether going back to the state `before` would send a network in plain text, or accept a key
+    /// that is no longer valid.
+    pub fn is_stricter_than(&self, before: &Self) -> bool {
+        let is_encrypted = |change: DiffItem<'_, '_, Vni, OverlayNetwork>| match change {
+            DiffItem::Add(vni, _) | DiffItem::Update { new: (vni, _), .. } => {
+                self.is_encrypted(*vni)
+            }
+            DiffItem::Remove(..) => false,
+        };
+        self.uses_encryption
+            && (self.encrypting != before.encrypting
+                || before.networks.diff(&self.networks).any(is_encrypted))
+    }
+
+    /// Sets [`Self::uses_encryption`] after networks have changed.
+    pub fn note_encryption(&mut self) {
+        self.uses_encryption = self.networks.values().any(|n| !n.encryption.is_plain());
+    }
+
     /// Adds to the common part what only one host has.
     pub fn on_host(mut self, version: u64, published: BTreeMap<Frontend, Pool>) -> Self {
         self.version = version;
@@ -141,6 +186,7 @@ impl DesiredNetwork {
 }
 
 impl Whole for OverlayNetwork {}
+impl Whole for EncryptingHost {}
 impl Whole for Sources {}
 
 differences! {
@@ -157,6 +203,8 @@ differences! {
         draining: BTreeSet<(Vni, IpAddr)>,
         down: BTreeSet<IpAddr>,
         packet_bytes: Option<u32>,
+        uses_encryption: bool,
+        encrypting: BTreeMap<IpAddr, EncryptingHost>,
     }
 }
 

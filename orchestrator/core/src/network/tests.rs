@@ -1,6 +1,8 @@
 //! Tests of the desired network.
 
+mod encryption;
 mod names;
+mod retired;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

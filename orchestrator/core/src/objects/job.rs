@@ -22,6 +22,50 @@ pub struct JobRun {
     done_nodes: BTreeSet<NodeId>,
 }
 
+/// The runs of a scheduled job. A run begins in the same entry of the log that moves `handled` past
+/// its time, so no leader can begin it again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Runs {
+    /// All scheduled times up to this one are dealt with.
+    pub handled: Timestamp,
+    /// The version of the spec with which the current run began; `None` between runs. Tasks of
+    /// earlier versions belong to earlier runs.
+    pub current: Option<u64>,
+    /// The last scheduled time without a run, if no run has begun since.
+    pub left_out: Option<LeftOut>,
+}
+
+/// A scheduled time without a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOut {
+    /// The time.
+    pub at: Timestamp,
+    /// Why it had no run.
+    pub why: Hindrance,
+}
+
+/// Why a scheduled time had no run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hindrance {
+    /// The run before still worked.
+    Overlap,
+    /// The swarm had no leader within the window.
+    NoLeader,
+    /// The job is global, and no host could take a task.
+    NoHost,
+}
+
+impl Runs {
+    /// The runs of a job whose schedule holds from `now` on.
+    pub fn from(now: Timestamp) -> Self {
+        Self {
+            handled: now,
+            current: None,
+            left_out: None,
+        }
+    }
+}
+
 impl JobRun {
     /// A run in which nothing is done yet.
     pub fn begin(now: Timestamp) -> Self {

@@ -5,8 +5,10 @@
 //! nodes as MessagePack with field names, so a field may be added with `#[serde(default)]`.
 
 mod attachment;
+mod balance;
 pub mod cluster;
 pub mod credentials;
+pub mod encryption;
 pub mod file;
 pub mod generic;
 mod host_ranges;
@@ -20,18 +22,20 @@ mod occupancy;
 pub mod options;
 pub mod service;
 pub mod task;
+pub mod timetable;
 mod volumes;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use balance::{Balance, Move};
 pub use cluster::{Cluster, ClusterSpec};
 pub use credentials::RegistryCredentials;
 pub use file::{Content, FileKind, FileMount, FileSpec, StoredFile};
 pub use generic::{GenericAmounts, GenericResource, GenericResources};
 pub use host_ranges::HostRanges;
-pub use job::JobRun;
+pub use job::{Hindrance, JobRun, LeftOut, Runs};
 pub use level::Level;
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeSpec};

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Labels, Meta};
 use crate::ids::NetworkId;
+use crate::objects::encryption::{EncryptedOption, Encryption};
 use crate::objects::net::{Family, Subnet, Vni};
 
 /// Name of the network of tasks that name no network of their own.
@@ -28,7 +29,7 @@ pub struct Network {
     pub id: NetworkId,
     /// Versions and times.
     pub meta: Meta,
-    /// What the user asked for; never changes.
+    /// What the user asked for. Only its encryption ever changes.
     pub spec: NetworkSpec,
     /// Its tunnel identifier.
     pub vni: Vni,
@@ -41,9 +42,21 @@ pub struct Network {
     /// The same for IPv6.
     #[serde(default)]
     pub last_address_v6: Option<IpAddr>,
+    /// Whether a user is about to encrypt it, so that the hosts test their tunnels first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_prepared: bool,
 }
 
 impl Network {
+    /// How its packets travel between hosts.
+    pub fn encryption(&self) -> Encryption {
+        match (self.spec.is_encrypted(), self.is_prepared) {
+            (true, _) => Encryption::Encrypted,
+            (false, true) => Encryption::Prepared,
+            (false, false) => Encryption::Plain,
+        }
+    }
+
     /// The families of its ranges.
     pub fn families(&self) -> BTreeSet<Family> {
         let gateways = self.subnets.iter().map(|subnet| subnet.gateway);
@@ -74,9 +87,17 @@ pub struct NetworkSpec {
     /// between the hosts allows.
     #[serde(default)]
     pub mtu: Option<u16>,
+    /// The option `encrypted`. A new network without it gets the swarm's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<EncryptedOption>,
 }
 
 impl NetworkSpec {
+    /// Whether its packets travel between hosts in the encrypted tunnel only.
+    pub fn is_encrypted(&self) -> bool {
+        self.encrypted.as_ref().is_some_and(EncryptedOption::is_on)
+    }
+
     /// Whether it is a copy of a Docker Swarm's network, which has the same name. Containers that
     /// are on that network are then on this one, too.
     pub fn is_copy(&self) -> bool {

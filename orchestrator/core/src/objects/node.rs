@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Fingerprint;
+use super::encryption::NodeEncryption;
 use super::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
 use crate::ids::NodeId;
 use crate::objects::Level;
@@ -32,6 +33,9 @@ pub struct Node {
     /// Why its last request for a certificate was refused, as a message for users.
     #[serde(default)]
     pub certificate_refusal: Option<String>,
+    /// Its encrypted tunnel, while a network needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<NodeEncryption>,
 }
 
 /// A published port of the cluster on which a process of the host listens too. Clients from outside
@@ -83,6 +87,14 @@ impl Node {
     pub fn level(&self) -> Level {
         let description = self.description.as_ref();
         description.map_or(Level::FIRST, |description| description.level)
+    }
+
+    /// Why it cannot carry encrypted networks; `None` if it can.
+    pub fn encryption_fault(&self) -> Option<&str> {
+        match &self.encryption {
+            Some(known) => known.report.fault.as_deref(),
+            None => Some("it has not reported a key yet"),
+        }
     }
 
     /// Whether clients may be sent to its tasks.

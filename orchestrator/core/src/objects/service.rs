@@ -7,8 +7,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::options::endpoint::rest_of_addresses;
 use super::task::{NetworkAttachmentConfig, TaskSpec};
-use super::{EndpointOptions, JobRun, Labels, Meta, RegistryCredentials};
+use super::{Balance, EndpointOptions, JobRun, Labels, Meta, RegistryCredentials, Runs};
 use crate::ids::{NetworkId, ServiceId};
 use crate::objects::net::Protocol;
 use crate::time::Timestamp;
@@ -36,9 +37,25 @@ pub struct Service {
     /// The credentials to pull its image; `None` if each node uses its own, if any.
     #[serde(default)]
     pub credentials: Option<RegistryCredentials>,
+    /// Its scheduled runs, while orchd runs it on a schedule. Level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<Runs>,
+    /// Its rebalancing, if that was ever asked for. Level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<Box<Balance>>,
 }
 
 impl Service {
+    /// Whether its tasks run to their end once: it is a job, or runs on a schedule like one.
+    pub fn runs_once(&self) -> bool {
+        self.spec.mode.is_job() || self.runs.is_some()
+    }
+
+    /// For how long the address of an ended task leads to other tasks; `None` if it does not.
+    pub fn rest_of_addresses(&self) -> Option<Duration> {
+        rest_of_addresses(&self.spec.labels, self.endpoint.spec.mode)
+    }
+
     /// Which run of a job this is, from 0.
     pub fn job_iteration(&self) -> u64 {
         self.spec_version.saturating_sub(1)
@@ -254,7 +271,7 @@ pub struct Endpoint {
     pub ports: Vec<PortConfig>,
     /// Virtual addresses, one per network; none in DNS round robin.
     pub vips: Vec<VirtualIp>,
-    /// Retired addresses of its tasks, with DNS round robin.
+    /// Retired addresses of its tasks, if clients use the addresses of tasks.
     #[serde(default)]
     pub retired: Vec<RetiredAddress>,
 }

@@ -24,24 +24,36 @@ use crate::objects::{Service, SlotId};
 use crate::store::{Object, Tx};
 use crate::task_state::DesiredState;
 
-/// Takes a job one step further.
+/// Takes a job without a schedule one step further.
 pub(super) fn run(tx: &mut Tx<'_>, service: Arc<Service>, mut slots: Slots, alarm: &mut Alarm) {
+    let run = (service.spec_version, service.spec.mode.clone());
+    advance(tx, service, run, &mut slots, alarm);
+}
+
+/// Takes the run that began with `version` of the spec one step further, in this mode.
+pub(super) fn advance(
+    tx: &mut Tx<'_>,
+    service: Arc<Service>,
+    (version, mode): (u64, ServiceMode),
+    slots: &mut Slots,
+    alarm: &mut Alarm,
+) -> Arc<Service> {
     for slot in slots.0.values_mut() {
-        let version = service.spec_version;
-        slot.stop(tx, DesiredState::Remove, |t| t.spec_version != version);
+        slot.stop(tx, DesiredState::Remove, |t| t.spec_version < version);
     }
-    let service = note_completions(tx, service, &mut slots);
-    if service.spec.mode == ServiceMode::GlobalJob {
-        global::leave(tx, &service, &mut slots);
+    let service = note_completions(tx, service, slots);
+    if mode == ServiceMode::GlobalJob {
+        global::leave(tx, &service, slots);
     }
-    restart::replace_ended(tx, &service, &mut slots, alarm);
-    drain::move_away(tx, &service, &mut slots);
-    for id in next(tx, &service, &slots) {
+    restart::replace_ended(tx, &service, slots, alarm);
+    drain::move_away(tx, &service, slots);
+    for id in next(tx, &service, &mode, slots) {
         // Tasks of an earlier run in the same slot must stop first.
         let not_before = slots.0.get(&id).map(|_| tx.now());
         slots.create(tx, &service, &id, not_before);
     }
-    restart::start_waiting(tx, &mut slots, alarm);
+    restart::start_waiting(tx, slots, alarm);
+    service
 }
 
 /// Stores what has run to its end since the last pass. A host that counted as down may still have
@@ -73,12 +85,12 @@ fn note_completions(tx: &mut Tx<'_>, mut service: Arc<Service>, slots: &mut Slot
 }
 
 /// The slots that get a task now.
-fn next(tx: &Tx<'_>, service: &Service, slots: &Slots) -> Vec<SlotId> {
+fn next(tx: &Tx<'_>, service: &Service, mode: &ServiceMode, slots: &Slots) -> Vec<SlotId> {
     let Some(job) = &service.job else {
         return Vec::new();
     };
     let is_open = |id: &SlotId| !job.is_done(id) && !slots.is_live(id);
-    match service.spec.mode {
+    match *mode {
         ServiceMode::ReplicatedJob {
             max_concurrent,
             total_completions,
@@ -101,6 +113,6 @@ fn next(tx: &Tx<'_>, service: &Service, slots: &Slots) -> Vec<SlotId> {
 
 /// Whether the slot has a task that is not done. A task that ended while it waited for its start
 /// counts too: it is replaced when that wait is over.
-fn is_at_work(slot: &Slot) -> bool {
+pub(super) fn is_at_work(slot: &Slot) -> bool {
     slot.wanted().any(|task| !task.is_done())
 }

@@ -4,13 +4,15 @@
 //! tasks whose nodes fit a new placement, scale, replace what ended or was lost, hand over from old
 //! tasks to new ones, make room for those that have none, continue the update, move tasks off
 //! drained nodes, start what was waiting, and see whether the update is done. Jobs have stages of
-//! their own ([`jobs`]).
+//! their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services.
 
+pub mod cron;
 mod drain;
 mod global;
 mod jobs;
 mod predicates;
 mod reaper;
+pub mod rebalance;
 mod replicated;
 mod restart;
 mod slots;
@@ -27,8 +29,7 @@ pub(crate) use tasks::stop;
 
 use std::sync::Arc;
 
-use crate::alarm::{Alarm, Alarms};
-use crate::objects::service::ServiceMode;
+use crate::alarm::{Alarm, Alarms, Clockwork};
 use crate::objects::{Service, Task};
 use crate::scope::Scope;
 use crate::store::Tx;
@@ -37,28 +38,35 @@ use crate::task_state::DesiredState;
 use slots::Slots;
 
 /// Brings the tasks of services in line with their specs.
-pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, alarms: &mut Alarms) {
+pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: &mut Alarms) {
     remove_strays(tx, scope);
     let mut slots = Slots::by_service(scope.tasks(tx));
     let services: Vec<Arc<Service>> = scope.services(tx).cloned().collect();
     for service in services {
         let (id, alarm) = (service.id.clone(), &mut Alarm::default());
-        let slots = slots.remove(&service.id).unwrap_or_default();
-        match service.spec.mode {
-            ServiceMode::Replicated { .. } | ServiceMode::Global => {
-                keep_running(tx, service, slots, alarm);
-            }
-            ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => {
-                jobs::run(tx, service, slots, alarm);
+        let mut slots = slots.remove(&service.id).unwrap_or_default();
+        if let Some(schedule) = cron::schedule_of(tx, &service.spec) {
+            cron::run(tx, (service, &schedule), slots, (clockwork, alarm));
+        } else {
+            let service = cron::release(tx, service, &mut slots);
+            match service.spec.mode.is_job() {
+                true => jobs::run(tx, service, slots, alarm),
+                false => keep_running(tx, service, slots, (clockwork, alarm)),
             }
         }
         if let Some(at) = alarm.earliest {
             alarms.add(&id, at);
         }
     }
+    rebalance::take_turns(tx);
 }
 
-fn keep_running(tx: &mut Tx<'_>, service: Arc<Service>, mut slots: Slots, alarm: &mut Alarm) {
+fn keep_running(
+    tx: &mut Tx<'_>,
+    service: Arc<Service>,
+    mut slots: Slots,
+    (clockwork, alarm): (Clockwork, &mut Alarm),
+) {
     let service = update::judge(tx, service, &slots, alarm);
     update::keep_in_place(tx, &service, &mut slots);
     match service.spec.replicas() {
@@ -66,12 +74,15 @@ fn keep_running(tx: &mut Tx<'_>, service: Arc<Service>, mut slots: Slots, alarm:
         None => global::cover(tx, &service, &mut slots),
     }
     restart::replace_ended(tx, &service, &mut slots, alarm);
+    let service = rebalance::follow(tx, service, &mut slots, (clockwork, alarm));
     update::hand_over(tx, &service, &mut slots);
     update::make_room(tx, &service, &mut slots);
     let service = update::roll(tx, service, &mut slots, alarm);
     drain::move_away(tx, &service, &mut slots);
     restart::start_waiting(tx, &mut slots, alarm);
+    let id = service.id.clone();
     update::finish(tx, service, &slots, alarm);
+    rebalance::watch_hosts(tx, &id, (clockwork, alarm));
 }
 
 /// Stops the tasks of services that no longer exist.

@@ -166,7 +166,7 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
 }
 
 /// Restarts in the slot so far, of the same spec and within the policy's window: every task but the
-/// first is one. Tasks that were scaled away do not count.
+/// first is one. Tasks that were scaled away do not count, nor those that rebalancing has made.
 fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
     let since = policy
         .window
@@ -176,9 +176,11 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
             let span = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
             Timestamp::from_nanos(end.saturating_sub(span))
         });
-    let same_spec = slot
+    let mut same_spec = slot
         .history()
         .filter(|other| other.spec_version == task.spec_version);
-    let restarts = same_spec.skip(1).filter(|t| t.meta.created_at >= since);
+    let first = same_spec.next().map(|first| first.meta.created_at);
+    let is_moved = |t: &Task| t.not_before.is_none() && Some(t.meta.created_at) > first;
+    let restarts = same_spec.filter(|t| t.meta.created_at >= since && !is_moved(t));
     restarts.count() as u64
 }

@@ -75,7 +75,7 @@ pub(super) fn new_task(
         running_since: None,
         removed_service: None,
         warning: String::new(),
-        runs_once: service.spec.mode.is_job(),
+        runs_once: service.runs_once(),
         attachments: Vec::new(),
         claimed: GenericResources::default(),
         default_log_driver: tx

@@ -217,8 +217,13 @@ pub(super) fn keep_in_place(tx: &mut Tx<'_>, service: &Service, slots: &mut Slot
 
 /// If a task serves and may stay, stops the others of its slot: those of an old spec, those on
 /// drained nodes, and replacements that are no longer needed because a drain was cancelled. If its
-/// own spec is old, only those on drained nodes are stopped, and the update continues.
+/// own spec is old, only those on drained nodes are stopped, and the update continues. The new task
+/// of a move is no surplus while it starts.
 pub(super) fn hand_over(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
+    let moving = service
+        .balance
+        .as_ref()
+        .and_then(|balance| balance.moving.as_ref());
     for slot in slots.0.values_mut() {
         let settled: Vec<&Arc<Task>> = slot.wanted().filter(|t| is_settled(tx, t)).collect();
         let current = settled.iter().find(|t| is_up_to_date(service, t));
@@ -227,7 +232,10 @@ pub(super) fn hand_over(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
         };
         let (state, is_current) = (State::clone(tx), current.is_some());
         slot.stop(tx, DesiredState::Shutdown, |t| {
-            t.is_wanted() && t.id != staying && (is_current || is_drained(&state, t))
+            t.is_wanted()
+                && t.id != staying
+                && moving.is_none_or(|moving| moving.new != t.id)
+                && (is_current || is_drained(&state, t))
         });
     }
 }

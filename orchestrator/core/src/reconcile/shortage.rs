@@ -4,11 +4,12 @@
 //! it is looked at again when nodes change, or its own service.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::allocate;
 use crate::ids::{NetworkId, ServiceId};
 use crate::marks::Marks;
-use crate::network::networks_of;
 use crate::objects::net::Protocol;
 use crate::objects::service::PortConfig;
 use crate::objects::task::NetworkAttachment;
@@ -22,6 +23,8 @@ use crate::task_state::TaskState;
 pub(super) enum Shortage {
     /// The addresses of a network.
     Addresses(NetworkId),
+    /// The address of an ended task, which is not retired while another task has it.
+    Address(NetworkId, IpAddr),
     /// The published ports that the cluster chooses.
     PublishedPorts,
     /// Processors, memory and generic resources of nodes.
@@ -51,11 +54,16 @@ pub(super) fn of(state: &State, scope: &Scope, refused: &BTreeSet<ServiceId>) ->
             }
         }
     }
+    for service in scope.services(state) {
+        for (network, address) in allocate::held_by_others(state, service) {
+            shortages.add(&service.id, Shortage::Address(network, address));
+        }
+    }
     for service in refused {
         shortages.add(service, Shortage::PublishedPorts);
     }
     for service in without_addresses.iter().filter_map(|id| state.service(id)) {
-        for (network, _) in networks_of(state, &service.spec) {
+        for (network, _) in state.networks_of(&service.spec) {
             shortages.add(&service.id, Shortage::Addresses(network.clone()));
         }
     }
@@ -86,6 +94,10 @@ pub(super) fn changed(before: &State, state: &State) -> BTreeSet<Shortage> {
         if addresses(old) != addresses(new) {
             let attachments = addresses(old).iter().chain(addresses(new));
             changed.extend(attachments.map(|a| Shortage::Addresses(a.network.clone())));
+        }
+        for attachment in addresses(old) {
+            let held = attachment.addresses.iter();
+            changed.extend(held.map(|ip| Shortage::Address(attachment.network.clone(), ip.addr())));
         }
         if let Some(task) = change.any().filter(|_| place(old) != place(new)) {
             changed.extend(reserves(task).then_some(Shortage::Resources));

@@ -48,6 +48,10 @@ fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> String {
         Obstacle::NotAvailable => availability(info),
         Obstacle::FullDisk => full_disk(info).unwrap_or_default().to_owned(),
         Obstacle::Level => "its orchd is older than the swarm's level: upgrade it".to_owned(),
+        Obstacle::Encryption => {
+            let fault = info.node.encryption_fault().unwrap_or_default();
+            format!("it cannot carry encrypted networks: {fault}")
+        }
         Obstacle::Resources => format!("too little is free: {}", shortage(request, info)),
         Obstacle::Plugins => {
             let plugins = request.plugins.iter();

@@ -12,6 +12,7 @@ pub(super) enum Obstacle {
     NotAvailable,
     FullDisk,
     Level,
+    Encryption,
     Resources,
     Plugins,
     Privileges,
@@ -23,10 +24,11 @@ pub(super) enum Obstacle {
 
 impl Obstacle {
     /// In the order in which they are checked: Swarm's order, with orchd's own reasons in between.
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::NotAvailable,
         Self::FullDisk,
         Self::Level,
+        Self::Encryption,
         Self::Resources,
         Self::Plugins,
         Self::Privileges,
@@ -46,6 +48,7 @@ impl Obstacle {
             }
             Self::FullDisk => full_disk(info).is_some(),
             Self::Level => info.is_outdated,
+            Self::Encryption => request.is_encrypted && node.encryption_fault().is_some(),
             Self::Resources => !has_resources(request, info),
             Self::Plugins => !request
                 .plugins
@@ -77,6 +80,7 @@ impl Obstacle {
             Self::NotAvailable => format!("{on_nodes} not available for new tasks"),
             Self::FullDisk => format!("disk full on {on_nodes}"),
             Self::Level => format!("orchd too old on {on_nodes}"),
+            Self::Encryption => format!("no encrypted tunnel on {on_nodes}"),
             Self::Resources => format!("insufficient resources on {on_nodes}"),
             Self::Plugins => format!("missing plugin on {on_nodes}"),
             Self::Privileges => format!("privileges not allowed on {on_nodes}"),

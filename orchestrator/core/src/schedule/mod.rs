@@ -4,6 +4,7 @@
 //! only the one that got a task. A task that fits nowhere stays pending with the reason on it, and
 //! is tried again when nodes change, or the resources and host ports that it needs.
 
+mod balance;
 mod constraint;
 mod explain;
 mod filter;
@@ -19,6 +20,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use balance::{Gain, better_place};
 pub use constraint::{Constraint, InvalidConstraint};
 pub use explain::{Suitability, explain};
 pub use preference::{InvalidPreference, Preference};

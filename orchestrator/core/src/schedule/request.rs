@@ -26,6 +26,8 @@ pub(super) struct Request {
     pub platforms: Vec<(String, String)>,
     /// Whether its container needs privileges of the host.
     pub privileges: bool,
+    /// Whether it is on an encrypted network.
+    pub is_encrypted: bool,
     /// Drivers as (type, name) that its engine must have.
     pub plugins: Vec<(&'static str, String)>,
     pub max_replicas: u64,
@@ -40,7 +42,7 @@ impl Request {
         let service = state.service(task.service()?)?;
         let everywhere = matches!(task.slot(), Some(SlotId::Node(_)));
         Some(Self::new(
-            service,
+            (state, service),
             (&task.spec, task.spec_version),
             task.log_driver(),
             everywhere,
@@ -56,7 +58,7 @@ impl Request {
         let spec = &service.spec.task;
         let default_log_driver = || state.cluster()?.spec.log_driver.as_ref();
         Self::new(
-            service,
+            (state, service),
             (spec, service.spec_version),
             spec.log_driver.as_ref().or_else(default_log_driver),
             everywhere,
@@ -64,7 +66,7 @@ impl Request {
     }
 
     fn new(
-        service: &Service,
+        (state, service): (&State, &Service),
         (spec, version): (&TaskSpec, u64),
         log_driver: Option<&LogDriver>,
         everywhere: bool,
@@ -72,7 +74,10 @@ impl Request {
         let placement = &spec.placement;
         let constraints = placement.constraints.iter();
         let preferences = placement.preferences.iter();
+        let networks = state.networks_of(&service.spec).into_iter();
+        let mut networks = networks.filter_map(|(id, _)| state.network(id));
         Self {
+            is_encrypted: networks.any(|network| network.spec.is_encrypted()),
             service: service.id.clone(),
             spec: (service.id.clone(), version),
             reservations: spec.resources.reservations,

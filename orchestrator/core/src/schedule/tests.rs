@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Constraint, explain};
 use crate::control;
-use crate::fixture::{Bench, service_spec};
+use crate::fixture::encryption::{faulty, tested};
+use crate::fixture::{Bench, on_network, service_spec};
 use crate::ids::ServiceId;
 use crate::network::Protocol;
 use crate::objects::mount::{Mount, MountSource};
@@ -399,4 +400,35 @@ fn host_where_a_task_lacked_space_is_the_last_choice_for_all_services() {
     bench.write(put).unwrap();
     let other = bench.create(service_spec("b", 2));
     assert_eq!(spread(&bench, &other, 2), [0, 2]);
+}
+
+#[test]
+fn task_of_an_encrypted_network_waits_for_a_node_with_a_key_and_other_tasks_do_not() {
+    let mut bench = Bench::with_nodes(2);
+    let encrypted = bench.encrypted_network("encrypted");
+    let plain = bench.network("plain", None);
+    let other = bench.create(on_network(service_spec("other", 2), &plain));
+    assert_eq!(spread(&bench, &other, 2), [1, 1]);
+
+    bench.report_tunnel(0, Some(faulty(0))).unwrap();
+    let spec = on_network(service_spec("secret", 2), &plain);
+    let id = bench.create(on_network(spec, &encrypted));
+    assert_eq!(spread(&bench, &id, 2), [0, 0]);
+    assert_eq!(
+        error_of(&bench, &id),
+        "no suitable node (no encrypted tunnel on 2 nodes)"
+    );
+    let nodes = explain(&bench.state, &bench.service(&id), bench.now);
+    for (index, fault) in [
+        (0, "its port is taken"),
+        (1, "it has not reported a key yet"),
+    ] {
+        let found = nodes.iter().find(|of| of.node == bench.node(index));
+        let expected = format!("it cannot carry encrypted networks: {fault}");
+        assert_eq!(found.unwrap().obstacles, [expected]);
+    }
+
+    bench.report_tunnel(1, Some(tested(1))).unwrap();
+    bench.step();
+    assert_eq!(spread(&bench, &id, 2), [0, 2]);
 }

@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Protocol;
+use crate::objects::options::cron;
 use crate::objects::{FileKind, Network, Service, StoredFile, Task};
 use crate::planted::{self, Fault};
 
@@ -54,6 +55,10 @@ pub(super) struct Index {
     pub port_counts: OrdMap<ServiceId, usize>,
     /// The services by their retired addresses.
     pub retired: Pairs<(NetworkId, IpAddr), ServiceId>,
+    /// The services that run the add-on swarm-cronjob.
+    pub cron_add_ons: OrdSet<ServiceId>,
+    /// The services that are to be rebalanced, with whether they still wait for their turn.
+    pub rebalancing: Pairs<bool, ServiceId>,
     pub addresses: TakenAddresses,
     /// The ingress network. Only a transaction that replaces it may have two for a moment.
     pub ingress: OrdSet<NetworkId>,
@@ -145,6 +150,13 @@ impl Index {
         follow(&mut self.retired, change, |service| {
             let retired = service.endpoint.retired.iter();
             retired.map(|r| ((r.network.clone(), r.address), service.id.clone()))
+        });
+        follow(&mut self.cron_add_ons, change, |service| {
+            cron::is_add_on(&service.spec).then(|| service.id.clone())
+        });
+        follow(&mut self.rebalancing, change, |service| {
+            let balance = service.balance.as_ref().filter(|balance| balance.is_asked);
+            balance.map(|balance| (balance.moving.is_none(), service.id.clone()))
         });
         let ports = |service: Option<&Service>| service.map_or(0, |s| s.spec.endpoint.ports.len());
         if let Some(service) = new.or(old).filter(|_| ports(old) != ports(new)) {

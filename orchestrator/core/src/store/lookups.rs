@@ -10,7 +10,7 @@ use super::index::{self, Load, TakenAddresses};
 use super::state::State;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Protocol;
-use crate::objects::{FileKind, Network, Service, StoredFile, Task};
+use crate::objects::{FileKind, Network, Service, ServiceSpec, StoredFile, Task};
 
 /// The lowest address in their order.
 const LOWEST_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -73,6 +73,23 @@ impl State {
     pub fn network_by_name(&self, name: &str) -> Option<&Arc<Network>> {
         let mut named = index::of(&self.index.networks, name.to_owned(), NetworkId::LOWEST);
         self.network(named.next()?)
+    }
+
+    /// The networks that a service's tasks are attached to, with its aliases there: those it names,
+    /// or the ingress network. Tasks on their host's own network have none.
+    pub(crate) fn networks_of<'a>(
+        &'a self,
+        spec: &'a ServiceSpec,
+    ) -> Vec<(&'a NetworkId, &'a [String])> {
+        let named = spec.networks();
+        if spec.is_on_host() {
+            return Vec::new();
+        }
+        if named.is_empty() {
+            return Vec::from_iter(self.ingress().map(|ingress| (&ingress.id, &[][..])));
+        }
+        let named = named.iter();
+        named.map(|n| (&n.target, n.aliases.as_slice())).collect()
     }
 
     /// The tasks of a service, which may be gone, in id order. `None` stands for the tasks that
@@ -151,6 +168,17 @@ impl State {
     /// The secrets and configs that new content has replaced, in id order.
     pub fn replaced_files(&self) -> impl Iterator<Item = &FileId> {
         self.index.replaced.iter()
+    }
+
+    /// The service that runs the add-on swarm-cronjob, if there is one.
+    pub fn cron_add_on(&self) -> Option<&Arc<Service>> {
+        self.service(self.index.cron_add_ons.get_min()?)
+    }
+
+    /// The services that are to be rebalanced, in the order of their turns.
+    pub fn rebalancing(&self) -> impl Iterator<Item = &Arc<Service>> {
+        let ids = self.index.rebalancing.iter();
+        ids.filter_map(|(_, id)| self.service(id))
     }
 
     /// The services among whose retired addresses this one is.

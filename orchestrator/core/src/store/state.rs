@@ -357,10 +357,10 @@ impl State {
             }
             Object::Service(new) => {
                 // An update with the same spec counts too: a job runs again, and a rollback leads
-                // elsewhere.
+                // elsewhere. A scheduled run does not: it must not make a deployment fail.
                 let is_same = |old: &&Arc<Service>| {
                     old.spec == new.spec
-                        && old.spec_version == new.spec_version
+                        && (old.spec_version == new.spec_version || new.runs.is_some())
                         && old.previous_spec == new.previous_spec
                 };
                 self.services

@@ -13,7 +13,7 @@ pub use cluster::{address_pools, cluster_spec, data_path_port, node_spec};
 pub use file::file_spec;
 pub use network::network_spec;
 pub(crate) use service::is_dns_name;
-pub use service::{service_spec, service_update};
+pub use service::{schedule, service_spec, service_update};
 
 use crate::refusal::ControlError;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Verdict, container, invalid, unimplemented};
 use crate::ids::NetworkId;
+use crate::objects::options::cron::{self, Schedule};
 use crate::objects::service::{FailureAction, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
 use crate::objects::{EndpointOptions, ServiceSpec, TaskSpec};
@@ -41,6 +42,30 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
         }
     }
     endpoint(spec)
+}
+
+/// Checks orchd's own labels of a schedule. Faults in those of swarm-cronjob are only warned of,
+/// because earlier releases accept any.
+pub fn schedule(spec: &ServiceSpec) -> Verdict {
+    if !cron::has_options(&spec.labels) {
+        return Ok(());
+    }
+    let found = match Schedule::of(spec) {
+        Ok(Some(found)) => found,
+        Ok(None) => return invalid("the options of a schedule need --schedule (label orch.cron)"),
+        Err(error) => return invalid(error.to_string()),
+    };
+    if !found.mode.is_job() {
+        let mode = if spec.replicas().is_some() {
+            "replicated-job"
+        } else {
+            "global-job"
+        };
+        return invalid(format!(
+            "only a job can have a schedule: create the service with --mode {mode}"
+        ));
+    }
+    Ok(())
 }
 
 fn mode(spec: &ServiceSpec) -> Verdict {

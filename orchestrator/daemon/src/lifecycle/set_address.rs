@@ -154,6 +154,8 @@ impl Owner {
                 return Ok(());
             }
             if let Some(reason) = running.refusal() {
+                // The caller's next request must not find a healthy member.
+                self.publish(Membership::Error(reason.clone()));
                 return Err(LifecycleError::Failed(reason));
             }
         }

@@ -13,6 +13,7 @@
 //! | `pairs` | the veth pairs of endpoints |
 //! | `paths` | the host's routes as the programs need them |
 //! | `resize` | the size of packets of running containers |
+//! | `splitter` | the veth pair that splits merged packets of encrypted networks |
 //! | `underlay` | the route to the other hosts, and the packet sizes that fit it |
 //! | `sysctl` | settings of single devices |
 
@@ -25,8 +26,11 @@ mod pairs;
 mod paths;
 mod resize;
 mod routing;
+pub(crate) mod splitter;
 mod sysctl;
 pub(crate) mod underlay;
+
+use orch_ebpf_common::Lane;
 
 use crate::Error;
 use crate::attachment;
@@ -48,8 +52,17 @@ const TUNNEL: &str = "orch-vx";
 pub(crate) const HOST_LINK: &str = "orch0";
 /// The end of the host link that the programs use.
 const HOST_LINK_PEER: &str = "orch0p";
+/// The two ends of the splitter.
+pub(crate) const SPLITTER: [&str; 2] = ["orch-split", "orch-splitp"];
+/// The main WireGuard device, and the detour.
+const WIREGUARD: [&str; 2] = ["orch-wg", "orch-wg-detour"];
 /// A device with a smaller MTU has no IPv6 (RFC 8200 section 5).
 const IPV6_MTU_MIN: u32 = 1280;
+
+/// The name of the WireGuard device of a lane.
+pub(crate) fn wireguard_name(lane: Lane) -> &'static str {
+    WIREGUARD[lane as usize]
+}
 
 /// Whether orchd made a device, in this run or an earlier one.
 pub(crate) fn is_ours(device: &Device) -> bool {
@@ -57,6 +70,8 @@ pub(crate) fn is_ours(device: &Device) -> bool {
     match device.name.as_str() {
         TUNNEL => matches!(device.kind, DeviceKind::Vxlan { .. }),
         HOST_LINK | HOST_LINK_PEER => veth,
+        name if SPLITTER.contains(&name) => veth,
+        name if WIREGUARD.contains(&name) => !device.ethernet,
         name => veth && attachment::is_attachment_device(name),
     }
 }

@@ -17,7 +17,17 @@ pub(crate) struct Sysctl<'a> {
     pub value: &'static str,
 }
 
-impl Sysctl<'_> {
+impl<'a> Sysctl<'a> {
+    /// Switches IPv6 off on a device, so that the kernel sends nothing by it of its own accord.
+    pub const fn without_ipv6(device: &'a str) -> Self {
+        Self {
+            family: "ipv6",
+            device,
+            key: "disable_ipv6",
+            value: "1",
+        }
+    }
+
     /// The setting's file. `None` on a host without IPv6, and for a device whose MTU is too small
     /// for IPv6: these have no such settings and need none.
     fn file(&self) -> Option<PathBuf> {

@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_ebpf_common::{
-    Address, Attachment, Backend, BackendKey, Config, Endpoint, EndpointKey, EntranceKey, Frontend,
-    FrontendKey, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey, Network, Sandbox,
-    SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
+    Address, Attachment, Backend, BackendKey, Be32, Config, EncryptedPath, Endpoint, EndpointKey,
+    EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
+    NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
+    WireName,
 };
 
 use crate::devices::RangePrefix;
@@ -198,9 +199,32 @@ impl Shown for WireName {
 
 impl Shown for Network {
     fn shown(&self) -> String {
-        match self.flags & Self::INTERNAL {
-            0 => "open".into(),
-            _ => "internal".into(),
+        let reach = match self.flags & Self::INTERNAL {
+            0 => "open",
+            _ => "internal",
+        };
+        reach.to_owned() + &flags(self.flags, &[(Self::ENCRYPTED, "encrypted")])
+    }
+}
+
+impl Shown for Be32 {
+    fn shown(&self) -> String {
+        ip(Address::from_v4(*self))
+    }
+}
+
+impl Shown for EncryptedPath {
+    fn shown(&self) -> String {
+        let (source, destination) = (self.source.shown(), self.destination.shown());
+        format!("device {} from {source} to {destination}", self.ifindex)
+    }
+}
+
+impl Shown for InnerHost {
+    fn shown(&self) -> String {
+        match self.ifindex {
+            0 => ip(self.node),
+            ifindex => format!("{} device {ifindex}", ip(self.node)),
         }
     }
 }
@@ -301,7 +325,7 @@ impl Shown for Config {
     fn shown(&self) -> String {
         format!(
             "node {} outside {} {} devices vxlan {} host {} uplink {} mtu {} flags {} \
-             tunnel port {} ephemeral ports {}-{}",
+             tunnel port {} ephemeral ports {}-{} encryption port {} mtu {} splitter {} {}",
             ip(self.node),
             ip(self.outside_v4),
             ip(self.outside_v6),
@@ -312,7 +336,11 @@ impl Shown for Config {
             self.flags,
             self.tunnel_port,
             self.ephemeral_first,
-            self.ephemeral_last
+            self.ephemeral_last,
+            self.encryption_port,
+            self.encrypted_mtu,
+            self.splitter_ifindex,
+            self.splitter_peer_ifindex
         )
     }
 }

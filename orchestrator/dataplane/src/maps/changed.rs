@@ -48,12 +48,15 @@ impl ChangedEntries {
             reverse_names,
             down,
             packet_bytes,
+            uses_encryption,
+            // The caller follows these by itself.
+            encrypting: _,
             // The maps do not have these.
             swarm_names: _,
             draining: _,
         } = now;
         let others = (&before.peers, &before.down, before.packet_bytes);
-        if (peers, down, *packet_bytes) != others {
+        if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);
@@ -165,6 +168,8 @@ pub(crate) fn host_operations(
         peers: held.peers.clone(),
         tunnels: held.tunnels.clone(),
         entrances: held.entrances.clone(),
+        inner_addresses: held.inner_addresses.clone(),
+        encrypted_paths: held.encrypted_paths.clone(),
         path_sizes: held.path_sizes.clone(),
         attachments: held.attachments.clone(),
         sandbox_addresses: held.sandbox_addresses.clone(),

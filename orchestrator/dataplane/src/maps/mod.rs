@@ -20,10 +20,10 @@ use aya::maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray, PerCpuValue
 use aya::util::nr_cpus;
 use aya::{Ebpf, Pod};
 use orch_ebpf_common::{
-    Address, Attachment, Backend, BackendKey, Config, DropReason, Endpoint, EndpointKey,
-    EntranceKey, Frontend, FrontendKey, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey,
-    Network, Sandbox, SandboxAddressKey, ServiceCounters, SourceKey, Subnet, SubnetKey, Uplink,
-    Vni, WireName,
+    Address, Attachment, Backend, BackendKey, Be32, Config, DropReason, EncryptedPath, Endpoint,
+    EndpointKey, EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey,
+    NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, ServiceCounters, SourceKey,
+    Subnet, SubnetKey, Uplink, Vni, WireName,
 };
 
 use crate::Error;

@@ -196,7 +196,7 @@ mod tests {
         let mut numbers = ServiceNumbers::default();
         numbers.follow(&desired(&[("a", 2), ("a", 3), ("b", 4)]), &held(&[]));
         for services in [&[("a", 3)][..], &[("a", 2)]] {
-            assert_eq!(numbers.follow(&desired(services), &held(&[])), []);
+            assert!(numbers.follow(&desired(services), &held(&[])).is_empty());
             assert_eq!((numbers.number("a"), numbers.number("b")), (1, 0));
             assert_eq!(numbers.names().len(), 1);
         }

@@ -47,6 +47,14 @@ pub struct FlowShares {
     last: Option<Last>,
 }
 
+/// The entries of the connection table that were free a moment ago. `None` before the first count.
+pub(crate) fn free_entries(maps: &Path) -> Result<Option<u64>, Error> {
+    let sharing: Array<MapData, Sharing> = array(maps, "SHARING")?;
+    let sharing = sharing.get(&0, 0).map_err(Error::map("read", "SHARING"))?;
+    // A conversation has an entry for each direction.
+    Ok((sharing.until > 0).then(|| 2 * u64::from(sharing.free)))
+}
+
 /// When the entries were counted last.
 struct Last {
     second: u32,

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_ebpf_common::{
-    Address, Attachment, Backend, BackendKey, Endpoint, EndpointKey, EntranceKey, Frontend,
-    FrontendKey, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey, Network, Sandbox,
-    SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
+    Address, Attachment, Backend, BackendKey, Be32, EncryptedPath, Endpoint, EndpointKey,
+    EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
+    NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
+    WireName,
 };
 
 use crate::devices::RangePrefix;
@@ -58,6 +59,8 @@ macro_rules! with_maps {
             peers, Peer, "PEERS", HashMap, Address => u32;
             tunnels, Tunnel, "TUNNELS", HashMap, Address => u32;
             entrances, Entrance, "ENTRANCES", HashMap, EntranceKey => u32;
+            inner_addresses, InnerAddress, "INNER_ADDRESSES", HashMap, Be32 => InnerHost;
+            encrypted_paths, EncryptedPath, "ENCRYPTED_PATHS", HashMap, Address => EncryptedPath;
             path_sizes, PathSize, "PATH_SIZES", RangeTrie, RangePrefix => u32;
             networks, Network, "NETWORKS", HashMap, Vni => Network;
             subnets, Subnet, "SUBNETS", SubnetTrie, SubnetPrefix => Subnet;
@@ -105,6 +108,11 @@ macro_rules! define_tables {
         }
 
         impl Tables {
+            /// The name of each map, and the number of its entries.
+            pub fn counts(&self) -> Vec<(&'static str, usize)> {
+                vec![$(($name, self.$field.len()),)*]
+            }
+
             /// Makes the change that the kernel has just made.
             pub fn record(&mut self, operation: &Operation) {
                 match operation {

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use orch_core::network::{self, DesiredNetwork, Pool};
+use orch_core::objects::encryption::Encryption;
 use orch_ebpf_common::{
     Address, Attachment, Backend, Be16, Endpoint, EndpointKey, Frontend, FrontendKey, MacAddress,
     NameAddresses, NameKey, Network, PEER, PEER_LOST, SandboxAddressKey, SourceKey, Subnet,
@@ -21,6 +22,7 @@ use crate::maps::keys::{common_vni, frontend_key};
 use crate::maps::services::ServiceNumbers;
 use crate::maps::tables::{SourcePrefix, SubnetPrefix, Tables};
 use crate::sandbox::Cookies;
+use crate::wireguard::plan::Entries;
 
 /// The state of this host.
 pub(crate) struct Host<'a> {
@@ -30,6 +32,8 @@ pub(crate) struct Host<'a> {
     pub outside: &'a Outside,
     /// Its paths to the other hosts and to the outside.
     pub paths: &'a Paths,
+    /// Its paths through the encrypted tunnel.
+    pub encrypted: &'a Entries,
     /// The attachments, by the index of the host's end.
     pub attachments: &'a BTreeMap<u32, attachment::Attachment>,
     /// Ids of those endpoints whose containers may forward packets.
@@ -88,6 +92,8 @@ impl Wanted {
                 .collect(),
             tunnels: host.paths.tunnels.clone(),
             entrances: host.paths.entrances.clone(),
+            inner_addresses: host.encrypted.inner.clone(),
+            encrypted_paths: host.encrypted.paths.clone(),
             path_sizes: host.paths.sizes.clone(),
             resolvers: resolvers(desired, host),
             ..self.tables
@@ -317,6 +323,13 @@ fn backend(backend: &network::Backend) -> Backend {
 }
 
 impl Tables {
+    /// The networks that are encrypted.
+    pub fn encrypted_networks(&self) -> impl Iterator<Item = network::Vni> {
+        let networks = self.networks.iter();
+        let encrypted = networks.filter(|(_, network)| network.flags & Network::ENCRYPTED != 0);
+        encrypted.map(|(vni, _)| network::Vni(vni.get()))
+    }
+
     /// Which of these attachments' containers may forward packets, for [`Host::routers`].
     pub fn routers(&self, attachments: &BTreeMap<u32, attachment::Attachment>) -> BTreeSet<String> {
         let routers = self.endpoints.values().filter(|known| known.may_route != 0);
@@ -331,11 +344,9 @@ pub(crate) fn add_network(
     vni: network::Vni,
     network: &network::OverlayNetwork,
 ) {
-    let flags = if network.internal {
-        Network::INTERNAL
-    } else {
-        0
-    };
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
+    let is_encrypted = network.encryption == Encryption::Encrypted;
+    let flags = flag(network.internal, Network::INTERNAL) | flag(is_encrypted, Network::ENCRYPTED);
     tables.networks.insert(common_vni(vni), Network { flags });
     if let Some(name) = WireName::new(&network.name) {
         tables.suffixes.insert(common_vni(vni), name);

@@ -72,6 +72,9 @@ fn kind(info: &[LinkInfo], peer: Option<u32>) -> DeviceKind {
         if let LinkInfo::Kind(InfoKind::Veth) = info {
             return DeviceKind::Veth { peer };
         }
+        if let LinkInfo::Kind(InfoKind::Wireguard) = info {
+            return DeviceKind::WireGuard;
+        }
         if let LinkInfo::Kind(InfoKind::GreTap | InfoKind::GreTap6 | InfoKind::Geneve) = info {
             return DeviceKind::Tunnel;
         }

@@ -5,6 +5,7 @@
 
 mod changes;
 mod filters;
+mod generic;
 mod ipsec;
 mod messages;
 mod question;
@@ -29,6 +30,7 @@ use tokio::task::JoinHandle;
 use crate::Error;
 
 pub use changes::Changes;
+pub(crate) use generic::ask_family;
 pub(crate) use ipsec::has_policies;
 pub(crate) use resolver_rules::remove_resolver_rules;
 pub(crate) use routes::{Route, Way};
@@ -76,6 +78,8 @@ pub(crate) enum DeviceKind {
     },
     /// Another tunnel whose packets have Ethernet headers.
     Tunnel,
+    /// A device of the kernel's WireGuard module.
+    WireGuard,
     /// Any other.
     Other,
 }

@@ -8,7 +8,33 @@ use super::DataPlane;
 use crate::Error;
 use crate::attachment::Attachment;
 use crate::devices::{self, Resize, SparePair};
+use crate::maps::tables::Tables;
 use crate::programs::DeviceProgram;
+use crate::wireguard;
+
+/// The largest packets of tasks that fit the tunnels.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sizes {
+    /// Bytes in a plain network.
+    plain: u32,
+    /// The networks with smaller packets.
+    encrypted: BTreeSet<Vni>,
+}
+
+impl Sizes {
+    /// The sizes for the networks in the maps.
+    pub fn new(plain: u32, held: &Tables) -> Self {
+        let encrypted = held.encrypted_networks().collect();
+        Self { plain, encrypted }
+    }
+
+    fn of(&self, vni: Vni) -> u32 {
+        match self.encrypted.contains(&vni) {
+            true => self.plain.saturating_sub(wireguard::COST),
+            false => self.plain,
+        }
+    }
+}
 
 impl DataPlane {
     /// Prepares a veth pair for the next endpoint, unless there is one. The kernel attaches a
@@ -57,7 +83,7 @@ impl DataPlane {
             return Ok(container_device);
         }
         self.detach(&attachment.endpoint_id).await?;
-        let most = self.task_mtu();
+        let most = Sizes::new(self.task_mtu(), &self.held).of(attachment.vni);
         let mtu = mtu.map_or(most, |mtu| most.min(mtu.into()));
         let mtu = devices::endpoint_mtu(&attachment, mtu);
         let pair = match self.spare.take() {
@@ -159,27 +185,36 @@ impl DataPlane {
     /// Sets the MTU of running containers to what fits the tunnel now. Containers where this fails
     /// learn the size from the programs' answers.
     pub(super) async fn resize_endpoints(&mut self) {
-        let resize = Resize {
-            from: self.sized_for,
-            to: self.task_mtu(),
-        };
+        let sizes = Sizes::new(self.task_mtu(), &self.held);
         // Before the first desired state, the sizes of other hosts are not known.
-        if resize.from == resize.to || self.desired.is_none() {
+        if sizes == self.sized_for || self.desired.is_none() {
             return;
         }
-        let Resize { from, to } = resize;
-        tracing::info!(from, to, "the packet size of tasks changed");
+        let networks = self.desired.iter().flat_map(|desired| &desired.networks);
+        let opened = &self.sized_for.encrypted - &sizes.encrypted;
+        for (_, network) in networks.filter(|(vni, _)| opened.contains(vni)) {
+            tracing::warn!(network = network.name, "the network is no longer encrypted");
+        }
+        let (from, to) = (self.sized_for.plain, sizes.plain);
+        if from != to {
+            tracing::info!(from, to, "the packet size of tasks changed");
+        }
         let attachments = self.attachments.iter();
         // Not the name server's device: its answers are short.
         for (index, attachment) in attachments.filter(|(_, known)| known.vni >= Vni::MIN) {
-            let Some(device) = self.host.device(*index) else {
+            let resize = Resize {
+                from: self.sized_for.of(attachment.vni),
+                to: sizes.of(attachment.vni),
+            };
+            let device = self.host.device(*index);
+            let Some(device) = device.filter(|_| resize.from != resize.to) else {
                 continue;
             };
             if let Err(error) = resize.apply(&self.netlink, device, attachment).await {
                 tracing::warn!(%error, "cannot change the packet size of a container");
             }
         }
-        self.sized_for = to;
+        self.sized_for = sizes;
     }
 
     /// Removes an endpoint's veth pair and everything about it; one that does not exist is fine.

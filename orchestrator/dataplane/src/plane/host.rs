@@ -88,11 +88,19 @@ impl HostState {
 
     /// Removes the routes to networks that are gone, and adds those to new ones, without reading
     /// all routes. Fails if another program has just added a route to the same range.
-    pub async fn reroute(&self, netlink: &Netlink, changed: &ChangedEntries) -> Result<(), Error> {
+    pub async fn reroute(
+        &mut self,
+        netlink: &Netlink,
+        changed: &ChangedEntries,
+    ) -> Result<(), Error> {
         let link = &self.devices.host_link;
         for subnet in changed.old_networks.iter().flat_map(|(_, n)| &n.subnets) {
             if self.routing.source(&subnet.range).is_some() {
                 netlink.unroute(subnet.range, link).await?;
+                // A later network with this range gets a new route, which is no repair.
+                let is_gone =
+                    |item: &Item| matches!(item, Item::Route(to, _) if *to == subnet.range);
+                self.items.retain(|item| !is_gone(item));
             }
         }
         for subnet in changed.new_networks.iter().flat_map(|(_, n)| &n.subnets) {
@@ -137,7 +145,13 @@ impl DataPlane {
     pub(super) fn host_config(&self) -> Result<HostConfig, Error> {
         let known = |address: Option<IpAddr>| address.map(Into::into).unwrap_or_default();
         let devices = &self.host.devices;
+        let [splitter_ifindex, splitter_peer_ifindex] = self.encryption.splitter();
         Ok(HostConfig {
+            splitter_ifindex,
+            splitter_peer_ifindex,
+            encrypted_mtu: self.encrypted_mtu(),
+            encryption_port: self.encryption.open_port(),
+            reserved: 0,
             netns_cookie: kernel::netns_cookie()
                 .map_err(Error::io("read the cookie of the network namespace"))?,
             node: self.node.into(),
@@ -157,7 +171,12 @@ impl DataPlane {
 
     fn flags(&self) -> u32 {
         let changes_family = KernelVersion::current().is_ok_and(|kernel| kernel >= CHANGES_FAMILY);
+        // The flag is set before the maps get an encrypted network, and stays until they have none.
+        let desired = self.desired.as_ref();
+        let encrypts = desired.map_or(self.encrypted_before, |desired| desired.uses_encryption)
+            || self.held.encrypted_networks().next().is_some();
         let flags = [
+            (encrypts, HostConfig::ENCRYPTS),
             (self.tells, HostConfig::EVENTS),
             (changes_family, HostConfig::CHANGES_FAMILY),
         ];
@@ -176,6 +195,8 @@ impl DataPlane {
     pub(super) async fn take_charge(&mut self) -> Result<(), Error> {
         self.carry_conversations()?;
         self.attach_host_programs()?;
+        // Plain networks do not need these. The next refresh tries again, and reports a failure.
+        _ = attach(&mut self.programs, self.encryption.places());
         self.attach_task_programs().await?;
         // Again, for connections that began meanwhile with an earlier daemon's programs.
         self.carry_conversations()?;
@@ -240,6 +261,8 @@ impl DataPlane {
         used.extend(bridges.map(|index| DeviceProgram::Bridge.pin(*index)));
         let others = self.outside.others.values();
         used.extend(others.map(|device| DeviceProgram::of_other(device).pin(device.index)));
+        let encrypting = self.encryption.places();
+        used.extend(encrypting.map(|(program, device)| program.pin(device.index)));
         let spare = self.spare.iter().map(|pair| &pair.host.index);
         let tasks = self.attachments.keys().chain(spare);
         used.extend(tasks.map(|index| DeviceProgram::Task.pin(*index)));
@@ -249,7 +272,7 @@ impl DataPlane {
 }
 
 /// Attaches programs to devices. Returns those that another program had detached.
-fn attach<'a>(
+pub(super) fn attach<'a>(
     programs: &mut Programs,
     places: impl Iterator<Item = (DeviceProgram, &'a Device)>,
 ) -> Result<Vec<String>, Error> {

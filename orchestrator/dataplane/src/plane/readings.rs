@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use aya::maps::MapInfo;
 use orch_ebpf_common::{DropReason, ServiceCounters};
 
 use super::DataPlane;
@@ -11,9 +12,43 @@ use crate::Error;
 use crate::diagnose::events::FlowEvents;
 use crate::diagnose::flows::FlowTables;
 use crate::diagnose::trace;
-use crate::maps::shares::FlowShares;
+use crate::maps::shares::{self, FlowShares};
+
+/// How full a table is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TableFill {
+    /// The name of its map.
+    pub name: &'static str,
+    /// Entries in use.
+    pub entries: u64,
+    /// Entries that fit into it.
+    pub capacity: u64,
+}
 
 impl DataPlane {
+    /// How full the tables are, without reading their entries. Tables that drop their oldest entry
+    /// for a new one are left out, because they are meant to be full.
+    ///
+    /// # Errors
+    ///
+    /// When the size of a table cannot be read.
+    pub fn fill(&self) -> Result<Vec<TableFill>, Error> {
+        let maps = self.pins.maps();
+        let fill = |(name, entries): (&'static str, usize)| {
+            let info = MapInfo::from_pin(maps.join(name)).map_err(Error::map("open", name))?;
+            Ok(TableFill {
+                name,
+                entries: entries as u64,
+                capacity: info.max_entries().into(),
+            })
+        };
+        let mut flows: TableFill = fill(("FLOWS", 0))?;
+        flows.entries =
+            shares::free_entries(&maps)?.map_or(0, |n| flows.capacity.saturating_sub(n));
+        let written = self.held.counts().into_iter().map(fill);
+        written.chain([Ok(flows)]).collect()
+    }
+
     /// How many packets were dropped, per reason.
     ///
     /// # Errors

@@ -30,12 +30,24 @@ impl DataPlane {
     /// Brings the maps to the wanted content after this host's containers or devices have changed.
     pub(super) fn sync_host(&mut self) -> Result<(), Error> {
         self.follow_cookies();
+        if self.is_stale {
+            // The programs must look for encrypted networks before the maps get one.
+            self.configure()?;
+        }
         let synced = self.change_maps(match self.is_stale {
             true => Compared::Everything,
             false => Compared::Host,
         });
         self.is_stale = synced.is_err();
         synced.map(drop)
+    }
+
+    /// Follows the hosts' keys if they differ from those in the desired state `before`. Returns
+    /// `false` if everything must be compared.
+    pub(super) async fn sync_keys(&mut self, before: &DesiredNetwork) -> bool {
+        let now = self.desired.as_ref();
+        now.is_some_and(|now| now.encrypting == before.encrypting)
+            || self.sync_encryption().await.is_ok()
     }
 
     /// Brings the maps and routes from their content for the desired state `before` to that for the
@@ -78,6 +90,7 @@ impl DataPlane {
             node: self.node,
             outside: &self.outside,
             paths: &self.host.paths,
+            encrypted: &self.encryption.entries,
             attachments: &self.attachments,
             routers: &self.routers,
             lost: &self.lost,

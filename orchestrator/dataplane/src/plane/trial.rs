@@ -116,6 +116,7 @@ fn add_trial(mut desired: DesiredNetwork, port: u16, node: IpAddr) -> DesiredNet
             gateway: Trial::GATEWAY.into(),
         }],
         internal: false,
+        encryption: Default::default(),
     };
     desired.networks.insert(VNI, network);
     desired.endpoints.insert((VNI, address), node);

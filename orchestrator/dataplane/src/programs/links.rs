@@ -329,7 +329,9 @@ fn os_error(error: &ProgramError) -> Option<i32> {
         error
     {
         error.raw_os_error()
-    } else if let ProgramError::IOError(error) = error {
+    } else if let ProgramError::IOError(error) | ProgramError::TcError(TcError::IoError(error)) =
+        error
+    {
         error.raw_os_error()
     } else if let ProgramError::SyscallError(error) = error {
         error.io_error.raw_os_error()
@@ -343,5 +345,19 @@ fn attach_failed(name: &'static str) -> impl Fn(ProgramError) -> Error {
         action: "attach",
         program: name.to_owned(),
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn device_whose_name_is_gone_counts_as_missing() {
+        let failed = attach_failed("uplink_ingress");
+        let of_filter = filter("orch-no-such").map(drop).unwrap_err();
+        let of_name = tc::qdisc_add_clsact("orch-no-such").unwrap_err();
+        assert!(is_of_missing_device(&failed(of_filter)));
+        assert!(is_of_missing_device(&failed(of_name.into())));
     }
 }

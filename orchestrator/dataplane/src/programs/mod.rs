@@ -46,6 +46,12 @@ pub(crate) enum DeviceProgram {
     RawGuard,
     /// What the host itself sends to published ports.
     Host,
+    /// What a WireGuard device has decrypted.
+    WireGuard,
+    /// Decrypted packets that have passed the splitter.
+    SplitIn,
+    /// Packets that have passed the splitter and are to be encrypted.
+    SplitOut,
 }
 
 impl DeviceProgram {
@@ -69,7 +75,14 @@ impl DeviceProgram {
 
     /// Whether few hosts need it, so that it is loaded when the first device does.
     fn is_rare(name: &str) -> bool {
-        let rare = [Self::RawUplink, Self::Guard, Self::RawGuard];
+        let rare = [
+            Self::RawUplink,
+            Self::Guard,
+            Self::RawGuard,
+            Self::WireGuard,
+            Self::SplitIn,
+            Self::SplitOut,
+        ];
         rare.into_iter().any(|program| program.name() == name)
     }
 
@@ -83,6 +96,9 @@ impl DeviceProgram {
             Self::Guard => "guard_ingress",
             Self::RawGuard => "raw_guard_ingress",
             Self::Host => "host_ingress",
+            Self::WireGuard => "wireguard_ingress",
+            Self::SplitIn => "split_in_ingress",
+            Self::SplitOut => "split_out_ingress",
         }
     }
 
@@ -94,7 +110,14 @@ impl DeviceProgram {
             // One takes the other's place when a device gets its first address.
             Self::Guard => Self::Uplink.name(),
             Self::RawGuard => Self::RawUplink.name(),
-            Self::Task | Self::Overlay | Self::Uplink | Self::RawUplink | Self::Host => self.name(),
+            Self::Task
+            | Self::Overlay
+            | Self::Uplink
+            | Self::RawUplink
+            | Self::Host
+            | Self::WireGuard
+            | Self::SplitIn
+            | Self::SplitOut => self.name(),
         };
         format!("{name}-{device}")
     }
@@ -354,7 +377,7 @@ fn wrong_type(name: &'static str) -> impl Fn(ProgramError) -> Error {
 mod tests {
     use super::*;
 
-    const OF_DEVICES: [DeviceProgram; 8] = [
+    const OF_DEVICES: [DeviceProgram; 11] = [
         DeviceProgram::Task,
         DeviceProgram::Overlay,
         DeviceProgram::Uplink,
@@ -363,6 +386,9 @@ mod tests {
         DeviceProgram::Guard,
         DeviceProgram::RawGuard,
         DeviceProgram::Host,
+        DeviceProgram::WireGuard,
+        DeviceProgram::SplitIn,
+        DeviceProgram::SplitOut,
     ];
 
     #[test]

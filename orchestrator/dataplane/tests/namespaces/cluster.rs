@@ -5,8 +5,11 @@ use std::net::IpAddr;
 
 use orch_core::ids::NetworkId;
 use orch_core::network::{
-    Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Vni,
+    Backend, DesiredNetwork, EncryptingHost, Family, Frontend, OverlayNetwork, Pool, Protocol,
+    Subnet, Vni,
 };
+use orch_core::objects::encryption::Encryption;
+use orch_dataplane::ENCRYPTION_PORT;
 
 use crate::lab::{Container, Host, Lab, SECOND_VNI, TWIN_VNI, VNI, overlay, overlay_v6, second};
 
@@ -35,6 +38,7 @@ impl<'a> Cluster<'a> {
             name: format!("net{number}"),
             subnets,
             internal: false,
+            encryption: Encryption::Plain,
         };
         let both = vec![
             subnet("10.0.10.0/24", overlay(1)),
@@ -77,6 +81,33 @@ impl<'a> Cluster<'a> {
             )
         });
         self.desired.networks = closed.collect();
+        self
+    }
+
+    /// Sets how the first network's packets travel.
+    pub fn encryption(&mut self, encryption: Encryption) -> &mut Self {
+        self.desired.networks[&VNI].encryption = encryption;
+        self.desired.note_encryption();
+        self
+    }
+
+    /// Publishes the current keys of all hosts.
+    pub fn keys(&mut self) -> &mut Self {
+        for (number, host) in (1..).zip(&self.lab.hosts) {
+            let keys = host.keys.lock().unwrap().public(ENCRYPTION_PORT);
+            let published = EncryptingHost {
+                number,
+                keys,
+                has_fault: false,
+            };
+            self.desired.encrypting.insert(host.address, published);
+        }
+        self
+    }
+
+    /// Removes the keys of a host.
+    pub fn without_keys(&mut self, host: &Host) -> &mut Self {
+        self.desired.encrypting.remove(&host.address);
         self
     }
 

@@ -4,20 +4,25 @@
 //! removes them when it is dropped. Leftovers of a killed run are removed before the first lab is
 //! made.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 
-use nix::sched::{CloneFlags, setns};
 use orch_core::network::Vni;
-use orch_dataplane::{Attachment, Config, DataPlane, TableSizes};
+use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
+use orch_dataplane::{
+    Attachment, Config, DataPlane, ENCRYPTION_PORT, EncryptionConfig, TableSizes,
+};
+use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::sweep::{BpfFs, NETNS_DIR, PREFIX, prepare, remove_namespace};
+pub use crate::namespace::Namespace;
+use crate::namespace::shell;
+use crate::sweep::{BpfFs, NETNS_DIR, PREFIX, prepare};
 
 /// The network that tests use.
 pub const VNI: Vni = Vni(4096);
@@ -37,7 +42,8 @@ pub struct Lab {
     pub hosts: Vec<Host>,
     /// A namespace that is outside the cluster.
     pub client: Namespace,
-    _switch: Namespace,
+    /// The namespace through which all packets between the others pass.
+    pub switch: Namespace,
     _bpf: BpfFs,
 }
 
@@ -88,7 +94,7 @@ impl Lab {
         Self {
             hosts,
             client,
-            _switch: switch,
+            switch,
             _bpf: bpf,
         }
     }
@@ -126,6 +132,10 @@ pub struct Host {
     pub address: IpAddr,
     /// The folder of its pins.
     pub bpf_dir: PathBuf,
+    /// Its keys for encrypted networks.
+    pub keys: Mutex<OwnKeys>,
+    /// The folder of the program `orchd-wireguard` and its sockets.
+    pub run_dir: TempDir,
     jobs: Option<mpsc::Sender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -144,7 +154,14 @@ impl Host {
                 job(&runtime, &mut plane);
             }
         });
+        let run_dir = tempfile::tempdir().unwrap();
+        let starter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/namespaces/wireguard.sh");
+        let program = env!("CARGO_BIN_EXE_orchd-wireguard");
+        symlink(starter, run_dir.path().join("start")).unwrap();
+        symlink(program, run_dir.path().join("orchd-wireguard")).unwrap();
         let host = Self {
+            keys: Mutex::new(OwnKeys::settled(PrivateKey::new([last; 32]))),
+            run_dir,
             namespace,
             address,
             bpf_dir: bpf.path.join(format!("h{last}")),
@@ -182,6 +199,12 @@ impl Host {
             vxlan_port: VXLAN_PORT,
             bpf_dir: self.bpf_dir.clone(),
             table_sizes,
+            encryption: EncryptionConfig {
+                port: ENCRYPTION_PORT,
+                keys: *self.keys.lock().unwrap(),
+                program: self.run_dir.path().join("start"),
+                run_dir: self.run_dir.path().to_owned(),
+            },
         };
         self.run(move |runtime, plane| {
             *plane = Some(runtime.block_on(DataPlane::open(config)).unwrap());
@@ -352,111 +375,4 @@ pub struct Container {
     /// Its IPv6 address there.
     pub address_v6: IpAddr,
     pub attachment: Attachment,
-}
-
-/// A network namespace, which is removed with its last copy.
-#[derive(Clone)]
-pub struct Namespace(Arc<NamespaceFile>);
-
-struct NamespaceFile(String);
-
-impl Namespace {
-    /// Makes one that is connected to nothing.
-    pub fn alone(name: &str) -> Self {
-        Self::new(format!("{PREFIX}{name}"))
-    }
-
-    fn new(name: String) -> Self {
-        shell(&["ip", "netns", "add", &name]);
-        let namespace = Self(Arc::new(NamespaceFile(name)));
-        namespace.ip("link set lo up");
-        namespace
-    }
-
-    pub fn name(&self) -> &str {
-        &self.0.0
-    }
-
-    /// Its path, as the engine gives it for a container.
-    pub fn file(&self) -> String {
-        format!("{NETNS_DIR}/{}", self.name())
-    }
-
-    /// Runs `ip` with these arguments in the namespace, and returns the output.
-    pub fn ip(&self, arguments: &str) -> String {
-        let mut command = vec!["ip", "-n", self.name()];
-        command.extend(arguments.split(' '));
-        shell(&command)
-    }
-
-    /// Runs a program with these arguments in the namespace, and returns the output.
-    pub fn shell(&self, words: &[&str]) -> String {
-        let inside = format!("--net={}", self.file());
-        shell(&[&["nsenter", &inside][..], words].concat())
-    }
-
-    /// Adds an address with the usual prefix length to a device. As engines do, it does not wait
-    /// for the detection of duplicates.
-    pub fn add_address(&self, address: IpAddr, device: &str) {
-        let words = match address {
-            IpAddr::V4(_) => format!("addr add {address}/24 dev {device}"),
-            IpAddr::V6(_) => format!("addr add {address}/64 dev {device} nodad"),
-        };
-        self.ip(&words);
-    }
-
-    /// Sends echo requests from the namespace, with the arguments of `ping`.
-    pub fn ping(&self, arguments: &str) -> Ping {
-        let file = format!("--net={}", self.file());
-        let mut command = Command::new("nsenter");
-        command.arg(file).arg("ping").args(arguments.split(' '));
-        let Output { status, stdout, .. } = command.output().unwrap();
-        Ping {
-            answered: status.success(),
-            text: String::from_utf8(stdout).unwrap(),
-        }
-    }
-
-    /// Runs `work` on a thread in the namespace. Sockets made there stay there.
-    pub fn run<R: Send>(&self, work: impl FnOnce() -> R + Send) -> R {
-        thread::scope(|scope| {
-            let inside = scope.spawn(|| {
-                self.enter();
-                work()
-            });
-            inside.join().unwrap()
-        })
-    }
-
-    /// Moves the calling thread into the namespace.
-    pub fn enter(&self) {
-        let file = File::open(self.file()).unwrap();
-        setns(file, CloneFlags::CLONE_NEWNET).unwrap();
-    }
-}
-
-impl Drop for NamespaceFile {
-    fn drop(&mut self) {
-        remove_namespace(&self.0);
-    }
-}
-
-/// The result of `ping`.
-#[derive(Debug)]
-pub struct Ping {
-    /// Whether at least one echo came back.
-    pub answered: bool,
-    /// Its output.
-    pub text: String,
-}
-
-/// Runs a command that must succeed, and returns its output.
-fn shell(command: &[&str]) -> String {
-    let output = Command::new(command[0])
-        .args(&command[1..])
-        .output()
-        .unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {error}", command.join(" "));
-    String::from_utf8(output.stdout).unwrap()
 }

@@ -1,9 +1,11 @@
 //! The data plane between real network namespaces: real sockets, real `ping`, real programs.
 //!
-//! Needs root, and `ip`, `iptables`, `nft`, `nsenter` and `ping`.
+//! Needs root, and `ip`, `iptables`, `nft`, `nsenter`, `ping` and `setpriv`.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
+mod capture;
 mod cluster;
+mod encryption;
 mod healing;
 mod host;
 mod ipv6;
@@ -13,6 +15,7 @@ mod loopback;
 mod lost;
 mod mesh;
 mod names;
+mod namespace;
 mod networks;
 mod overlay;
 mod probe;

@@ -15,9 +15,11 @@ use nix::sys::socket::{
     sockopt,
 };
 use orch_core::network::Protocol;
+use orch_core::objects::encryption::Encryption;
 use orch_dataplane::DropReason;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
+use crate::encryption::expect_sessions;
 use crate::lab::{Container, Lab, Namespace, overlay, overlay_v6, underlay, underlay_v6};
 use crate::sockets::{Server, connect, greeting, talk};
 use crate::uplinks::add_public_uplink;
@@ -25,6 +27,8 @@ use crate::uplinks::add_public_uplink;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Bytes that VXLAN over IPv4 adds.
 const OVERHEAD: usize = 50;
+/// Bytes that WireGuard over IPv4 adds to these.
+const ENCRYPTION: usize = 60;
 
 /// Whether a sender allows fragmentation.
 #[derive(Debug, Clone, Copy)]
@@ -150,9 +154,9 @@ fn without_offloads(namespace: &Namespace, device: &str) {
     }
 }
 
-/// Sends packets from an outside client to the published port, over links of `mtu`.
-fn from_outside(lab: &Lab, task: &Container, address: IpAddr, mtu: usize) {
-    let fits = mtu - OVERHEAD;
+/// Sends packets from an outside client to the published port, over links of `mtu`. `fits` is the
+/// size of the largest packet that the tunnel takes.
+fn from_outside(lab: &Lab, task: &Container, address: IpAddr, (mtu, fits): (usize, usize)) {
     let to = SocketAddr::new(address, PUBLISHED);
     let server = udp(&task.namespace, address, PORT, Cut::BySender);
     // Packets that may be fragmented arrive before any sender has learned an MTU. IPv6 has no such
@@ -208,7 +212,7 @@ fn between_tasks(asker: &Container, task: &Container, address: IpAddr, fits: usi
 }
 
 /// Sends all kinds of packets over links of one MTU.
-fn try_sizes(mtu: u32, offloads: bool) {
+pub fn try_sizes(mtu: u32, offloads: bool, encryption: Encryption) {
     let lab = Lab::with_mtu(2, mtu);
     let [one, two] = &lab.hosts[..] else {
         unreachable!()
@@ -220,7 +224,16 @@ fn try_sizes(mtu: u32, offloads: bool) {
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
+        .encryption(encryption)
+        .keys()
         .apply();
+    let overhead = match encryption.is_plain() {
+        true => OVERHEAD,
+        false => {
+            expect_sessions(&lab);
+            OVERHEAD + ENCRYPTION
+        }
+    };
     if !offloads {
         let hosts = [&one.namespace, &two.namespace, &lab.client];
         for namespace in hosts.into_iter().chain([&asker.namespace, &task.namespace]) {
@@ -229,12 +242,12 @@ fn try_sizes(mtu: u32, offloads: bool) {
     }
     let _server = Server::start(&task.namespace, "task", PORT);
     let mtu = usize::try_from(mtu).unwrap();
-    let fits = mtu - OVERHEAD;
+    let fits = mtu - overhead;
     let published = [underlay(1), underlay_v6(1)];
     let inside = [overlay(VIP), overlay_v6(VIP), task.address, task.address_v6];
 
     for address in published {
-        from_outside(&lab, &task, address, mtu);
+        from_outside(&lab, &task, address, (mtu, fits));
     }
     for address in inside {
         between_tasks(&asker, &task, address, fits);
@@ -252,7 +265,7 @@ fn try_sizes(mtu: u32, offloads: bool) {
 }
 
 /// The MTU of a container's device.
-fn mtu_of(container: &Container) -> String {
+pub fn mtu_of(container: &Container) -> String {
     let link = container.namespace.ip("link show eth0");
     let mut words = link.split(' ').skip_while(|word| *word != "mtu");
     words.nth(1).unwrap().to_owned()
@@ -301,7 +314,7 @@ fn mtu_of_running_tasks_follows_the_route_to_the_other_hosts() {
 fn packets_of_every_size_arrive_or_their_sender_gets_an_mtu_error() {
     for mtu in [1500, 9000] {
         for offloads in [true, false] {
-            try_sizes(mtu, offloads);
+            try_sizes(mtu, offloads, Encryption::Plain);
         }
     }
 }

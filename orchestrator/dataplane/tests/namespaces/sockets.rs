@@ -167,9 +167,11 @@ pub fn greeting(stream: &TcpStream) -> String {
 }
 
 /// Sends a line and expects it back.
-pub fn talk(stream: &TcpStream, line: &str) {
+pub fn talk(mut stream: &TcpStream, line: &str) {
     write_line(stream, line).unwrap();
-    assert_eq!(read_line(stream).unwrap(), line);
+    let mut answer = vec![0; line.len() + 1];
+    stream.read_exact(&mut answer).unwrap();
+    assert_eq!(String::from_utf8_lossy(&answer), format!("{line}\n"));
 }
 
 /// Reads byte by byte, so that nothing of the next line is lost in a buffer.

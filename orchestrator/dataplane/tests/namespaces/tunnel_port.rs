@@ -12,7 +12,7 @@ use crate::sockets::PATIENCE;
 
 /// What the tunnel carries when a task sends a datagram to another one: a VXLAN header with the
 /// tests' network, and a frame.
-fn carried(from: &Container, to: &Container) -> Vec<u8> {
+pub fn carried(from: &Container, to: &Container) -> Vec<u8> {
     let [from, to] = [from.address, to.address].map(|address| match address {
         IpAddr::V4(v4) => v4.octets(),
         IpAddr::V6(_) => unreachable!(),
@@ -40,7 +40,7 @@ fn send(from: &Namespace, source: &str, packet: &[u8], to: IpAddr) -> std::io::R
     socket.send_to(packet, (to, VXLAN_PORT))
 }
 
-fn dropped(host: &Host, reason: DropReason) -> u64 {
+pub fn dropped(host: &Host, reason: DropReason) -> u64 {
     let drops = host.run(|_, plane| plane.as_ref().unwrap().drops().unwrap());
     drops.get(&reason).copied().unwrap_or_default()
 }

@@ -88,9 +88,14 @@ fn packets_to_outside_fit_the_mtu_of_the_hosts_route() {
     host.namespace
         .ip("route add 203.0.113.9 via 198.51.100.2 mtu 1300");
     lab.client.ip("link set eth1 mtu 1300");
+    // Two things would hide too large packets: a server that asks for small segments by itself, and
+    // a veth device, which passes merged segments of any size.
+    lab.client.ip("route add 198.51.100.1 dev eth1 advmss 1460");
+    host.namespace.ip("link set eth1 gso_max_segs 1");
     host.refresh();
     let _server = Server::start(&lab.client, "outside", PORT);
     let stream = connect(&task.namespace, address(FAR), PORT).unwrap();
+    stream.set_write_timeout(Some(PATIENCE)).unwrap();
     greeting(&stream);
     talk(&stream, &"a".repeat(LINE));
 }

@@ -1,11 +1,14 @@
-//! Sends the managers the logs of this node's containers when they request them.
+//! Sends the managers the logs of this node's containers when they request them. Their
+//! requests for calls back come the same way, and are passed on.
 
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
 use orch_proto::{LogLine, LogOptions, LogRequest, LogText};
 use orchd_link::ManagerClient;
+use orchd_link::call_back::CallBack;
 use orchd_link::log_block::{self, LogPosition, nanoseconds};
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -21,7 +24,11 @@ const BLOCK: usize = 64 << 10;
 const GATHERING: Duration = Duration::from_millis(5);
 
 /// Answers requests for as long as the agent runs.
-pub(super) async fn serve(engine: Engine, client: ManagerClient) {
+pub(super) async fn serve(
+    engine: Engine,
+    client: ManagerClient,
+    call_backs: broadcast::Sender<CallBack>,
+) {
     let mut pause = MIN_PAUSE;
     loop {
         match client.log_requests().await {
@@ -30,6 +37,11 @@ pub(super) async fn serve(engine: Engine, client: ManagerClient) {
                 // Unfinished answers end with the connection.
                 let mut answers = JoinSet::new();
                 while let Some(request) = requests.next().await {
+                    if let Some(wanted) = request.call_back {
+                        // This fails until the API has started. The manager reports a time-out.
+                        drop(call_backs.send(client.call_back(wanted)));
+                        continue;
+                    }
                     answers.spawn(answer(engine.clone(), client.clone(), request));
                     while answers.try_join_next().is_some() {}
                 }
@@ -47,6 +59,7 @@ async fn answer(engine: Engine, client: ManagerClient, request: LogRequest) {
         container,
         options,
         takes_blocks,
+        call_back: _,
     } = request;
     let options = options.unwrap_or_default();
     let wanted = LogSelection {

@@ -11,6 +11,7 @@ mod acknowledge;
 mod changes;
 mod desired;
 mod docker_socket;
+mod encryption;
 mod ending;
 mod engine_rules;
 mod executor;
@@ -37,17 +38,21 @@ use orch_core::ids::NodeId;
 use orch_core::level::Level;
 use orch_core::objects::HostVolumes;
 use orch_core::objects::node::{HostIdentity, NodeDescription};
-use orch_dataplane::{Config, DataPlane};
+use orch_dataplane::wireguard::OwnKeys;
+use orch_dataplane::{Config, DataPlane, EncryptionConfig};
 use orchd_link::ManagerClient;
+use orchd_link::call_back::CallBack;
 use orchd_link::session::NodeLink;
+use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::seal::Seal;
 use orchd_trust::{disk, durable};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::desired::Desired;
 use self::docker_socket::DockerSocket;
+use self::encryption::{Keeper, KeyFile, Keys};
 use self::files::Files;
 use self::saved::SavedAssignment;
 use crate::engine::{Engine, EngineError};
@@ -74,8 +79,12 @@ pub struct AgentContext {
     pub driver: plugin::Driver,
     /// Gets the data plane while it is open.
     pub plane: watch::Sender<Option<NetPlane>>,
-    /// Seals the saved assignment.
+    /// Gets the managers' requests for connections to this node.
+    pub call_backs: broadcast::Sender<CallBack>,
+    /// Seals the saved assignment and the keys for encrypted networks.
     pub seal: Seal,
+    /// The node's current certificate. These keys change with it.
+    pub credentials: watch::Receiver<Arc<Credentials>>,
 }
 
 /// The folder for everything of the agent that must survive a restart.
@@ -89,22 +98,24 @@ fn folder(options: &Options) -> PathBuf {
 ///
 /// When the data plane cannot be brought up or the agent's files cannot be used.
 pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::Result<()> {
+    let folder = folder(&context.options);
+    durable::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let mut background = JoinSet::new();
+    let plane = open_data_plane(&context, &mut background).await?;
     let AgentContext {
         node_id,
         node_address,
-        data_path_port,
         link,
         client,
         options,
         driver,
         plane: open_plane,
         seal,
+        call_backs,
+        ..
     } = context;
-    let folder = folder(&options);
-    durable::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), seal);
     let last = last_assignment(&mut kept);
-    let plane = open_data_plane(&options, (node_address, data_path_port)).await?;
     let ledger = Ledger::open(&folder.join("attachments"))?;
     let told = last.as_ref().map(Assignment::data_plane);
     let desired = Desired::new(plane.clone(), told, ledger.published());
@@ -119,8 +130,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         ledger.clone(),
     ));
     driver.plug(Arc::clone(&node));
-    let mut background = JoinSet::new();
-    background.spawn(logs::serve(engine.clone(), client.clone()));
+    background.spawn(logs::serve(engine.clone(), client.clone(), call_backs));
     background.spawn(acknowledge::acknowledge(plane.clone(), client.clone()));
     background.spawn(ports::watch(assigned.clone(), client.clone()));
     report_host(&mut background, &options, node_address, &client);
@@ -155,18 +165,46 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     Ok(())
 }
 
+/// Opens the data plane, and starts the owner of its keys.
 async fn open_data_plane(
-    options: &Options,
-    (node_address, vxlan_port): (IpAddr, u16),
+    context: &AgentContext,
+    background: &mut JoinSet<()>,
 ) -> anyhow::Result<NetPlane> {
+    let (options, credentials) = (&context.options, context.credentials.clone());
+    let file = KeyFile::new(&folder(options), context.seal.clone());
+    let keys = file.load();
+    let keys = keys.unwrap_or_else(|| Keys::fresh(credentials.borrow().certificate()));
     let config = Config {
-        node_address,
-        vxlan_port,
+        node_address: context.node_address,
+        vxlan_port: context.data_path_port,
         bpf_dir: options.bpf_dir.clone(),
         table_sizes: options.table_sizes(),
+        encryption: encryption_config(options, keys.own),
     };
     let opened = NetPlane::open(config).await;
-    opened.context("cannot bring up the data plane")
+    let plane = opened.context("cannot bring up the data plane")?;
+    let (users, at) = (
+        (plane.clone(), context.client.clone()),
+        (context.node_address, options.encryption_port),
+    );
+    background.spawn(Keeper::new(users, credentials, at, (file, keys)).run());
+    Ok(plane)
+}
+
+fn encryption_config(options: &Options, keys: OwnKeys) -> EncryptionConfig {
+    const PROGRAM: &str = "orchd-wireguard";
+    let own = std::env::current_exe().unwrap_or_default();
+    // A build has the program beside orchd. The package has it in `lib/orchd`, beside `bin`.
+    let beside = own.with_file_name(PROGRAM);
+    EncryptionConfig {
+        port: options.encryption_port,
+        keys,
+        program: match beside.exists() {
+            true => beside,
+            false => own.with_file_name("../lib/orchd").join(PROGRAM),
+        },
+        run_dir: options.run_dir.clone(),
+    }
 }
 
 /// The last assignment before this start of orchd, if it can be read.

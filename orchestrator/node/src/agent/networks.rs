@@ -228,11 +228,13 @@ mod tests {
                 ipv6: false,
                 ipam: Vec::new(),
                 mtu: None,
+                encrypted: None,
             },
             vni: Vni::MIN,
             subnets: Vec::new(),
             last_address: None,
             last_address_v6: None,
+            is_prepared: false,
         }
     }
 

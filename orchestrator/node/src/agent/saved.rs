@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use orch_core::dispatch::{Assignment, AssignmentChange};
 use orch_core::ids::NodeId;
+use orch_core::network::DesiredNetwork;
 use orch_core::objects::Content;
 use orchd_trust::durable;
 use orchd_trust::seal::Seal;
@@ -150,8 +151,35 @@ impl SavedAssignment {
 
     /// Saves an assignment, and blocks meanwhile. If that fails, the next call tries again.
     ///
-    /// Nothing is synced: a power failure also ends the containers that the assignment describes.
+    /// Most changes are not synced: a power failure also ends the containers that they describe.
+    /// But after a restart, an encrypted network must never be plain again, nor an old key valid.
+    /// So such a change is synced, and if it cannot be saved, the old assignment is removed.
     pub fn save(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
+        let (none, saved) = (DesiredNetwork::default(), self.saved.as_ref());
+        let before = saved.map_or(&none, |saved| &saved.assignment.network);
+        if !assignment.network.is_stricter_than(before) {
+            return self.write(assignment);
+        }
+        let saved = self.write(assignment).and_then(|()| self.sync());
+        if saved.is_err() {
+            self.saved = None;
+            durable::remove(&whole_in(&self.folder))?;
+            durable::remove(&released_in(&self.folder))?;
+            durable::sync_dir(&self.folder)?;
+        }
+        saved
+    }
+
+    fn sync(&self) -> anyhow::Result<()> {
+        for path in [whole_in(&self.folder), changes_in(&self.folder)] {
+            if path.exists() {
+                File::open(path)?.sync_all()?;
+            }
+        }
+        durable::sync_dir(&self.folder).context("cannot sync the assignment")
+    }
+
+    fn write(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
         let files = self.contents.store(&assignment.files)?;
         self.save_change(Assignment {
             files: files.clone(),

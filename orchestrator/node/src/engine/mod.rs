@@ -12,6 +12,7 @@ mod image;
 mod info;
 mod inspect;
 mod inspections;
+pub mod latency;
 mod logs;
 mod mount;
 mod network;
@@ -28,7 +29,7 @@ use std::time::Duration;
 
 use bollard::{API_DEFAULT_VERSION, Docker};
 
-use container::labels;
+pub use container::labels;
 pub use container::{NewContainer, new_container};
 pub use error::EngineError;
 pub use error::SpecError;

@@ -186,6 +186,7 @@ mod tests {
                 ipv6: false,
                 ipam: Vec::new(),
                 mtu: None,
+                encrypted: None,
             },
             vni: Vni::MIN,
             subnets: vec![Subnet {
@@ -194,6 +195,7 @@ mod tests {
             }],
             last_address: None,
             last_address_v6: None,
+            is_prepared: false,
         }
     }
 

@@ -15,6 +15,8 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 
+use super::latency::{PING, route, timed};
+
 /// The newest minor version whose answers orchd understands.
 const NEWEST: u16 = 51;
 
@@ -34,13 +36,14 @@ pub(super) async fn send(
     let host = HeaderValue::from_static("docker");
     let ping = Request::builder().method(Method::HEAD).uri("/_ping");
     let ping = ping.header(HOST, &host).body(body_full(Bytes::new()))?;
-    let answer = engine.send_request(ping).await?;
+    let answer = timed(PING, engine.send_request(ping)).await?;
     let known = answer.headers().get("api-version");
     let known = known.and_then(|version| version.to_str().ok());
     *request.uri_mut() = in_version(request.uri(), known)?;
     request.headers_mut().insert(HOST, host);
     engine.ready().await?;
-    Ok(engine.send_request(request).await?)
+    let route = route(request.uri().path());
+    Ok(timed(route, engine.send_request(request)).await?)
 }
 
 /// The path in the newest version that both sides know, or without one if the engine names none.

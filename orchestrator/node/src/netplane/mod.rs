@@ -12,6 +12,7 @@ mod events;
 mod inspection;
 mod lost;
 mod names;
+mod owner;
 mod shares;
 mod thread;
 
@@ -21,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_core::network::{DesiredNetwork, Vni};
+use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
-    Attachment, Config, DataPlane, Error, FlowEvent, FlowTables, NameServer, Trial,
+    Attachment, Config, DataPlane, EncryptedTunnel, Error, FlowEvent, FlowTables, NameServer, Trial,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
@@ -36,12 +38,6 @@ use debounce::Debounce;
 use events::Telling;
 use lost::Asking;
 
-/// Time between two checks for changes by other programs that the kernel does not report: settings
-/// of devices, attached programs.
-const REPAIR_PERIOD: Duration = Duration::from_secs(5);
-/// Time from attaching an endpoint until a veth pair is prepared for the next one. Meanwhile the
-/// engine starts the container, and would have to wait for the kernel's lock on all devices.
-const SPARE_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum number of waiting requests. Each belongs to a container that is started or stopped.
 const QUEUE: usize = 64;
 
@@ -75,6 +71,7 @@ enum Command {
     OpenNameServer(Reply<NameServer>),
     BeginTrial(u16, Reply<Trial>),
     EndTrial(Reply<()>),
+    SetKeys(OwnKeys, Reply<()>),
     Look(Look),
     Listen(Reply<broadcast::Receiver<FlowEvent>>),
     /// The reader of flow events has no listener.
@@ -98,6 +95,7 @@ pub struct NetPlane {
     desired: watch::Sender<Option<DesiredNetwork>>,
     applied: watch::Receiver<Option<Applied>>,
     attachments: watch::Receiver<Vec<Attachment>>,
+    tunnel: watch::Receiver<Arc<EncryptedTunnel>>,
     flows: Arc<FlowTables>,
     trials: Arc<Semaphore>,
 }
@@ -117,6 +115,7 @@ impl NetPlane {
         let (desired, wanted) = watch::channel(None);
         let (done, applied) = watch::channel(None);
         let (attached, attachments) = watch::channel(Vec::new());
+        let (shown, tunnel) = watch::channel(Arc::default());
         let flows = Arc::new(plane.flow_tables()?);
         let shares = plane.flow_shares(rand::random())?;
         let owner = Owner {
@@ -127,6 +126,7 @@ impl NetPlane {
             wanted,
             done,
             attached,
+            tunnel: shown,
             looks: Debounce::new(),
             is_behind: false,
             fault: None,
@@ -147,6 +147,7 @@ impl NetPlane {
             desired,
             applied,
             attachments,
+            tunnel,
             flows,
             trials: Arc::new(Semaphore::new(1)),
         })
@@ -161,6 +162,16 @@ impl NetPlane {
     /// is the same.
     pub fn applied(&self) -> watch::Receiver<Option<Applied>> {
         self.applied.clone()
+    }
+
+    /// This host's end of the encrypted tunnel; notified when that changes.
+    pub fn encrypted_tunnel(&self) -> watch::Receiver<Arc<EncryptedTunnel>> {
+        self.tunnel.clone()
+    }
+
+    /// Gives the encrypted tunnel other keys.
+    pub async fn set_keys(&self, keys: OwnKeys) -> Result<(), NetPlaneError> {
+        self.ask(|reply| Command::SetKeys(keys, reply)).await
     }
 
     /// Attaches an endpoint, for packets of at most `mtu` bytes, and returns the name of the
@@ -246,11 +257,7 @@ impl NetPlane {
         patience: Duration,
     ) -> Result<BTreeSet<IpAddr>, NetPlaneError> {
         let prober = self.look(|plane| Ok(plane.prober())).await?;
-        let nonce = rand::random();
-        let asking = move || prober.silent(&hosts, patience, nonce);
-        let asked = tokio::task::spawn_blocking(asking).await;
-        let silent = asked.map_err(|_| NetPlaneError::Closed)?;
-        silent.map_err(NetPlaneError::Link)
+        probe(move |nonce| prober.silent(&hosts, patience, nonce)).await
     }
 
     /// Ends the owner, and waits until it has released its kernel objects. Their state stays as it
@@ -270,6 +277,17 @@ impl NetPlane {
     }
 }
 
+/// Runs a function that asks other hosts, and that blocks meanwhile. It gets a new nonce.
+pub async fn probe<T: Send + 'static>(
+    ask: impl FnOnce(u64) -> std::io::Result<T> + Send + 'static,
+) -> Result<T, NetPlaneError> {
+    let nonce = rand::random();
+    let asked = tokio::task::spawn_blocking(move || ask(nonce)).await;
+    asked
+        .map_err(|_| NetPlaneError::Closed)?
+        .map_err(NetPlaneError::Link)
+}
+
 /// The task behind the handle.
 struct Owner {
     plane: DataPlane,
@@ -281,6 +299,8 @@ struct Owner {
     done: watch::Sender<Option<Applied>>,
     /// The attached endpoints, for readers that must not wait for the owner.
     attached: watch::Sender<Vec<Attachment>>,
+    /// The state of the encrypted tunnel, for the same readers.
+    tunnel: watch::Sender<Arc<EncryptedTunnel>>,
     /// When the host's network is checked again.
     looks: Debounce,
     /// Whether the newest desired state could not be applied.
@@ -295,179 +315,9 @@ struct Owner {
     ask_at: Option<Instant>,
 }
 
-/// Waits until the moment, or for ever if there is none.
-async fn until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
-}
-
 /// Ticks for the first time after a period.
 fn every(period: Duration) -> Interval {
     let mut interval = tokio::time::interval_at(Instant::now() + period, period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval
-}
-
-impl Owner {
-    async fn run(mut self) {
-        let mut inspection = every(inspection::PERIOD);
-        let mut repair = every(REPAIR_PERIOD);
-        loop {
-            self.show_attachments();
-            tokio::select! {
-                request = self.requests.recv() => match request {
-                    Some(command) => self.carry_out(command).await,
-                    None => return,
-                },
-                Ok(()) = self.wanted.changed() => self.apply().await,
-                () = self.plane.changed() => {
-                    self.looks.notice(Instant::now());
-                    if let Err(error) = self.plane.welcome().await {
-                        self.settled::<()>(Err(error));
-                    }
-                }
-                () = until(self.looks.due()) => {
-                    self.looks.start(Instant::now());
-                    self.refresh().await;
-                }
-                _ = repair.tick() => self.repair().await,
-                _ = inspection.tick() => inspection.reset_after(inspection::heal(&mut self.plane)),
-                () = until(self.spare_at) => self.prepare().await,
-                () = until(self.ask_at) => self.ask_hosts(),
-                silent = lost::silent(&mut self.asking) => self.give_up(silent),
-            }
-        }
-    }
-
-    fn show_attachments(&self) {
-        let now = || self.plane.attachments();
-        self.attached.send_if_modified(|shown| {
-            let is_other = !now().eq(shown.iter());
-            if is_other {
-                *shown = now().cloned().collect();
-            }
-            is_other
-        });
-    }
-
-    async fn carry_out(&mut self, command: Command) {
-        // If a reply fails, its call has timed out, and the caller needs no answer.
-        match command {
-            Command::Attach(attachment, mtu, may_run, reply) => {
-                let attached = match may_run {
-                    true => self.plane.attach_running(attachment, mtu).await,
-                    false => self.plane.attach(attachment, mtu).await,
-                };
-                self.spare_at = Some(Instant::now() + SPARE_PAUSE);
-                drop(reply.send(attached.map_err(Into::into)));
-            }
-            Command::Detach(endpoint, reply) => {
-                drop(reply.send(self.plane.detach(&endpoint).await.map_err(Into::into)));
-            }
-            Command::Attached(reply) => {
-                let ids = self
-                    .plane
-                    .attachments()
-                    .map(|known| known.endpoint_id.clone());
-                drop(reply.send(Ok(ids.collect())));
-            }
-            Command::OpenNameServer(reply) => {
-                let opened = self.plane.open_name_server().await;
-                drop(reply.send(opened.map_err(Into::into)));
-            }
-            Command::BeginTrial(port, reply) => {
-                let begun = self.plane.begin_trial(port).await;
-                drop(reply.send(begun.map_err(Into::into)));
-            }
-            Command::EndTrial(reply) => {
-                drop(reply.send(self.plane.end_trial().await.map_err(Into::into)));
-            }
-            Command::Look(look) => look(&mut self.plane),
-            Command::Listen(reply) => drop(reply.send(self.listen())),
-            Command::NoListeners => self.stop_flow_events(),
-        }
-    }
-
-    fn listen(&mut self) -> Result<broadcast::Receiver<FlowEvent>, NetPlaneError> {
-        let telling = match self.telling.take() {
-            Some(telling) => telling,
-            None => {
-                let commands = self.commands.upgrade().ok_or(NetPlaneError::Closed)?;
-                Telling::start(&mut self.plane, commands)?
-            }
-        };
-        Ok(self.telling.insert(telling).listen())
-    }
-
-    fn stop_flow_events(&mut self) {
-        if self.telling.as_ref().is_some_and(Telling::is_heard) {
-            return;
-        }
-        self.telling = None;
-        if let Err(error) = self.plane.tell_events(false) {
-            tracing::warn!(%error, "cannot switch off flow events");
-        }
-    }
-
-    async fn apply(&mut self) {
-        let Some(desired) = self.wanted.borrow_and_update().clone() else {
-            return;
-        };
-        let result = self.plane.apply(&desired).await;
-        self.is_behind = result.is_err();
-        if self.settled(result).is_some() {
-            tracing::debug!(version = desired.version, "desired network applied");
-            self.ask_hosts();
-            self.done.send_replace(Some(Applied {
-                version: desired.version,
-                draining: desired.draining,
-            }));
-        }
-    }
-
-    /// Follows changes of the host's network.
-    async fn refresh(&mut self) {
-        if self.is_behind {
-            return self.apply().await;
-        }
-        let result = self.plane.refresh().await;
-        self.settled(result);
-    }
-
-    /// Checks everything that another program may have changed.
-    async fn repair(&mut self) {
-        let result = self.plane.repair().await;
-        self.settled(result);
-    }
-
-    async fn prepare(&mut self) {
-        self.spare_at = None;
-        if let Err(error) = self.plane.prepare().await {
-            // The next container only starts a little later.
-            tracing::warn!(%error, "cannot prepare an endpoint");
-        }
-    }
-
-    /// Makes sure that a failed change is tried again. Logs each error once.
-    fn settled<T>(&mut self, result: Result<T, Error>) -> Option<T> {
-        match result {
-            Ok(done) => {
-                if !self.is_behind && self.fault.take().is_some() {
-                    tracing::info!("the data plane is up to date again");
-                }
-                Some(done)
-            }
-            Err(error) => {
-                let error = error.to_string();
-                if self.fault.as_ref() != Some(&error) {
-                    tracing::error!(error, "cannot update the data plane; will retry");
-                }
-                self.fault = Some(error);
-                self.looks.notice(Instant::now());
-                None
-            }
-        }
-    }
 }

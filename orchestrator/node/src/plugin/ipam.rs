@@ -318,6 +318,7 @@ mod tests {
                 ipv6: false,
                 ipam: Vec::new(),
                 mtu: None,
+                encrypted: None,
             },
             vni: Vni::MIN,
             subnets: [
@@ -331,6 +332,7 @@ mod tests {
             .to_vec(),
             last_address: None,
             last_address_v6: None,
+            is_prepared: false,
         }
     }
 

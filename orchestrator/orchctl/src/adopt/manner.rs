@@ -3,7 +3,8 @@
 use orch_api_types::{Mount, ServiceSpec};
 use serde_json::Value;
 
-use super::{Cluster, id, is_encrypted, named, spec_of};
+use super::cronjob::is_scheduled;
+use super::{Cluster, id, named, spec_of};
 
 /// How a service moves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +51,11 @@ pub fn manner(service: &str, from: &Cluster, to: &Cluster) -> Manner {
     // While it moves, it may have been stopped.
     let replicas = spec.mode.replicated.as_ref();
     let wants_tasks = replicas.is_some_and(|mode| mode.replicas != Some(0));
-    if successor.is_none() && wants_tasks && from.hosts_of(id(object)).is_empty() {
+    let runs = !from.hosts_of(id(object)).is_empty();
+    if is_scheduled(&spec) && runs {
+        return Manner::Stays("a scheduled run is under way: wait for its end".to_owned());
+    }
+    if successor.is_none() && wants_tasks && !runs && !is_scheduled(&spec) {
         let why = "none of its tasks runs on a host that answers: see `service ps`";
         return Manner::Stays(why.to_owned());
     }
@@ -79,11 +84,7 @@ fn obstacle(spec: &ServiceSpec, from: &Cluster, to: &Cluster) -> Option<String> 
             .and_then(crate::client::name)
             .unwrap_or(&network.target);
         if name != "host" && named(&to.networks, name).is_none() {
-            let is_encrypted = known.is_some_and(is_encrypted);
-            return Some(match is_encrypted {
-                true => format!("its network {name} is encrypted, so it was not copied"),
-                false => format!("there is no network {name} there"),
-            });
+            return Some(format!("there is no network {name} there"));
         }
     }
     for secret in &task.container_spec.secrets {
@@ -121,6 +122,9 @@ fn obstacle(spec: &ServiceSpec, from: &Cluster, to: &Cluster) -> Option<String> 
 
 /// Why an old and a new task of a service cannot run at the same time, if they cannot.
 pub(super) fn alone(spec: &ServiceSpec) -> Option<String> {
+    if is_scheduled(spec) {
+        return Some("it runs on a schedule".to_owned());
+    }
     let mut mounts = spec.task_template.container_spec.mounts.iter();
     let written =
         |mount: &&Mount| !mount.read_only && matches!(mount.kind.as_str(), "bind" | "volume");
@@ -215,15 +219,6 @@ mod tests {
             panic!("it moves");
         };
         assert!(why.contains("none of its tasks runs"), "{why}");
-    }
-
-    #[test]
-    fn encrypted_network_is_named_as_the_reason_why_a_service_stays() {
-        let mut swarm = cluster(vec![web(json!({}), json!([]))]);
-        swarm.networks[0]["Options"] = json!({"encrypted": ""});
-        let why = "its network front is encrypted, so it was not copied".to_owned();
-        let there = Cluster::default();
-        assert_eq!(manner("web", &swarm, &there), Manner::Stays(why));
     }
 
     #[test]

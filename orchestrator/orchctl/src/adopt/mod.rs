@@ -1,6 +1,7 @@
 //! Taking over a running Swarm: what has to be done with each of its objects. Pure: both clusters
 //! are read by the caller, through the same API.
 
+mod cronjob;
 mod manner;
 mod plan;
 mod secrets;
@@ -13,8 +14,10 @@ use orch_api_types::ServiceSpec;
 use serde_json::Value;
 
 use crate::client::{from_value, name};
-use crate::model::{Node, Task};
+use crate::model::{ENCRYPTED_OPTION, Network, Node, Task};
+use crate::view::encrypt_command;
 
+pub use cronjob::stranded;
 use manner::REPLACES;
 pub use manner::{Manner, manner, replaces};
 pub use plan::plan;
@@ -64,19 +67,28 @@ pub fn label(object: &Value) -> String {
     format!("{REPLACES}={}", id(object))
 }
 
-fn is_encrypted(network: &Value) -> bool {
-    network["Options"].get("encrypted").is_some()
+/// Whether a network of the Swarm is encrypted. Docker encrypts with any value of the option.
+fn is_encrypted_in_swarm(network: &Value) -> bool {
+    network["Options"].get(ENCRYPTED_OPTION).is_some()
 }
 
-/// Why a network, secret or config of the Swarm is not copied, and what to do. `None` if it is.
+/// What to do if a network of the Swarm is encrypted, and orchd has a plain one in its place: one
+/// with the same name, or its own ingress network. `None` otherwise.
+pub fn missing_encryption(network: &Value, orchd: &Cluster) -> Option<String> {
+    let there = match network["Ingress"] == true {
+        true => orchd.networks.iter().find(|other| other["Ingress"] == true),
+        false => named(&orchd.networks, name(network)?),
+    };
+    let there: Network = from_value(there?.clone()).ok()?;
+    (is_encrypted_in_swarm(network) && there.is_plain()).then(|| {
+        let command = encrypt_command(&there.name);
+        format!("is encrypted in the Swarm, but not in orchd: run `{command}`")
+    })
+}
+
+/// Why a secret or config of the Swarm is not copied, and what to do. `None` if it is.
 pub fn why_not_copied(object: &Value) -> Option<String> {
     let (label, name) = (label(object), name(object).unwrap_or_default());
-    if is_encrypted(object) {
-        return Some(format!(
-            "is encrypted, and orchd's tunnel is not. If that is acceptable: `orchctl network \
-             create --driver overlay --attachable --label {label} {name}`"
-        ));
-    }
     // The API shows the templates of configs.
     let spec = &object["Spec"];
     let is_secret_template = spec["Templating"]["Name"].is_string() && spec["Data"].is_null();
@@ -201,5 +213,29 @@ mod tests {
         ];
         assert_eq!(on_network(&tasks, "front"), 2);
         assert_eq!(on_network(&tasks, "back"), 0);
+    }
+
+    #[test]
+    fn plain_network_in_the_place_of_an_encrypted_one_is_reported() {
+        let orchd = Cluster {
+            networks: vec![
+                json!({"Name": "front", "Driver": "overlay", "Options": {"encrypted": "false"}}),
+                json!({"Name": "back", "Driver": "overlay", "Options": {"encrypted": "true"}}),
+                json!({"Name": "ingress", "Driver": "overlay", "Ingress": true}),
+            ],
+            ..Cluster::default()
+        };
+        let advice = |name: &str, ingress: bool| {
+            let options = json!({"encrypted": "false"});
+            let network = json!({"Name": name, "Ingress": ingress, "Options": options});
+            missing_encryption(&network, &orchd)
+        };
+        let front = advice("front", false).unwrap();
+        assert!(front.ends_with("update --encrypted front`"), "{front}");
+        let mesh = advice("mesh", true).unwrap();
+        assert!(mesh.ends_with("update --encrypted ingress`"), "{mesh}");
+        assert_eq!(advice("back", false), None);
+        assert_eq!(advice("new", false), None);
+        assert_eq!(missing_encryption(&json!({"Name": "front"}), &orchd), None);
     }
 }

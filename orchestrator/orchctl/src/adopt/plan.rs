@@ -3,7 +3,9 @@
 use serde_json::Value;
 
 use super::manner::is_successor;
-use super::{Cluster, Manner, doubtful, id, is_own, manner, named, why_not_copied};
+use super::{
+    Cluster, Manner, doubtful, id, is_own, manner, missing_encryption, named, why_not_copied,
+};
 use crate::client::name;
 use crate::format::align;
 
@@ -42,7 +44,8 @@ pub fn plan(swarm: &Cluster, orchd: &Cluster) -> String {
         for object in from.iter().filter(|object| !is_own(object)) {
             let name = name(object).unwrap_or_default();
             let what = match named(to, name) {
-                Some(_) => "is there already".to_owned(),
+                Some(_) => missing_encryption(object, orchd)
+                    .unwrap_or_else(|| "is there already".to_owned()),
                 None => why_not_copied(object).unwrap_or_else(|| "is copied".to_owned()),
             };
             tell(kind, name, &what);

@@ -7,9 +7,9 @@ use orch_api_types::{
 use serde_json::{Value, json};
 
 use super::manner::{REPLACES, alone};
-use super::{Cluster, id, named, spec_of};
+use super::{Cluster, cronjob, id, is_encrypted_in_swarm, named, spec_of};
 use crate::client::name;
-use crate::model::Node;
+use crate::model::{ENCRYPTED_OPTION, Node};
 use crate::spec::SpecError;
 
 /// Label of a halted service, with the number of tasks that it had.
@@ -65,10 +65,15 @@ pub fn copy_of(network: &Value, services: &[Value]) -> Value {
         }
     }
     // Subnets are not copied, because both clusters have networks on the same hosts.
-    json!({
+    let mut copy = json!({
         "Name": network["Name"], "Driver": "overlay", "Labels": labels, "Attachable": true,
         "Internal": network["Internal"], "EnableIPv6": network["EnableIPv6"],
-    })
+    });
+    if is_encrypted_in_swarm(network) {
+        // The Swarm's value is not copied, because orchd would leave the copy plain with `false`.
+        copy["Options"] = json!({ ENCRYPTED_OPTION: "true" });
+    }
+    copy
 }
 
 /// The specification of the service that replaces `old`, with the same number of tasks. One that
@@ -117,6 +122,7 @@ pub fn halt_in_place(spec: &mut ServiceSpec, hosts: &[&Node]) {
 
 /// Leaves a service without tasks, until [`resume`].
 pub fn halt(spec: &mut ServiceSpec) {
+    cronjob::suspend(spec);
     match &mut spec.mode.replicated {
         Some(mode) if mode.replicas != Some(0) => {
             let replicas = mode.replicas.replace(0).unwrap_or(1);
@@ -135,6 +141,7 @@ pub fn halt(spec: &mut ServiceSpec) {
 
 /// Undoes [`halt`].
 pub fn resume(spec: &mut ServiceSpec) {
+    cronjob::resume(spec);
     let replicas = spec
         .labels
         .remove(REPLICAS)
@@ -258,6 +265,20 @@ mod tests {
         let labels = json!({REPLACES: "n1", "com.orchd.adopt.aliases.web": "www,site"});
         assert_eq!(copy["Labels"], labels);
         assert_eq!(copy["Attachable"], true);
+    }
+
+    #[test]
+    fn copy_of_an_encrypted_network_is_encrypted_whatever_the_value_of_the_option_is() {
+        let copy = |options: Value| {
+            let network = json!({"Id": "n1", "Name": "front", "Options": options});
+            assert_eq!(crate::adopt::why_not_copied(&network), None);
+            copy_of(&network, &[])
+        };
+        for value in ["", "true", "false"] {
+            let copy = copy(json!({"encrypted": value, "other": "1"}));
+            assert_eq!(copy["Options"], json!({"encrypted": "true"}), "{value}");
+        }
+        assert_eq!(copy(json!({"other": "1"})).get("Options"), None);
     }
 
     #[test]

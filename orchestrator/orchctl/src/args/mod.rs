@@ -11,11 +11,13 @@ mod node;
 mod plan;
 #[cfg(test)]
 mod released;
+mod schedule;
 mod service;
 mod service_spec;
 mod stack;
 mod swarm;
 mod system;
+mod task;
 mod why;
 
 use std::ffi::OsString;
@@ -31,10 +33,11 @@ pub use file::{FileCommand, FileCreate, FileInspect, FileUpdate};
 pub use net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
 pub use network::{
     NetworkCommand, NetworkConnect, NetworkCreate, NetworkInspect, NetworkList, NetworkPrune,
-    NetworkRemove,
+    NetworkRemove, NetworkUpdate,
 };
 pub use node::{DrainOrder, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate};
 pub use plan::{PlanCommand, PlanService};
+pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{
     ServiceCommand, ServiceCreate, ServiceInspect, ServiceLogs, ServicePs, ServiceRollback,
     ServiceScale, ServiceUpdate, TaskViewFlags, WaitFlags,
@@ -48,7 +51,8 @@ pub use swarm::{
     Availability, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand, SwarmInit, SwarmJoin,
     SwarmRestore, SwarmSettings, TokenRole, UnlockKey,
 };
-pub use system::{Events, FormatOnly, Top};
+pub use system::{Events, FormatOnly, Page, Top};
+pub use task::{Attach, Cp, Exec, Logs, Stats};
 pub use why::Why;
 
 use crate::flags::Assignment;
@@ -103,6 +107,18 @@ pub enum Command {
     /// Manage contexts: daemons by name, which docker knows as well
     #[command(subcommand)]
     Context(ContextCommand),
+    /// Run a command in a task, on any host
+    Exec(Exec),
+    /// Attach local standard input, output, and error streams to a task, on any host
+    Attach(Attach),
+    /// Copy files and folders between a task and this machine
+    Cp(Cp),
+    /// Fetch the logs of a task
+    Logs(Logs),
+    /// Display a live stream of the resources that tasks use
+    Stats(Stats),
+    /// Print a link that logs in to this manager's page
+    Page(Page),
     /// Say why a service's tasks do not run, task by task and host by host
     Why(Why),
     /// Say what a change would do to the tasks, without making it
@@ -110,7 +126,8 @@ pub enum Command {
     Plan(PlanCommand),
     /// Show the connections through this host
     Flows(Flows),
-    /// Watch hosts, services, tasks that do not run, and the flows of this host
+    /// Watch hosts, services, tasks that do not run, and the flows of this host; or list the
+    /// processes of a task
     Top(Top),
     /// Look into this host's data plane
     #[command(subcommand)]
@@ -342,6 +359,62 @@ mod tests {
             let text = error.unwrap_err().to_string();
             assert!(text.contains(flag) && !text.contains("secret"), "{text}");
         }
+    }
+
+    #[test]
+    fn network_update_needs_the_flag_encrypted_and_a_network() {
+        for (flag, expected) in [
+            ("--encrypted", true),
+            ("--encrypted=true", true),
+            ("--encrypted=false", false),
+        ] {
+            let line = format!("orchctl network update {flag} front back");
+            let Ok(Command::Network(NetworkCommand::Update(args))) = read(&line) else {
+                panic!("{:?}", read(&line));
+            };
+            assert_eq!(args.encrypted, expected, "{line}");
+            assert_eq!(args.networks, ["front", "back"]);
+        }
+        for words in ["front", "--encrypted", "--encrypted=maybe front"] {
+            let line = format!("orchctl network update {words}");
+            assert!(read(&line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn words_after_the_task_of_exec_are_its_command() {
+        for line in [
+            "orchctl exec -it web ls -d --help -- x",
+            "orchctl exec -it web -- ls -d --help -- x",
+            "orchctl exec -it -- web ls -d --help -- x",
+            "orchctl exec -it --detach=false web ls -d --help -- x",
+        ] {
+            let Ok(Command::Exec(args)) = read(line) else {
+                panic!("{:?}", read(line));
+            };
+            assert!(args.interactive && args.tty && !args.detach, "{line}");
+            let (task, command) = args.task_and_command().unwrap();
+            assert_eq!(
+                (task, command.join(" ")),
+                ("web", "ls -d --help -- x".into())
+            );
+        }
+        for line in ["orchctl exec web", "orchctl exec web --"] {
+            let Ok(Command::Exec(args)) = read(line) else {
+                panic!("{:?}", read(line));
+            };
+            assert_eq!(args.task_and_command(), None);
+        }
+    }
+
+    #[test]
+    fn top_takes_either_its_own_flags_or_a_task_with_options_of_ps() {
+        let Ok(Command::Top(args)) = read("orchctl top web.2 -i -o pid") else {
+            panic!("top with a task is refused");
+        };
+        assert_eq!(args.task_and_options, ["web.2", "-i", "-o", "pid"]);
+        assert!(read("orchctl top --once -i 2s").is_ok());
+        assert!(read("orchctl top --once web.2").is_err());
     }
 
     #[test]

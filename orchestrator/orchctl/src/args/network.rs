@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand, builder::BoolishValueParser};
 
 use super::FilterFlag;
 use crate::flags::{Assignment, LabelEntry};
@@ -17,6 +17,8 @@ pub enum NetworkCommand {
     Ls(NetworkList),
     /// Display detailed information on one or more networks
     Inspect(NetworkInspect),
+    /// Switch the encryption of one or more networks, also while they are in use
+    Update(NetworkUpdate),
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm(NetworkRemove),
@@ -166,6 +168,25 @@ pub struct NetworkInspect {
     /// Verbose output for diagnostics
     #[arg(short, long)]
     pub verbose: bool,
+    /// Networks by id or name
+    #[arg(required = true, value_name = "NETWORK")]
+    pub networks: Vec<String>,
+}
+
+/// `network update`
+#[derive(Debug, Args)]
+pub struct NetworkUpdate {
+    /// Encrypt the network's traffic between hosts
+    #[arg(
+        long,
+        required = true,
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new()
+    )]
+    pub encrypted: bool,
     /// Networks by id or name
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,

@@ -19,6 +19,12 @@ pub enum PlanCommand {
         #[arg(value_name = "NODE")]
         node: String,
     },
+    /// Rebalance services
+    Rebalance {
+        /// By id or name [default: all whose tasks can move]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
     /// Change a service
     #[command(subcommand)]
     Service(PlanService),

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{
-    FilterFlag, ListFlags,
+    FilterFlag, ListFlags, ServiceRebalance, ServiceRun,
     service_spec::{CreateLists, SharedFlags, UpdateLists},
 };
 use crate::flags::Assignment;
@@ -35,6 +35,10 @@ pub enum ServiceCommand {
     Logs(ServiceLogs),
     /// Revert changes to a service's configuration
     Rollback(ServiceRollback),
+    /// Start a run of a job now
+    Run(ServiceRun),
+    /// Move tasks to the hosts that would get them today
+    Rebalance(ServiceRebalance),
 }
 
 /// Whether and how to wait for a change.

@@ -4,6 +4,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
+use super::ScheduleFlags;
 use crate::container_options::ContainerOptions;
 use crate::flags::{
     Bytes, EnvEntry, FileReference, GenericResource, GoDuration, HostMapping, LabelEntry, Mount,
@@ -23,7 +24,7 @@ pub struct SharedFlags {
     #[arg(long, value_name = "MODE")]
     pub endpoint_mode: Option<String>,
     /// Endpoint option, kept as service label orch.endpoint.KEY: affinity=client-ip[:SECONDS],
-    /// dsr=true, drain=DURATION, publish.TARGET/PROTOCOL.address=IP,
+    /// dsr=true, drain=DURATION, retired=DURATION, publish.TARGET/PROTOCOL.address=IP,
     /// publish.TARGET/PROTOCOL.allow=CIDR,... or .deny=CIDR,...
     #[arg(long, value_name = "KEY=VALUE")]
     pub endpoint_opt: Vec<LabelEntry>,
@@ -63,6 +64,9 @@ pub struct SharedFlags {
     /// Restart policy.
     #[command(flatten)]
     pub restart: RestartFlags,
+    /// Schedule of a job.
+    #[command(flatten)]
+    pub schedule: ScheduleFlags,
     /// Rolling update.
     #[command(flatten)]
     pub update: UpdateFlags,

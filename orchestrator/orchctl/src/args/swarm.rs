@@ -84,9 +84,21 @@ pub struct SwarmSettings {
     /// Validity period for node certificates (ns|us|ms|s|m|h) [default: 2160h0m0s]
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<GoDuration>,
+    /// Time zone of scheduled jobs that name none, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    pub cron_zone: Option<String>,
     /// Dispatcher heartbeat period (ns|us|ms|s|m|h) [default: 5s]
     #[arg(long, value_name = "DURATION")]
     pub dispatcher_heartbeat: Option<GoDuration>,
+    /// Encrypt new networks by default; with "init" also the network ingress
+    #[arg(
+        long,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new()
+    )]
+    pub encrypt_networks: Option<bool>,
     /// How long tasks of a host that does not answer are waited for (ms|s|m|h) [default: 2500ms]
     #[arg(long, value_name = "DURATION")]
     pub host_loss_delay: Option<GoDuration>,

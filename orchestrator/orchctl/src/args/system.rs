@@ -1,4 +1,4 @@
-//! `orchctl info`, `version`, `events` and `top`.
+//! `orchctl info`, `version`, `events`, `top` and `page`.
 
 use clap::Args;
 
@@ -39,4 +39,20 @@ pub struct Top {
     /// Time between two looks
     #[arg(short, long, value_name = "DURATION", default_value = "1s")]
     pub interval: GoDuration,
+    /// A task whose processes are listed instead, then options of ps
+    #[arg(
+        trailing_var_arg = true,
+        value_names = ["TASK", "PS OPTIONS"],
+        num_args = 1..,
+        conflicts_with_all = ["once", "interval"]
+    )]
+    pub task_and_options: Vec<String>,
+}
+
+/// `page`
+#[derive(Debug, Args)]
+pub struct Page {
+    /// Days for which the browser stays logged in [default: 12 hours]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u16).range(0..=365))]
+    pub days: Option<u16>,
 }

@@ -84,6 +84,9 @@ pub enum Error {
     /// The connection broke.
     #[error("the connection to the daemon failed: {}", with_causes(.0))]
     Http(#[source] hyper::Error),
+    /// The connection to a process broke.
+    #[error("the connection to the daemon failed: {0}")]
+    Broken(#[source] io::Error),
     /// The daemon answered something this client does not understand.
     #[error("the daemon's answer to {what} is not understood: {source}")]
     Decode {

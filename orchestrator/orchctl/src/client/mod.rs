@@ -1,6 +1,7 @@
 //! The only module that knows HTTP: it speaks Docker's Engine API over orchd's socket, and returns
 //! typed answers, raw text or a byte stream. One connection per request.
 
+mod archive;
 mod context;
 mod endpoint;
 mod error;
@@ -14,26 +15,34 @@ mod tls;
 mod transport;
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::OnceLock,
 };
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::{Method, Request, Response, StatusCode, body::Incoming, client::conn::http1, header};
+use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::{Frame, Incoming},
+    client::conn::http1,
+    header,
+};
 use hyper_util::rt::TokioIo;
 use orch_api_types::without_nulls;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use tokio::sync::mpsc;
 
+pub use archive::Files;
 pub use context::{Context, DEFAULT as DEFAULT_CONTEXT, DockerConfig};
 pub use endpoint::{Choice, Endpoint};
 pub use error::{Error, with_causes};
 pub use host::Host;
 pub use package::Package;
 pub use registry::credentials;
-pub use stream::{LogFrame, LogStream, LogTarget, json_lines};
+pub use stream::{Connection, LogFrame, LogStream, LogTarget, json_lines};
 pub use suggestion::name;
 
 use crate::output;
@@ -67,6 +76,9 @@ pub fn environment(name: &str) -> Option<String> {
     typed.or_else(set)
 }
 
+/// The body of a request.
+type Payload = BoxBody<Bytes, io::Error>;
+
 /// A daemon to talk to.
 #[derive(Clone)]
 pub struct Client {
@@ -78,7 +90,9 @@ pub struct Call<'a> {
     client: &'a Client,
     method: Method,
     target: String,
-    body: Option<Bytes>,
+    /// The media type and the content.
+    body: Option<(&'static str, Payload)>,
+    upgrades: bool,
     registry_auth: Option<String>,
 }
 
@@ -98,6 +112,16 @@ impl Client {
     /// A write to the Engine API.
     pub fn post(&self, path: &str) -> Call<'_> {
         self.call(Method::POST, path.to_owned())
+    }
+
+    /// A read of only the headers.
+    fn head(&self, path: &str) -> Call<'_> {
+        self.call(Method::HEAD, path.to_owned())
+    }
+
+    /// An upload to the Engine API.
+    fn put(&self, path: &str) -> Call<'_> {
+        self.call(Method::PUT, path.to_owned())
     }
 
     /// A removal through the Engine API.
@@ -121,6 +145,7 @@ impl Client {
             method,
             target,
             body: None,
+            upgrades: false,
             registry_auth: None,
         }
     }
@@ -144,8 +169,18 @@ impl Call<'_> {
     /// Sets the JSON body.
     pub fn body(mut self, value: &impl Serialize) -> Result<Self, Error> {
         let encoded = serde_json::to_vec(value).map_err(Error::Encode)?;
-        self.body = Some(Bytes::from(encoded));
+        let body = Full::from(encoded).map_err(|never| match never {});
+        self.body = Some(("application/json", body.boxed()));
         Ok(self)
+    }
+
+    /// Sets a tar archive as the body, which is sent as its pieces come. An error among them
+    /// aborts the request.
+    fn archive(mut self, mut pieces: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+        let pieces = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
+        let frames = futures_util::TryStreamExt::map_ok(pieces, Frame::data);
+        self.body = Some(("application/x-tar", StreamBody::new(frames).boxed()));
+        self
     }
 
     /// Sends, and decodes the answer.
@@ -170,18 +205,34 @@ impl Call<'_> {
 
     /// Sends, and returns the body of a successful answer as a stream.
     pub async fn stream(self) -> Result<Incoming, Error> {
+        self.response().await.map(Response::into_body)
+    }
+
+    /// Sends, and takes the connection over for the input and the output of a process.
+    pub async fn upgrade(mut self) -> Result<Connection, Error> {
+        self.upgrades = true;
+        let upgraded = hyper::upgrade::on(self.response().await?).await;
+        upgraded.map(TokioIo::new).map_err(Error::Http)
+    }
+
+    /// Sends, and returns a successful answer with its headers.
+    async fn response(self) -> Result<Response<Incoming>, Error> {
         let (client, target) = (self.client, self.target.clone());
         let response = self.send().await?;
         let status = response.status();
         if let Some(text) = response.headers().get(header::WARNING).and_then(warning) {
             output::diagnostic(&format!("Warning: {text}"));
         }
-        if status.is_success() {
-            return Ok(response.into_body());
+        if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(response);
         }
         let body = collect(&client.transport, response.into_body()).await?;
         let is_ambiguous = String::from_utf8_lossy(&body).contains(" is ambiguous (");
+        let is_unknown = String::from_utf8_lossy(&body).contains("page not found");
         let hint = match status == StatusCode::NOT_FOUND || is_ambiguous {
+            true if is_unknown && target.starts_with("/orch/") => {
+                " (the daemon is an older orchd or no orchd: see `orchctl version`)".to_owned()
+            }
             // Boxed, because `hint` sends a request by this function too.
             true => Box::pin(suggestion::hint(client, &target)).await,
             false => String::new(),
@@ -204,12 +255,15 @@ impl Call<'_> {
         if let Some(credentials) = self.registry_auth {
             request = request.header("X-Registry-Auth", credentials);
         }
-        if self.body.is_some() {
-            request = request.header(header::CONTENT_TYPE, "application/json");
+        if self.upgrades {
+            request = request.header(header::CONNECTION, "Upgrade");
+            request = request.header(header::UPGRADE, "tcp");
         }
-        let request = request
-            .body(Full::new(self.body.unwrap_or_default()))
-            .map_err(Error::Request)?;
+        let request = match self.body {
+            Some((kind, body)) => request.header(header::CONTENT_TYPE, kind).body(body),
+            None => request.body(Payload::default()),
+        };
+        let request = request.map_err(Error::Request)?;
         let answer = async {
             let connection = transport.open().await?;
             let answer = exchange(connection, request).await;
@@ -247,11 +301,11 @@ pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, serde_json::Er
 
 async fn exchange(
     connection: Box<dyn transport::Stream>,
-    request: Request<Full<Bytes>>,
+    request: Request<Payload>,
 ) -> Result<Response<Incoming>, hyper::Error> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
     // The connection ends with its only response, whose body has its errors.
-    tokio::spawn(connection);
+    tokio::spawn(connection.with_upgrades());
     sender.send_request(request).await
 }
 

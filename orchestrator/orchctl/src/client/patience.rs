@@ -3,11 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use hyper::{Request, header};
 
-use super::{Error, exchange, transport::Transport};
+use super::{Error, Payload, exchange, transport::Transport};
 
 /// Time that a daemon has for an answer before it is asked whether it answers at all, and then for
 /// that answer. systemd also accepts connections while orchd starts, which may take 10 s.
@@ -51,7 +50,7 @@ async fn answered_within<T>(
 
 async fn ping(transport: &Transport) -> Result<(), Error> {
     let request = Request::get("/_ping").header(header::HOST, "orchd");
-    let request = request.body(Full::new(Bytes::new()));
+    let request = request.body(Payload::default());
     let connection = transport.open_without_questions().await?;
     let answer = exchange(connection, request.map_err(Error::Request)?).await;
     let body = answer.map_err(Error::Http)?.into_body();

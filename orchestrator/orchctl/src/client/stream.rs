@@ -1,8 +1,12 @@
-//! Streamed answers: JSON documents one after another, and multiplexed logs.
+//! Streamed answers: JSON documents one after another, and the multiplexed output of containers.
+
+use std::io::ErrorKind;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::{body::Incoming, upgrade::Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, ReadHalf};
 
 use super::Error;
 
@@ -39,7 +43,8 @@ fn emit<E>(line: &[u8], each: &mut impl FnMut(&str) -> Result<(), E>) -> Result<
     }
 }
 
-async fn next_data(body: &mut Incoming) -> Result<Option<Bytes>, Error> {
+/// The next piece of a body, or `None` at its end.
+pub async fn next_data(body: &mut Incoming) -> Result<Option<Bytes>, Error> {
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.map_err(Error::Http)?.into_data() {
             return Ok(Some(data));
@@ -59,6 +64,17 @@ pub enum LogTarget {
     Failure,
 }
 
+impl LogTarget {
+    fn of(stream: u8) -> Option<Self> {
+        match stream {
+            0 | 1 => Some(Self::Stdout),
+            2 => Some(Self::Stderr),
+            3 => Some(Self::Failure),
+            _ => None,
+        }
+    }
+}
+
 /// A piece of a container's output.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LogFrame {
@@ -68,10 +84,40 @@ pub struct LogFrame {
     pub payload: Bytes,
 }
 
-/// Docker's log stream: framed unless the service has a TTY.
+/// A connection that carries the input and the output of a process, after HTTP has ended on it.
+pub type Connection = TokioIo<Upgraded>;
+
+#[derive(Debug)]
+enum Source {
+    Body(Incoming),
+    Connection(ReadHalf<Connection>),
+}
+
+impl Source {
+    /// Appends the next bytes to `buffer`. Returns false at the end.
+    async fn fill(&mut self, buffer: &mut BytesMut) -> Result<bool, Error> {
+        match self {
+            Self::Body(body) => {
+                let data = next_data(body).await?;
+                Ok(data.map(|data| buffer.extend_from_slice(&data)).is_some())
+            }
+            Self::Connection(connection) => {
+                buffer.reserve(64 << 10);
+                match connection.read_buf(buffer).await {
+                    Ok(count) => Ok(count > 0),
+                    // The process has ended before it has read all of its input.
+                    Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(false),
+                    Err(error) => Err(Error::Broken(error)),
+                }
+            }
+        }
+    }
+}
+
+/// The output of a container or a process: framed unless it has a TTY.
 #[derive(Debug)]
 pub struct LogStream {
-    body: Incoming,
+    source: Source,
     framed: bool,
     buffer: BytesMut,
 }
@@ -79,8 +125,17 @@ pub struct LogStream {
 impl LogStream {
     /// Reads `body`; `tty` says that it is a raw stream.
     pub fn new(body: Incoming, tty: bool) -> Self {
+        Self::of(Source::Body(body), tty)
+    }
+
+    /// Reads the output of a process.
+    pub fn attached(connection: ReadHalf<Connection>, tty: bool) -> Self {
+        Self::of(Source::Connection(connection), tty)
+    }
+
+    fn of(source: Source, tty: bool) -> Self {
         Self {
-            body,
+            source,
             framed: !tty,
             buffer: BytesMut::new(),
         }
@@ -92,12 +147,28 @@ impl LogStream {
             if let Some(frame) = self.take_frame()? {
                 return Ok(Some(frame));
             }
-            match next_data(&mut self.body).await? {
-                Some(data) => self.buffer.extend_from_slice(&data),
-                None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(Error::LogFraming("it ended inside a frame".to_owned())),
+            match self.source.fill(&mut self.buffer).await? {
+                true => {}
+                false if self.buffer.is_empty() => return Ok(None),
+                false => return Err(Error::LogFraming("it ended inside a frame".to_owned())),
             }
         }
+    }
+
+    /// Like [`Self::next`], joined with the following frames for the same output that have arrived
+    /// already, because one write for many lines is faster.
+    pub async fn next_joined(&mut self) -> Result<Option<LogFrame>, Error> {
+        let Some(LogFrame { target, payload }) = self.next().await? else {
+            return Ok(None);
+        };
+        let mut payload = BytesMut::from(payload);
+        while self.buffer.first().copied().and_then(LogTarget::of) == Some(target)
+            && let Some(frame) = self.take_frame()?
+        {
+            payload.extend_from_slice(&frame.payload);
+        }
+        let payload = payload.freeze();
+        Ok(Some(LogFrame { target, payload }))
     }
 
     fn take_frame(&mut self) -> Result<Option<LogFrame>, Error> {
@@ -120,12 +191,8 @@ fn take_framed(buffer: &mut BytesMut) -> Result<Option<LogFrame>, Error> {
     let Some((header, rest)) = buffer.split_first_chunk::<8>() else {
         return Ok(None);
     };
-    let target = match header[0] {
-        0 | 1 => LogTarget::Stdout,
-        2 => LogTarget::Stderr,
-        3 => LogTarget::Failure,
-        other => return Err(Error::LogFraming(format!("unknown stream {other}"))),
-    };
+    let unknown = || Error::LogFraming(format!("unknown stream {}", header[0]));
+    let target = LogTarget::of(header[0]).ok_or_else(unknown)?;
     let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
     if length > MAX_CHUNK {
         return Err(Error::LogFraming(format!("a frame of {length} bytes")));

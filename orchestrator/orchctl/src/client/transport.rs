@@ -4,9 +4,9 @@ use std::{io, process::Stdio};
 
 use rustls::pki_types::ServerName;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, DuplexStream},
     net::{TcpStream, UnixStream},
-    process::Command,
+    process::{ChildStdin, Command},
 };
 use tokio_rustls::TlsConnector;
 
@@ -121,9 +121,16 @@ fn ssh(arguments: Vec<String>) -> io::Result<Box<dyn Stream>> {
         .map_err(|error| io::Error::other(format!("cannot run ssh: {error}")))?;
     match (child.stdout.take(), child.stdin.take()) {
         // ssh ends when its input does, so nothing has to wait for it.
-        (Some(output), Some(input)) => Ok(boxed(tokio::io::join(output, input))),
+        (Some(output), Some(input)) => Ok(boxed(tokio::io::join(output, closable(input)))),
         _ => Err(io::Error::other("ssh has no input or output")),
     }
+}
+
+/// A pipe that `shutdown` closes, so that the end of a shell's input reaches the other host.
+fn closable(mut pipe: ChildStdin) -> DuplexStream {
+    let (near, mut far) = tokio::io::duplex(64 << 10);
+    tokio::spawn(async move { tokio::io::copy(&mut far, &mut pipe).await });
+    near
 }
 
 fn ssh_arguments(remote: &Remote) -> Vec<String> {

@@ -1,9 +1,12 @@
 //! The verbs: ask the client, render, print. One file per noun.
 
 mod adopt;
+mod attach;
 mod backup;
 mod context;
+mod cp;
 mod doctor;
+mod exec;
 mod fields;
 mod file;
 mod filters;
@@ -15,12 +18,16 @@ mod net;
 mod network;
 mod node;
 mod plan;
+mod rebalance;
+mod schedule;
 mod service;
 mod service_logs;
 mod stack;
+mod stats;
 mod swarm;
 mod swarm_ca;
 mod system;
+mod task;
 mod why;
 
 use anyhow::{Result, bail};
@@ -47,6 +54,12 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Stack(command) => stack::run(&client()?, command).await,
         Command::Secret(command) => file::run(&client()?, "/secrets", command).await,
         Command::Config(command) => file::run(&client()?, "/configs", command).await,
+        Command::Exec(args) => exec::run(&client()?, &args).await,
+        Command::Attach(args) => attach::run(&client()?, &args).await,
+        Command::Cp(args) => cp::run(&client()?, &args).await,
+        Command::Logs(args) => task::logs(&client()?, &args).await,
+        Command::Stats(args) => stats::run(&client()?, &args).await,
+        Command::Page(args) => system::page(&client()?, &args).await,
         Command::Why(args) => why::run(&client()?, &args).await,
         Command::Plan(command) => plan::run(&client()?, command).await,
         Command::Flows(args) => flows::run(&client()?, &args).await,

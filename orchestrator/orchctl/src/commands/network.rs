@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{each, fields, filters, inspect::inspect, warn};
 use crate::{
-    args::{NetworkCommand, NetworkCreate, NetworkList, NetworkPrune},
+    args::{NetworkCommand, NetworkCreate, NetworkList, NetworkPrune, NetworkUpdate},
     client::{Client, segment},
     input,
     model::{Created, Network},
@@ -32,6 +32,7 @@ pub async fn run(client: &Client, command: NetworkCommand) -> Result<()> {
             )
             .await
         }
+        NetworkCommand::Update(args) => update(client, &args).await,
         NetworkCommand::Rm(args) => {
             each(&args.networks, async |network| {
                 let removed = client
@@ -96,14 +97,27 @@ async fn create(client: &Client, args: &NetworkCreate) -> Result<()> {
     Ok(())
 }
 
+async fn update(client: &Client, args: &NetworkUpdate) -> Result<()> {
+    let request = json!({ "Encrypted": args.encrypted });
+    each(&args.networks, async |network| {
+        let path = format!("/networks/{}/encryption", segment(network));
+        let answer: Created = client.post_orch(&path).body(&request)?.json().await?;
+        warn(&answer.warnings);
+        Ok(network.to_owned())
+    })
+    .await
+}
+
 async fn list(client: &Client, args: &NetworkList) -> Result<()> {
     let mut call = client.get("/networks");
     if let Some(filters) = filters::encode(&args.filters.filter) {
         call = call.query("filters", &filters);
     }
     let networks: Vec<Network> = call.json().await?;
+    let format = args.format.as_deref();
+    let listing = view::network_listing(&networks, format);
     let rows = view::network_rows(networks, !args.no_trunc);
-    output::print(&view::NETWORKS.render(&rows, args.format.as_deref(), args.quiet)?)?;
+    output::print(&listing.render(&rows, format, args.quiet)?)?;
     warn_of_hosts(client).await;
     Ok(())
 }

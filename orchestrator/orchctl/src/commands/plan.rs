@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::service;
+use super::{rebalance, service};
 use crate::{
     args::{PlanCommand, PlanService},
     client::Client,
@@ -17,6 +17,10 @@ pub async fn run(client: &Client, command: PlanCommand) -> Result<()> {
     match command {
         PlanCommand::Drain { node } => ask(client, &json!({ "Drain": node })).await,
         PlanCommand::Lose { node } => ask(client, &json!({ "Lose": node })).await,
+        PlanCommand::Rebalance { services } => {
+            let services = rebalance::selection(&services);
+            ask(client, &json!({ "Rebalance": services })).await
+        }
         PlanCommand::Service(PlanService::Update(args)) => {
             let (found, spec) = service::updated(client, &args).await?;
             ask(client, &json!({ "Service": found.id, "Spec": spec })).await

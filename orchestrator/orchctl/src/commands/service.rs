@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use jiff::Timestamp;
+use jiff::{Timestamp, tz::TimeZone};
 use orch_compose::Source;
 use serde_json::Value;
 
 use super::{each, fail_with, fields, filters, inspect::inspect, lookup, service_logs, warn};
+use super::{rebalance, schedule};
 use crate::{
     args::{
         ListFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceScale,
@@ -31,6 +32,8 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Inspect(args) => inspect_services(client, &args).await,
         ServiceCommand::Logs(args) => service_logs::run(client, &args).await,
         ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
+        ServiceCommand::Run(args) => schedule::run(client, &args).await,
+        ServiceCommand::Rebalance(args) => rebalance::run(client, &args).await,
         ServiceCommand::Rm { services } => {
             each(&services, async |service| {
                 client
@@ -44,7 +47,8 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
     }
 }
 
-async fn wait(client: &Client, id: &str, wish: Wish, flags: &WaitFlags) -> Result<()> {
+/// Follows a service, unless the user has detached.
+pub async fn wait(client: &Client, id: &str, wish: Wish, flags: &WaitFlags) -> Result<()> {
     if flags.detach.unwrap_or(false) {
         return Ok(());
     }
@@ -67,9 +71,10 @@ pub fn registry_auth(typed: bool, image: &str) -> Result<Option<String>> {
     }
 }
 
-async fn create(client: &Client, args: &ServiceCreate) -> Result<()> {
+/// The entries of all `--env-file`s.
+pub fn read_env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>> {
     let mut env = Vec::new();
-    for path in &args.lists.env_file {
+    for path in paths {
         let shown = path.display().to_string();
         let bytes = std::fs::read(path);
         let bytes = bytes.map_err(|error| anyhow::anyhow!("--env-file {shown}: {error}"))?;
@@ -82,6 +87,11 @@ async fn create(client: &Client, args: &ServiceCreate) -> Result<()> {
                 .map_err(|error| anyhow::anyhow!("--env-file {shown}: {error}"))?,
         );
     }
+    Ok(env)
+}
+
+async fn create(client: &Client, args: &ServiceCreate) -> Result<()> {
+    let env = read_env_files(&args.lists.env_file)?;
     let names = args
         .lists
         .network
@@ -99,6 +109,8 @@ async fn create(client: &Client, args: &ServiceCreate) -> Result<()> {
     warn(&created.warnings);
     output::line(&created.id)?;
     wait(client, &created.id, Wish::Spec, &args.wait).await?;
+    let name = args.name.as_ref().unwrap_or(&created.id);
+    schedule::announce(client, &created.id, name).await;
     warn_of_hosts(client, &created.id).await;
     Ok(())
 }
@@ -183,6 +195,7 @@ async fn update(client: &Client, args: &ServiceUpdate) -> Result<()> {
     let wish = post(client, &service, &spec, resolve, auth).await?;
     output::line(&args.service)?;
     wait(client, &service.id, wish, &args.wait).await?;
+    schedule::announce(client, &service.id, &args.service).await;
     warn_of_hosts(client, &service.id).await;
     Ok(())
 }
@@ -270,7 +283,7 @@ pub async fn list(client: &Client, args: &ListFlags) -> Result<()> {
         call = call.query("filters", &filters);
     }
     let services: Vec<Service> = call.json().await?;
-    let (listing, rows) = view::service_list(services);
+    let (listing, rows) = view::service_list(services, &TimeZone::system());
     output::print(&listing.render(&rows, args.format.as_deref(), args.quiet)?)?;
     Ok(())
 }
@@ -341,7 +354,10 @@ pub async fn print_tasks(
         .query("filters", &filters)
         .json()
         .await?;
-    let mut names = view::TaskNames::default();
+    let mut names = view::TaskNames {
+        scheduled: schedule::scheduled(client, &tasks).await?,
+        ..view::TaskNames::default()
+    };
     if !flags.no_resolve {
         let services: BTreeSet<String> = tasks.iter().map(|task| task.service_id.clone()).collect();
         names.services = lookup::service_names(client, &services).await?;

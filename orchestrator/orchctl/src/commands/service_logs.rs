@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result};
 use jiff::Timestamp;
 
-use super::{lookup, system::unix_time};
+use super::{lookup, system::unix_time, task::flag};
 use crate::{
     args::ServiceLogs,
     client::{Client, LogFrame, LogStream, LogTarget, segment},
@@ -44,7 +44,6 @@ pub async fn run(client: &Client, args: &ServiceLogs) -> Result<()> {
         }
         Err(error) => return Err(error.into()),
     };
-    let flag = |on: bool| if on { "1" } else { "0" };
     let labelled = !(args.raw || tty);
     let mut call = client
         .get(&path)

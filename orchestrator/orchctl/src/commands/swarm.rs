@@ -11,7 +11,7 @@ use crate::{
     },
     client::{Client, segment},
     input,
-    model::{Info, Node, Swarm},
+    model::{Info, Network, Node, Swarm},
     output, spec, view,
 };
 
@@ -195,6 +195,10 @@ async fn update(client: &Client, settings: &SwarmSettings) -> Result<()> {
     output::line("Swarm updated.")?;
     if newly_locked {
         show_unlock_key(client).await?;
+    }
+    if settings.encrypt_networks == Some(true) {
+        let networks: Vec<Network> = client.get("/networks").json().await?;
+        output::print(&view::plain_networks(&networks))?;
     }
     Ok(())
 }

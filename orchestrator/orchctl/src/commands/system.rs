@@ -1,4 +1,4 @@
-//! `info`, `version`, `events` and `top`.
+//! `info`, `version`, `events`, `top` and `page`.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use super::{
     fields, filters,
     inspect::{print_completed, print_formatted},
     node::versions,
-    warn,
+    task, warn,
 };
 use crate::{
-    args::{Events, FormatOnly, Top},
+    args::{Events, FormatOnly, Page, Top},
     client::{Client, decode, json_lines},
     flags::GoDuration,
     format::{Data, Template, render},
-    model::{Info, Version, Versions},
+    model::{Info, PageLink, Version, Versions},
     output, top, view,
 };
 
@@ -89,11 +89,26 @@ pub async fn events(client: &Client, args: Events) -> Result<()> {
 
 /// `top`
 pub async fn top(client: &Client, args: &Top) -> Result<()> {
+    if let Some((task, options)) = args.task_and_options.split_first() {
+        return task::processes(client, task, options).await;
+    }
     if args.once || !output::is_live() {
         return top::once(client).await;
     }
     let nanos = u64::try_from(args.interval.0).unwrap_or_default();
     top::watch(client, Duration::from_nanos(nanos).max(SHORTEST)).await
+}
+
+/// `page`
+pub async fn page(client: &Client, args: &Page) -> Result<()> {
+    let wish = serde_json::json!({"Days": args.days.unwrap_or_default()});
+    let call = client.post_orch("/page/links").body(&wish)?;
+    let PageLink { link, seconds } = call.json().await?;
+    output::line(&link)?;
+    output::diagnostic(&format!(
+        "Open this link in a browser within {seconds} s. It works once."
+    ));
+    Ok(())
 }
 
 /// `2026-01-01T00:00:00.000000000Z service create abc (name=web)`
@@ -135,7 +150,8 @@ fn event_line(event: &Data) -> Result<String> {
     Ok(line)
 }
 
-/// A point in time for `since` and `until`: seconds, RFC 3339, or an age such as `10m`.
+/// A point in time for `since` and `until`: seconds, RFC 3339, a local date with or without a
+/// time, or an age such as `10m`.
 pub fn unix_time(text: &str, now: Timestamp) -> Result<String> {
     if text.chars().all(|c| c.is_ascii_digit() || c == '.') && !text.is_empty() {
         return Ok(text.to_owned());
@@ -144,6 +160,7 @@ pub fn unix_time(text: &str, now: Timestamp) -> Result<String> {
         Ok(age) => now.as_nanosecond() - i128::from(age.0),
         Err(_) => text
             .parse::<Timestamp>()
+            .or_else(|_| TimeZone::system().to_timestamp(text.parse()?))
             .map(Timestamp::as_nanosecond)
             .with_context(|| format!("\"{text}\" is neither a time nor a duration"))?,
     };
@@ -171,6 +188,8 @@ mod tests {
             unix_time("2026-01-01T00:00:00.5Z", now).unwrap(),
             format!("{}.500000000", base - 60)
         );
+        let midnight = unix_time("2026-01-01T00:00:00", now).unwrap();
+        assert_eq!(unix_time("2026-01-01", now).unwrap(), midnight);
         assert!(unix_time("yesterday", now).is_err());
     }
 }

@@ -2,6 +2,7 @@
 //! with a value; clap adds the name of the flag. Nothing here talks to the daemon.
 
 mod attach;
+mod detach_keys;
 mod docker_endpoint;
 mod duration;
 mod external_ca;
@@ -13,6 +14,7 @@ mod port;
 mod words;
 
 pub use attach::{CredentialSpec, FileReference, NetworkAttachment, SpreadPreference};
+pub use detach_keys::DetachKeys;
 pub use docker_endpoint::DockerEndpoint;
 pub use duration::{GoDuration, nanos};
 pub use external_ca::ExternalCa;

@@ -146,8 +146,8 @@ impl Listing {
         )
     }
 
-    /// Fields in alphabetical order, as Go writes maps. The texts `true` and `false` of `Self` and
-    /// `Current` are booleans.
+    /// Fields in alphabetical order, as Go writes maps. The texts `true` and `false` of `Self`,
+    /// `Current` and `Encrypted` are booleans.
     fn object(&self, row: &Row) -> Data {
         let mut fields: Vec<(String, Data)> = self
             .columns
@@ -155,7 +155,7 @@ impl Listing {
             .zip(row)
             .map(|(column, value)| {
                 let data = match (column.field, value.as_str()) {
-                    ("Self" | "Current", text) => Data::Bool(text == "true"),
+                    ("Self" | "Current" | "Encrypted", text) => Data::Bool(text == "true"),
                     (_, text) => Data::from(text),
                 };
                 (column.field.to_owned(), data)

@@ -9,6 +9,6 @@ mod units;
 pub use json::indent;
 pub use list::{Column, Line, Listing, Row};
 pub use orch_template::{Data, Template, TemplateError, go_time, render, render_whole};
-pub use table::align;
+pub use table::{align, align_to};
 pub use tone::{Tone, paint_table};
-pub use units::{bytes_size, human_duration};
+pub use units::{bytes_size, decimal_size, human_duration};

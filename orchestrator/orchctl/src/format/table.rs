@@ -6,6 +6,11 @@ const PADDING: usize = 3;
 
 /// Aligns lines whose cells are separated by tabs. All lines have the same number of cells.
 pub fn align(lines: &[String]) -> String {
+    align_to(MIN_WIDTH, lines)
+}
+
+/// Like [`align`], with another least width of a cell.
+pub fn align_to(min_width: usize, lines: &[String]) -> String {
     let rows: Vec<Vec<&str>> = lines
         .iter()
         .map(|line| line.split('\t').collect())
@@ -15,7 +20,7 @@ pub fn align(lines: &[String]) -> String {
         .map(|column| {
             let cells = rows.iter().filter(|row| column + 1 < row.len());
             let widest = cells.map(|row| row[column].chars().count() + PADDING).max();
-            widest.unwrap_or(0).max(MIN_WIDTH)
+            widest.unwrap_or(0).max(min_width)
         })
         .collect();
     let mut out = String::new();

@@ -25,10 +25,19 @@ pub fn human_duration(seconds: i64) -> String {
 /// `1.944GiB`: four significant digits, binary units.
 pub fn bytes_size(bytes: i64) -> String {
     const UNITS: [&str; 9] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB", "ZiB", "YiB"];
-    let mut amount = bytes as f64;
+    scaled(bytes as f64, 1024.0, &UNITS, 4)
+}
+
+/// `1.23kB`: three significant digits, decimal units.
+pub fn decimal_size(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+    scaled(bytes as f64, 1000.0, &UNITS, 3)
+}
+
+fn scaled(mut amount: f64, step: f64, units: &[&str], digits: usize) -> String {
     let mut unit = 0;
-    while amount >= 1024.0 && unit + 1 < UNITS.len() {
-        amount /= 1024.0;
+    while amount >= step && unit + 1 < units.len() {
+        amount /= step;
         unit += 1;
     }
     let whole_digits = if amount < 1.0 {
@@ -36,14 +45,14 @@ pub fn bytes_size(bytes: i64) -> String {
     } else {
         amount.log10().floor() as usize + 1
     };
-    let decimals = 4_usize.saturating_sub(whole_digits);
+    let decimals = digits.saturating_sub(whole_digits);
     let text = format!("{amount:.decimals$}");
     let text = if text.contains('.') {
         text.trim_end_matches('0').trim_end_matches('.')
     } else {
         text.as_str()
     };
-    format!("{text}{}", UNITS[unit])
+    format!("{text}{}", units[unit])
 }
 
 #[cfg(test)]

@@ -7,27 +7,33 @@
     reason = "the fields are the Engine API's own, named as it names them"
 )]
 
+mod container;
 mod file;
 mod net;
 mod network;
 mod node;
 mod plan;
+mod schedule;
 mod service;
 mod system;
 mod task;
 
+pub use container::{Container, Ended, ExecState, Located, PathStat, Processes, Usage};
 pub use file::{FileSpec, StoredFile};
 pub use net::{
     Counters, Difference, DropCount, Entry, Flow, Hop, MapSummary, Outcome, ServiceCounters,
     Tables, Trace,
 };
-pub use network::Network;
+pub use network::{ENCRYPTED_OPTION, Network, asks_for_encryption};
 pub use node::{
     Node, NodeDescription, NodeStatus, NodeVersion, Platform, Resources, TlsInfo, Versions,
 };
 pub use plan::{PlannedStep, Reasons, Stuck, Suitability};
+pub use schedule::{Iteration, Rebalancing, Run, Schedule};
 pub use service::{Service, ServiceStatus, UpdateStatus};
-pub use system::{Backup, CheckResult, Cluster, Info, JoinTokens, Peer, Swarm, SwarmInfo, Version};
+pub use system::{
+    Backup, CheckResult, Cluster, Info, JoinTokens, PageLink, Peer, Swarm, SwarmInfo, Version,
+};
 pub use task::{Task, TaskStatus};
 
 use serde::Deserialize;
@@ -44,7 +50,7 @@ pub struct Created {
     pub warnings: Vec<String>,
 }
 
-/// `Warnings` is a list, `Warning` (networks) a text.
+/// `Warnings` is a list, `Warning` (networks) a text with one warning on each line.
 fn one_or_many<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -53,8 +59,7 @@ fn one_or_many<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<
         Many(Vec<String>),
     }
     Ok(match Shape::deserialize(deserializer)? {
-        Shape::One(text) if text.is_empty() => Vec::new(),
-        Shape::One(text) => vec![text],
+        Shape::One(text) => text.lines().map(str::to_owned).collect(),
         Shape::Many(list) => list,
     })
 }

@@ -3,6 +3,8 @@
 use orch_api_types::{EndpointSpec, Port, ServiceSpec};
 use serde::Deserialize;
 
+use super::{Iteration, Schedule};
+
 /// A service.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -17,11 +19,21 @@ pub struct Service {
     pub job_status: Option<JobStatus>,
 }
 
+impl Service {
+    /// Its schedule, if it has one and was listed with its status.
+    pub fn schedule(&self) -> Option<&Schedule> {
+        self.service_status.as_ref()?.schedule.as_ref()
+    }
+}
+
 /// When a job's current iteration began.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobStatus {
+    pub job_iteration: Iteration,
     pub last_execution: String,
+    /// Whether the latest run of a scheduled job is over.
+    pub ended: bool,
 }
 
 /// How clients reach a service, as the manager has allocated it.
@@ -51,4 +63,6 @@ pub struct ServiceStatus {
     pub completed_tasks: u64,
     /// Why fewer tasks run than should. Docker's API has no such field.
     pub error: String,
+    /// Only with labels that ask for a schedule. Docker's API has no such field either.
+    pub schedule: Option<Schedule>,
 }

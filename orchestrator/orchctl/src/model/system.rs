@@ -212,3 +212,12 @@ pub struct CheckResult {
     #[serde(default)]
     pub fix: String,
 }
+
+/// A link that logs in to the page once.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PageLink {
+    pub link: String,
+    /// The time within which it must be opened.
+    pub seconds: u64,
+}

@@ -3,6 +3,8 @@
 use orch_api_types::{Port, TaskSpec};
 use serde::Deserialize;
 
+use super::Iteration;
+
 /// A task.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -18,6 +20,7 @@ pub struct Task {
     pub node_id: String,
     pub status: TaskStatus,
     pub desired_state: String,
+    pub job_iteration: Option<Iteration>,
 }
 
 impl Task {
@@ -39,6 +42,14 @@ pub struct TaskStatus {
     pub message: String,
     pub err: String,
     pub port_status: PortStatus,
+    pub container_status: Option<ContainerStatus>,
+}
+
+/// What is observed of a task's container.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ContainerStatus {
+    pub exit_code: i64,
 }
 
 /// Host-mode ports of a task.

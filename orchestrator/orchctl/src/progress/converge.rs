@@ -86,6 +86,8 @@ pub enum Wish {
     Spec,
     /// The service runs again as before its last update.
     Rollback,
+    /// The run of a job with this number ends well.
+    Run(u64),
 }
 
 impl Wish {
@@ -256,7 +258,8 @@ fn global(tasks: &[Task], up: &BTreeSet<String>) -> Progress {
     }
 }
 
-fn completions(tasks: &[Task], wanted: usize) -> Progress {
+/// The progress of a job of which `wanted` tasks have to end well.
+pub(super) fn completions(tasks: &[Task], wanted: usize) -> Progress {
     let done = tasks
         .iter()
         .filter(|task| task.status.state == "complete")

@@ -4,6 +4,7 @@
 mod converge;
 mod display;
 mod rotation;
+mod runs;
 
 use std::{
     collections::BTreeSet,
@@ -17,11 +18,13 @@ use jiff::Timestamp;
 pub use converge::{Progress, Verdict, Wish, observe};
 pub use display::Display;
 pub use rotation::follow as follow_rotation;
+pub use runs::next_run;
 
 use crate::{
     client::{Client, segment},
     model::{Node, Service, Task},
     output,
+    spec::schedule,
 };
 
 /// Time between two requests to the daemon.
@@ -143,6 +146,13 @@ fn is_proved(progress: &Progress, steady: &Instant) -> bool {
 async fn ask(client: &Client, followed: Followed<'_>) -> anyhow::Result<(Service, Progress)> {
     let path = format!("/services/{}", segment(followed.id));
     let service: Service = client.get(&path).json().await?;
+    if let Wish::Run(run) = followed.wish {
+        let progress = runs::observe(&service, run, all_tasks(client, &service.id).await?);
+        return Ok((service, progress));
+    }
+    if schedule::is_asked(&service.spec.labels) && next_run(client, &service.id).await?.is_some() {
+        return Ok((service, runs::scheduled()));
+    }
     let filters = serde_json::json!({
         "service": { &service.id: true },
         "_up-to-date": { "true": true },
@@ -164,10 +174,15 @@ async fn ask(client: &Client, followed: Followed<'_>) -> anyhow::Result<(Service
 
 /// The latest error of a service's tasks, which is why its update failed.
 async fn latest_error(client: &Client, service_id: &str) -> anyhow::Result<Option<String>> {
+    Ok(converge::latest_error(
+        &all_tasks(client, service_id).await?,
+    ))
+}
+
+async fn all_tasks(client: &Client, service_id: &str) -> anyhow::Result<Vec<Task>> {
     let filters = serde_json::json!({ "service": { service_id: true } });
     let call = client.get("/tasks").query("filters", &filters.to_string());
-    let tasks: Vec<Task> = call.json().await?;
-    Ok(converge::latest_error(&tasks))
+    Ok(call.json().await?)
 }
 
 /// The message for an update that was undone. `cause` is the manager's reason, which the status has

@@ -4,7 +4,7 @@ use orch_api_types::{
     ContainerSpec, EndpointSpec, Job, Mode, Nothing, Replicated, ServiceSpec, TaskSpec,
 };
 
-use super::{Resolved, SpecError, common, endpoint_options, labels};
+use super::{Resolved, SpecError, common, endpoint_options, labels, schedule};
 use crate::args::{CreateLists, ServiceCreate, SharedFlags};
 
 /// Builds the spec. `env_files` are the entries of `--env-file`, which come before `--env`;
@@ -23,6 +23,7 @@ pub fn create(
     let ports: Vec<_> = lists.publish.iter().flat_map(|spec| &spec.0).collect();
     endpoint_options::put_addresses(&mut own_labels, &ports)?;
     endpoint_options::put(&mut own_labels, &args.shared.endpoint_opt);
+    schedule::put(&mut own_labels, &args.shared.schedule);
     let container = ContainerSpec {
         image: with_tag(image),
         args: command_args.to_vec(),

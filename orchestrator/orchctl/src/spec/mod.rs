@@ -9,6 +9,7 @@ pub mod host_options;
 pub mod network;
 pub mod node;
 mod resolved;
+pub mod schedule;
 pub mod swarm;
 mod update;
 

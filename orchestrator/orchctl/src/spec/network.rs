@@ -209,6 +209,18 @@ mod tests {
     }
 
     #[test]
+    fn encrypted_option_is_sent_as_it_was_typed() {
+        for (option, value) in [
+            ("encrypted", ""),
+            ("encrypted=true", "true"),
+            ("encrypted=false", "false"),
+        ] {
+            let request = build(&["-d", "overlay", "--opt", option, "n"]).unwrap();
+            assert_eq!(request["Options"], json!({"encrypted": value}));
+        }
+    }
+
+    #[test]
     fn invalid_subnets_and_gateways_outside_every_subnet_are_refused() {
         for line in [
             &["--gateway", "10.0.0.1", "n"][..],

@@ -3,13 +3,17 @@
 use orch_api_types::{ClusterSpec, TaskDefaults, edit};
 use serde_json::{Value, json};
 
-use super::SpecError;
+use super::{SpecError, schedule};
 use crate::args::{SwarmCa, SwarmInit, SwarmSettings};
 use crate::container_options::set;
 use crate::flags::nanos;
 
 /// Docker's API has no field for it.
 const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
+/// Whether new networks are encrypted by default. Docker's API has no field for it either.
+const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
+/// The time zone of scheduled jobs that name none.
+const CRON_ZONE: &str = "orch.cron-zone";
 
 /// The body of `POST /swarm/init`. What was not typed is left to the daemon's defaults.
 pub fn init(args: &SwarmInit) -> Result<Value, SpecError> {
@@ -99,6 +103,11 @@ fn apply(spec: &mut ClusterSpec, settings: &SwarmSettings, root: &str) -> Result
         let millis = format!("{}ms", delay.0 / 1_000_000);
         spec.labels.insert(HOST_LOSS_DELAY.to_owned(), millis);
     }
+    if let Some(encrypts) = settings.encrypt_networks {
+        let value = encrypts.to_string();
+        spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), value);
+    }
+    schedule::put_one(&mut spec.labels, CRON_ZONE, settings.cron_zone.as_deref());
     let raft = &mut spec.raft;
     raft.keep_old_snapshots = settings.max_snapshots.or(raft.keep_old_snapshots);
     set(&mut raft.snapshot_interval, settings.snapshot_interval);
@@ -139,6 +148,8 @@ mod tests {
             patient["Spec"]["Labels"],
             json!({"orch.host-loss-delay": "60000ms"})
         );
+        let zoned = build(&["--cron-zone", "Asia/Tokyo"]).unwrap();
+        assert_eq!(zoned["Spec"]["Labels"]["orch.cron-zone"], "Asia/Tokyo");
         let typed = build(&["--task-history-limit", "3", "--dispatcher-heartbeat", "2s"]).unwrap();
         assert_eq!(
             typed["Spec"]["Orchestration"]["TaskHistoryRetentionLimit"],
@@ -152,6 +163,24 @@ mod tests {
             (&request["SubnetSize"], &request["DataPathPort"]),
             (&json!(24), &json!(0))
         );
+    }
+
+    #[test]
+    fn encrypt_networks_flag_sets_the_label_and_keeps_other_labels() {
+        let request = build(&["--encrypt-networks"]).unwrap();
+        let labels = json!({"orch.encrypt-networks": "true"});
+        assert_eq!(request["Spec"]["Labels"], labels);
+        for (encrypt_networks, expected) in [(Some(false), "false"), (None, "true")] {
+            let before = json!({"Labels": {"a": "b", "orch.encrypt-networks": "true"}});
+            let settings = SwarmSettings {
+                encrypt_networks,
+                ..Default::default()
+            };
+            assert_eq!(
+                update(before, &settings, "").unwrap()["Labels"],
+                json!({"a": "b", "orch.encrypt-networks": expected})
+            );
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     Resolved, SpecError, common,
     create::{put_env, with_tag},
-    endpoint_options, labels,
+    endpoint_options, labels, schedule,
 };
 use crate::{
     args::{ServiceUpdate, UpdateLists},
@@ -38,6 +38,7 @@ pub fn update(
         update_mode(spec, args)?;
         common::apply(spec, &args.shared)?;
         update_entries(&mut spec.labels, &lists.label_add, &lists.label_rm);
+        schedule::put(&mut spec.labels, &args.shared.schedule);
         update_container(&mut spec.task_template.container_spec, lists, resolved)?;
         update_placement(&mut spec.task_template, lists);
         update_networks(&mut spec.task_template, lists, resolved)?;

@@ -10,6 +10,7 @@ use orch_compose::{Diagnostic, Fields};
 use serde_json::{Value, json};
 
 use super::{Project, texts};
+use crate::model::asks_for_encryption;
 use crate::spec::Spec;
 
 /// The network of services that name none.
@@ -22,6 +23,8 @@ pub struct Network {
     pub name: String,
     /// How to create it; `None` if it must already exist.
     pub request: Option<Value>,
+    /// Whether the file asks for encryption, also if the network is external.
+    pub needs_encryption: bool,
     /// A setting in the file that has no effect.
     pub(super) warning: Option<Diagnostic>,
 }
@@ -75,6 +78,7 @@ impl<'a> Declared<'a> {
             Network {
                 name,
                 request,
+                needs_encryption: false,
                 warning: None,
             }
         });
@@ -198,7 +202,8 @@ fn network(
     request.set("Name", name.full.as_str());
     request.set("Driver", "overlay");
     request.set("Labels", json!(project.labels(fields.pairs("labels")?)));
-    request.set("Options", json!(texts(fields.pairs("driver_opts")?)));
+    let options = texts(fields.pairs("driver_opts")?);
+    request.set("Options", json!(options));
     request.set_some("Attachable", fields.flag("attachable")?);
     request.set_some("Internal", fields.flag("internal")?);
     request.set_some("EnableIPv6", fields.flag("enable_ipv6")?);
@@ -210,6 +215,7 @@ fn network(
     Ok(Network {
         name: name.full,
         request: (!name.external).then_some(request.into_value()),
+        needs_encryption: asks_for_encryption(&options),
         warning,
     })
 }

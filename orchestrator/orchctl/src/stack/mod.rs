@@ -155,12 +155,13 @@ pub fn read(document: &Document, project: &Project<'_>) -> Result<Stack, Diagnos
 /// Checks `depends_on`: the needed services must exist and have tasks, and must be jobs if others
 /// wait for their end.
 fn check_dependencies(services: &mut BTreeMap<&str, Service>) -> Result<(), Diagnostic> {
-    let known: BTreeMap<String, (bool, bool)> = services
+    let known: BTreeMap<String, (bool, bool, bool)> = services
         .iter()
         .map(|(name, service)| {
+            let is_scheduled = crate::spec::schedule::is_asked(&service.spec.labels);
             (
                 (*name).to_owned(),
-                (service.spec.mode.is_job(), service.is_empty()),
+                (service.spec.mode.is_job(), service.is_empty(), is_scheduled),
             )
         })
         .collect();
@@ -173,11 +174,14 @@ fn check_dependencies(services: &mut BTreeMap<&str, Service>) -> Result<(), Diag
         for (name, need) in &service.depends_on {
             let words = match (need.condition, known.get(name)) {
                 (_, None) => "which is not among the services",
-                (Condition::Completed, Some((false, _))) => {
+                (Condition::Completed, Some((false, ..))) => {
                     "which runs for ever: give it a deploy.mode of replicated-job or global-job"
                 }
-                (Condition::Healthy | Condition::Completed, Some((_, true))) => {
+                (Condition::Healthy | Condition::Completed, Some((_, true, _))) => {
                     "which has no tasks: it is to have 0 replicas"
+                }
+                (Condition::Healthy | Condition::Completed, Some((true, _, true))) => {
+                    "which runs on a schedule, and not when it is deployed"
                 }
                 _ => continue,
             };

@@ -426,6 +426,11 @@ fn invalid_stack_files_are_refused_with_the_place_of_the_error() {
                         v: {image: x, deploy: {replicas: 0}}}",
             "depends on v, which has no tasks",
         ),
+        (
+            "services: {w: {image: x, depends_on: {v: {condition: service_completed_successfully}}},
+                        v: {image: x, deploy: {labels: {orch.cron: '@daily'}}}}",
+            "depends on v, which runs on a schedule",
+        ),
         ("services: {w: {image: x, deploy: {mode: all}}}", "deploy.mode is \"all\", which is none of"),
         (
             "services: {w: {image: x, deploy: {update_config: {order: any}}}}",

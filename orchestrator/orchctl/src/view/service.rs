@@ -1,14 +1,26 @@
 //! `service ls`.
 
+use jiff::tz::TimeZone;
 use orch_api_types::Mode;
 
+use super::schedule::{next_run, trouble};
 use super::{image::short_image, in_short, natural_order, ports::ingress_ports, short_id};
 use crate::{
     format::{Column, Listing, Row},
     model::Service,
 };
 
-/// Docker's columns of `service ls`, and why a service has too few tasks.
+/// The template of a table with docker's columns, and more.
+macro_rules! table {
+    ($more:literal) => {
+        concat!(
+            "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
+            $more
+        )
+    };
+}
+
+/// Docker's columns of `service ls`, why a service has too few tasks, and when a job runs next.
 const SERVICES: Listing = Listing {
     columns: &[
         Column {
@@ -39,8 +51,9 @@ const SERVICES: Listing = Listing {
             field: "Error",
             header: "ERROR",
         },
+        Column::new("NextRun", "NEXT RUN"),
     ],
-    table: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
+    table: table!(""),
     quiet: "{{.ID}}",
     raw: "id: {{.ID}}\nname: {{.Name}}\nmode: {{.Mode}}\nreplicas: {{.Replicas}}\n\
           image: {{.Image}}\nports: {{.Ports}}\n",
@@ -48,28 +61,36 @@ const SERVICES: Listing = Listing {
 
 /// Longest error in a table that may be wide, in characters.
 const MAX_ERROR: usize = 100;
-/// The table with a column that docker's does not have.
-const WITH_ERRORS: &str = "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}\t\
-                           {{.Error}}";
 
-/// One row per service by name. The table has docker's columns, unless there is an error.
-pub fn service_list(services: Vec<Service>) -> (Listing, Vec<Row>) {
-    let is_short = |service: &Service| !error(service).is_empty();
-    let table = match services.iter().any(is_short) {
-        true => WITH_ERRORS,
-        false => SERVICES.table,
+/// One row per service by name. The table has docker's columns, unless there is a schedule or an
+/// error. Times are shown in `zone`.
+pub fn service_list(services: Vec<Service>, zone: &TimeZone) -> (Listing, Vec<Row>) {
+    let has_schedule = services.iter().any(|service| service.schedule().is_some());
+    let has_error = services.iter().any(|of| !error(of, zone).is_empty());
+    let table = match (has_schedule, has_error) {
+        (false, false) => SERVICES.table,
+        (false, true) => table!("\t{{.Error}}"),
+        (true, false) => table!("\t{{.NextRun}}"),
+        (true, true) => table!("\t{{.NextRun}}\t{{.Error}}"),
     };
-    (Listing { table, ..SERVICES }, rows(services))
+    (Listing { table, ..SERVICES }, rows(services, zone))
 }
 
-fn error(service: &Service) -> &str {
-    service.service_status.as_ref().map_or("", |s| &s.error)
+/// The error of its tasks, or else that of its schedule.
+fn error(service: &Service, zone: &TimeZone) -> String {
+    let image = &service.spec.task_template.container_spec.image;
+    let of_tasks = service.service_status.as_ref().map_or("", |s| &s.error);
+    match service.schedule() {
+        Some(schedule) if of_tasks.is_empty() => trouble(schedule, zone),
+        Some(_) | None => in_short(of_tasks, image, MAX_ERROR),
+    }
 }
 
-fn rows(mut services: Vec<Service>) -> Vec<Row> {
+fn rows(mut services: Vec<Service>, zone: &TimeZone) -> Vec<Row> {
     services.sort_by(|a, b| natural_order(&a.spec.name, &b.spec.name));
     let row = |service: &Service| {
         let image = &service.spec.task_template.container_spec.image;
+        let next = service.schedule().map(|of| next_run(of, zone));
         vec![
             short_id(&service.id, true),
             service.spec.name.clone(),
@@ -77,7 +98,8 @@ fn rows(mut services: Vec<Service>) -> Vec<Row> {
             replicas(service),
             short_image(image),
             ingress_ports(&service.endpoint.ports),
-            in_short(error(service), image, MAX_ERROR),
+            error(service, zone),
+            next.unwrap_or_default(),
         ]
     };
     services.iter().map(row).collect()
@@ -160,13 +182,38 @@ mod tests {
                  "ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 1, "CompletedTasks": 3}}]"#,
         )
         .unwrap();
-        let (listing, rows) = service_list(services);
+        let (listing, rows) = service_list(services, &TimeZone::UTC);
         assert_eq!(
             listing.render(&rows, None, false).unwrap(),
             "ID             NAME      MODE             REPLICAS               IMAGE     PORTS\n\
              aaaaaaaaaaaa   job       replicated job   1/1 (3/4 completed)    busybox   \n\
              zzzzzzzzzzzz   web       replicated       2/3 (max 1 per node)   web:1     \
              *:8080->80/tcp\n"
+        );
+    }
+
+    #[test]
+    fn service_list_shows_next_runs_and_why_there_was_none() {
+        let services: Vec<Service> = decode(
+            r#"[{"Spec": {"Name": "a"}, "ServiceStatus": {"Schedule": {
+                    "NextRun": "2026-01-02T02:00:00Z",
+                    "LeftOut": {"At": "2026-01-01T02:00:00Z", "Why": "it was busy"}}}},
+                {"Spec": {"Name": "b"},
+                 "ServiceStatus": {"Schedule": {"LeftTo": "cron", "Warning": "left"}}},
+                {"Spec": {"Name": "c"},
+                 "ServiceStatus": {"Schedule": {"LeftTo": null, "Warning": "wrong label"}}}]"#,
+        )
+        .unwrap();
+        let zone = TimeZone::posix("CET-1").unwrap();
+        let (listing, rows) = service_list(services, &zone);
+        let table = listing.render(&rows, None, false).unwrap();
+        assert!(table.contains("PORTS     NEXT RUN"), "{table}");
+        let fields = Some("{{.NextRun}}|{{.Error}}");
+        assert_eq!(
+            listing.render(&rows, fields, false).unwrap(),
+            "2026-01-02 03:00:00 CET|no run at 2026-01-01 03:00:00 CET: it was busy\n\
+             by cron|\n\
+             |wrong label\n"
         );
     }
 
@@ -179,7 +226,7 @@ mod tests {
                                    "Error": "No such image: web:1"}}]"#,
         )
         .unwrap();
-        let (listing, rows) = service_list(services);
+        let (listing, rows) = service_list(services, &TimeZone::UTC);
         assert_eq!(
             listing.render(&rows, None, false).unwrap(),
             "ID        NAME      MODE         REPLICAS   IMAGE     PORTS     ERROR\n\

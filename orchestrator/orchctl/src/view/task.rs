@@ -1,6 +1,6 @@
 //! `service ps` and `node ps`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
@@ -67,6 +67,8 @@ pub struct TaskNames {
     pub services: BTreeMap<String, String>,
     /// Node id → hostname.
     pub nodes: BTreeMap<String, String>,
+    /// The ids of scheduled jobs.
+    pub scheduled: BTreeSet<String>,
 }
 
 impl TaskNames {
@@ -79,6 +81,16 @@ impl TaskNames {
         match task.slot {
             0 => format!("{service}.{}", task.node_id),
             slot => format!("{service}.{slot}"),
+        }
+    }
+
+    /// The name of the group in which tasks are ordered by age: their slot, or their whole job if
+    /// that has the tasks of several runs.
+    fn group(&self, task: &Task) -> String {
+        let id = &task.service_id;
+        match self.scheduled.contains(id) {
+            true => self.services.get(id).unwrap_or(id).clone(),
+            false => self.task(task),
         }
     }
 
@@ -98,7 +110,8 @@ pub fn task_rows(
     now: Timestamp,
 ) -> Vec<Row> {
     tasks.sort_by(|a, b| {
-        natural_order(&names.task(a), &names.task(b)).then_with(|| b.created_at.cmp(&a.created_at))
+        natural_order(&names.group(a), &names.group(b))
+            .then_with(|| b.created_at.cmp(&a.created_at))
     });
     let mut previous = String::new();
     let mut rows = Vec::new();
@@ -109,12 +122,12 @@ pub fn task_rows(
             false => name.clone(),
         };
         previous = name;
-        rows.push(row(task, shown, names.node(task), truncate, now));
+        rows.push(row(task, shown, names, truncate, now));
     }
     rows
 }
 
-fn row(task: &Task, name: String, node: &str, truncate: bool, now: Timestamp) -> Row {
+fn row(task: &Task, name: String, names: &TaskNames, truncate: bool, now: Timestamp) -> Row {
     let image = &task.spec.container_spec.image;
     let age = human_duration(seconds_since(&task.status.timestamp, now)).to_lowercase();
     vec![
@@ -125,9 +138,9 @@ fn row(task: &Task, name: String, node: &str, truncate: bool, now: Timestamp) ->
         } else {
             image.clone()
         },
-        node.to_owned(),
+        names.node(task).to_owned(),
         capitalize(&task.desired_state),
-        current_state(task, &age),
+        current_state(task, &age) + &exit_code(task, names).unwrap_or_default(),
         quote_error(&task.status.err, image, truncate),
         task_ports(&task.status.port_status.ports),
     ]
@@ -144,6 +157,14 @@ fn current_state(task: &Task, age: &str) -> String {
     }
 }
 
+/// The exit code behind the state of a scheduled job's task that has ended by itself.
+fn exit_code(task: &Task, names: &TaskNames) -> Option<String> {
+    let has_exited = matches!(task.status.state.as_str(), "complete" | "failed");
+    let code = task.status.container_status.as_ref()?.exit_code;
+    let is_shown = has_exited && names.scheduled.contains(&task.service_id);
+    is_shown.then(|| format!(" (exit code {code})"))
+}
+
 fn quote_error(error: &str, image: &str, truncate: bool) -> String {
     match error {
         "" => String::new(),
@@ -156,6 +177,29 @@ fn quote_error(error: &str, image: &str, truncate: bool) -> String {
 mod tests {
     use super::*;
     use crate::client::decode;
+
+    #[test]
+    fn only_scheduled_jobs_show_exit_codes_and_their_latest_run_first() {
+        let tasks: Vec<Task> = decode(
+            r#"[{"ServiceID": "s", "NodeID": "a", "CreatedAt": "2026-01-01T00:00:00Z",
+                 "Status": {"State": "complete", "ContainerStatus": {"ExitCode": 0}}},
+                {"ServiceID": "s", "NodeID": "b", "CreatedAt": "2026-01-02T00:00:00Z",
+                 "Status": {"State": "failed", "ContainerStatus": {"ExitCode": 3}}}]"#,
+        )
+        .unwrap();
+        let states = |names: &TaskNames| {
+            let rows = task_rows(tasks.clone(), names, true, true, Timestamp::UNIX_EPOCH);
+            let text = TASKS.render(&rows, Some("{{.CurrentState}}"), false);
+            text.unwrap().replace(" less than a second ago", "")
+        };
+        let mut names = TaskNames::default();
+        assert_eq!(states(&names), "Complete\nFailed\n");
+        names.scheduled.insert("s".to_owned());
+        assert_eq!(
+            states(&names),
+            "Failed (exit code 3)\nComplete (exit code 0)\n"
+        );
+    }
 
     #[test]
     fn older_tasks_are_indented_below_the_newest_of_their_slot() {
@@ -174,6 +218,7 @@ mod tests {
         let names = TaskNames {
             services: BTreeMap::from([("s".into(), "redis".into())]),
             nodes: BTreeMap::from([("a".into(), "n1".into()), ("b".into(), "n2".into())]),
+            ..TaskNames::default()
         };
         let now = "2026-01-01T00:03:12Z".parse().unwrap();
         let rows = task_rows(tasks, &names, true, true, now);

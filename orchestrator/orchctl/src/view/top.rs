@@ -293,6 +293,7 @@ fn names(look: &Look) -> TaskNames {
         nodes: nodes
             .map(|n| (n.id.clone(), n.description.hostname.clone()))
             .collect(),
+        ..TaskNames::default()
     }
 }
 

@@ -58,6 +58,13 @@ pub struct Credentials {
     tls_info: TlsInfo,
 }
 
+/// Leaves out the key.
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Credentials").field(self.identity()).finish()
+    }
+}
+
 impl Credentials {
     /// Combines a key with the certificate that was issued for it, and reads the owner from that.
     pub fn new(key: &NodeKey, issued: Issued) -> Result<Self, PkiError> {

@@ -229,6 +229,12 @@ pub const fn role_name(role: Role) -> &'static str {
     }
 }
 
+/// The subject of any certificate, such as `CN=alice, O=shop`.
+pub fn subject(certificate: &CertificateDer<'_>) -> Result<String, PkiError> {
+    let parsed = parse_certificate("certificate", certificate)?;
+    Ok(parsed.subject().to_string())
+}
+
 impl Identity {
     /// Reads the identity in a certificate that TLS has verified.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, PkiError> {

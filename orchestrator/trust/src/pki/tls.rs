@@ -19,6 +19,8 @@ use orch_core::objects::node::Role;
 
 /// gRPC is HTTP/2.
 const ALPN: &[u8] = b"h2";
+/// The protocol of a connection that a node opens because a manager has asked for it.
+pub const CALL_BACK: &[u8] = b"orchd-call-back/1";
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -52,7 +54,7 @@ pub fn server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(credentials.chain(), credentials.key())
         .map_err(unusable)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![ALPN.to_vec(), CALL_BACK.to_vec()];
     Ok(config)
 }
 

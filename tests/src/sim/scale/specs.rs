@@ -25,6 +25,7 @@ pub(super) fn network() -> NetworkSpec {
             range: None,
         }],
         mtu: None,
+        encrypted: None,
     }
 }
 

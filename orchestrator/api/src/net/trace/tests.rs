@@ -20,6 +20,7 @@ fn known() -> Known {
         name: "sandbox".to_owned(),
         subnets: vec![subnet],
         internal: false,
+        encryption: Default::default(),
     };
     let desired = DesiredNetwork {
         peers: BTreeSet::from([node(2)]),
@@ -131,6 +132,7 @@ fn hosts_in_a_trace_share_one_copy_of_the_desired_state() {
         manager: None,
         taken_ports: Default::default(),
         certificate_refusal: None,
+        encryption: None,
     };
     let mut state = orchd_cluster::fixtures::state();
     let nodes = [1, 2].map(|last| Change::Put(node(last).into()));

@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{PLACED, View, common, is_down, names};
+use super::{PLACED, View, common, hosts, names};
 use crate::difference::{Differ as _, Listed as _};
 use crate::ids::ServiceId;
 use crate::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
-use crate::objects::{Network, Node, Service, Task};
+use crate::objects::{Network, Service, Task};
 use crate::scope::Unit;
 use crate::store::{Changed, State};
 use crate::task_state::TaskState;
@@ -94,22 +94,12 @@ impl CommonNetwork {
         }
         let mut next = DesiredNetwork::clone(&self.desired);
         if has_other_nodes {
-            let mut view = View::without_objects(state);
-            view.add_hosts();
-            let DesiredNetwork {
-                peers,
-                down,
-                packet_bytes,
-                ..
-            } = view.out;
-            next = DesiredNetwork {
-                peers,
-                down,
-                packet_bytes,
-                ..next
-            };
+            hosts::set(&mut next, state);
         }
-        replace_networks(&mut next, &networks);
+        if !networks.is_empty() {
+            replace_networks(&mut next, &networks);
+            next.note_encryption();
+        }
         let mut stale = BTreeSet::new();
         for unit in &units {
             let (old, new) = (keys(before, unit), keys(state, unit));
@@ -147,11 +137,12 @@ impl CommonNetwork {
 }
 
 /// Adds the units that have tasks on nodes that look different now. Returns whether there are such
-/// nodes.
+/// nodes, or nodes with other keys.
 fn add_nodes(units: &mut BTreeSet<Unit>, before: &State, state: &State) -> bool {
     let mut is_any = false;
     for change in state.changed_nodes(before) {
-        if change.is_alike(node_looks_alike) {
+        is_any |= !change.is_alike(hosts::has_same_keys);
+        if change.is_alike(hosts::is_alike_for_tasks) {
             continue;
         }
         is_any = true;
@@ -325,12 +316,4 @@ fn task_looks_alike(a: &Task, b: &Task) -> bool {
         && a.owner == b.owner
         && a.attachments == b.attachments
         && a.removed_service == b.removed_service
-}
-
-/// Whether the common part is the same with either of two states of a node.
-fn node_looks_alike(a: &Node, b: &Node) -> bool {
-    a.underlay() == b.underlay()
-        && a.may_serve() == b.may_serve()
-        && is_down(a) == is_down(b)
-        && a.packet_bytes() == b.packet_bytes()
 }

@@ -3,9 +3,14 @@
 use std::time::Duration;
 
 use super::{Labels, OptionError, options_of, parse_option_time};
+use crate::objects::timetable::Zone;
 
 /// How long to wait before the tasks of an unreachable host are replaced.
 pub const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
+/// Whether new networks are encrypted unless their option `encrypted` says otherwise.
+pub const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
+/// The time zone of scheduled jobs that name none.
+pub const CRON_ZONE: &str = "orch.cron-zone";
 
 /// The options of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +18,10 @@ pub struct ClusterOptions {
     /// How long to wait before the tasks of an unreachable host are replaced. No clients are sent
     /// there in the meantime.
     pub host_loss_delay: Duration,
+    /// Whether new networks are encrypted by default.
+    pub encrypt_networks: bool,
+    /// The time zone of scheduled jobs that name none.
+    pub cron_zone: Zone,
 }
 
 impl Default for ClusterOptions {
@@ -20,6 +29,8 @@ impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
             host_loss_delay: Duration::from_millis(2500),
+            encrypt_networks: false,
+            cron_zone: Zone::default(),
         }
     }
 }
@@ -38,20 +49,26 @@ impl ClusterOptions {
     pub fn from_store(labels: &Labels) -> Self {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
-            // An option of a swarm is never a restriction, so it can be ignored.
+            // An option that must not be ignored needs a level, so this orchd knows it.
             _ = options.set(label, value);
         }
         options
     }
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
-        if label != HOST_LOSS_DELAY {
-            return Err(OptionError::UnknownOfSwarm {
-                label: label.to_owned(),
-            });
-        }
         let refuse = |expected| OptionError::value(label, value, expected);
-        self.host_loss_delay = parse_option_time(value).map_err(refuse)?;
+        match label {
+            HOST_LOSS_DELAY => self.host_loss_delay = parse_option_time(value).map_err(refuse)?,
+            CRON_ZONE => self.cron_zone = Zone::parse(value).map_err(refuse)?,
+            ENCRYPT_NETWORKS => {
+                let parsed = value.parse().map_err(|_| refuse("\"true\" or \"false\""));
+                self.encrypt_networks = parsed?;
+            }
+            _ => {
+                let label = label.to_owned();
+                return Err(OptionError::UnknownOfSwarm { label });
+            }
+        }
         Ok(())
     }
 }

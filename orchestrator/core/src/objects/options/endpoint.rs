@@ -6,13 +6,21 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use super::rebalance::{REBALANCE, is_automatic};
 use super::update::{PROGRESS_DEADLINE, progress_deadline};
-use super::{Labels, OptionError, options_of, parse_option_time};
+use super::{Labels, OptionError, cron, options_of, parse_option_time};
 use crate::objects::net::{Protocol, Sources};
-use crate::objects::service::{EndpointSpec, PortConfig};
+use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
 
 /// What the key of every option begins with.
 pub const OPTION_PREFIX: &str = "orch.endpoint.";
+/// For how long the address of an ended task leads to another task.
+pub const RETIRED: &str = "orch.endpoint.retired";
+/// That time with DNS round robin: clients keep an address for longer than DNS allows.
+pub const REST: Duration = Duration::from_secs(300);
+/// That time for services behind Traefik, which asks for tasks every 15 s and applies an answer
+/// within 2 s.
+const REST_BEHIND_TRAEFIK: Duration = Duration::from_secs(20);
 
 /// Seconds for which a client keeps its backend by default: three hours, as in Kubernetes.
 const DEFAULT_AFFINITY: u32 = 10_800;
@@ -30,6 +38,8 @@ pub struct EndpointOptions {
     pub direct_return: bool,
     /// How long a task that must stop continues for its connections.
     pub drain: Duration,
+    /// The value of [`RETIRED`].
+    retired: Option<Duration>,
     /// Options of single ports, by the port inside the task.
     pub ports: BTreeMap<(u16, Protocol), PortOptions>,
 }
@@ -49,6 +59,7 @@ impl Default for EndpointOptions {
             affinity: None,
             direct_return: false,
             drain: DEFAULT_DRAIN,
+            retired: None,
             ports: BTreeMap::new(),
         }
     }
@@ -61,7 +72,15 @@ impl EndpointOptions {
         for (label, value) in options_of(labels) {
             match label.as_str() {
                 PROGRESS_DEADLINE => progress_deadline(labels).map(drop)?,
-                _ => options.set(label, value)?,
+                REBALANCE => is_automatic(labels).map(drop)?,
+                // A schedule depends on the service's mode too, so it is checked with the spec.
+                name if cron::LABELS.contains(&name) => {}
+                name if name.starts_with(OPTION_PREFIX) => options.set(label, value)?,
+                _ => {
+                    return Err(OptionError::UnknownOfService {
+                        label: label.clone(),
+                    });
+                }
             }
         }
         for ((target, protocol), port) in &options.ports {
@@ -138,6 +157,7 @@ impl EndpointOptions {
                 self.direct_return = value.parse().map_err(|_| refuse("\"true\" or \"false\""))?;
             }
             "drain" => self.drain = parse_option_time(value).map_err(refuse)?,
+            "retired" => self.retired = Some(parse_option_time(value).map_err(refuse)?),
             key => {
                 let (port, option) = parse_port_key(key).ok_or_else(unknown)?;
                 let of_port = self.ports.entry(port).or_default();
@@ -151,6 +171,28 @@ impl EndpointOptions {
         }
         Ok(())
     }
+}
+
+/// For how long the address of an ended task leads to other tasks of a service with these labels.
+/// `None` if it does not, because clients use the virtual address.
+pub fn rest_of_addresses(labels: &Labels, mode: EndpointMode) -> Option<Duration> {
+    let rest = if labels.contains_key(RETIRED) {
+        EndpointOptions::from_store(labels).retired
+    } else if mode == EndpointMode::DnsRoundRobin {
+        Some(REST)
+    } else {
+        let is_behind_traefik = labels.keys().any(|label| label.starts_with("traefik."));
+        is_behind_traefik.then_some(REST_BEHIND_TRAEFIK)
+    };
+    rest.filter(|rest| !rest.is_zero())
+}
+
+/// Whether a service's labels keep Traefik away from the addresses of its tasks.
+pub fn keeps_traefik_off_tasks(labels: &Labels) -> bool {
+    let is = |label: &str, value: &str| labels.get(label).is_some_and(|found| found == value);
+    is("traefik.enable", "false")
+        || is("traefik.swarm.lbswarm", "true")
+        || is("traefik.docker.lbswarm", "true")
 }
 
 /// The label for an option of a published port.
@@ -270,10 +312,8 @@ mod tests {
             "orch.endpoint.publish.80/icmp.allow",
         ] {
             let error = parse(&[(label, "true")]).unwrap_err();
-            let unknown = OptionError::Unknown {
-                label: label.to_owned(),
-            };
-            assert_eq!(error, unknown);
+            let unknown = format!("label {label} is not known");
+            assert!(error.to_string().starts_with(&unknown), "{error}");
             assert!(error.to_string().contains("publish.PORT/PROTOCOL.allow"));
         }
     }

@@ -9,8 +9,10 @@
 
 pub mod cluster;
 pub mod container;
+pub mod cron;
 pub mod endpoint;
 pub mod node;
+pub mod rebalance;
 pub mod update;
 
 use std::time::Duration;
@@ -19,13 +21,13 @@ use ipnet::IpNet;
 
 use super::Labels;
 use crate::time;
-use cluster::HOST_LOSS_DELAY;
+use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 use container::{DEVICES, ENGINE_SOCKET, PRIVILEGED, SECURITY_OPT, SHM_SIZE};
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
 /// Labels below this belong to orchd.
 const RESERVED: &str = "orch.";
-const KNOWN: &str = "affinity, dsr, drain, publish.PORT/PROTOCOL.address, \
+const KNOWN: &str = "affinity, dsr, drain, retired, publish.PORT/PROTOCOL.address, \
                      publish.PORT/PROTOCOL.allow, publish.PORT/PROTOCOL.deny";
 
 /// A label that is not an option, or that has an invalid value.
@@ -37,8 +39,23 @@ pub enum OptionError {
         /// The label's key.
         label: String,
     },
+    /// There is no such option of a service.
+    #[error(
+        "label {label} is not known; a service's labels below \"orch.\" are: {}, {}, {}, and \
+         those below \"orch.endpoint.\": {KNOWN}",
+        cron::LABELS.join(", "),
+        rebalance::REBALANCE,
+        update::PROGRESS_DEADLINE
+    )]
+    UnknownOfService {
+        /// The label's key.
+        label: String,
+    },
     /// There is no such option of a swarm.
-    #[error("label {label} is not known; a swarm's label below \"orch.\" is: {HOST_LOSS_DELAY}")]
+    #[error(
+        "label {label} is not known; a swarm's labels below \"orch.\" are: \
+         {HOST_LOSS_DELAY}, {ENCRYPT_NETWORKS}, {CRON_ZONE}"
+    )]
     UnknownOfSwarm {
         /// The label's key.
         label: String,

@@ -18,10 +18,13 @@ use crate::time::Timestamp;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+mod add_on;
+mod cron;
 mod drain;
 mod global;
 mod jobs;
 mod parallelism;
+mod rebalance;
 mod updates;
 
 fn update_state(bench: &Bench, id: &ServiceId) -> Option<UpdateState> {

@@ -135,7 +135,7 @@ impl Host for Surroundings {
 /// What ends when orchd is killed. Its threads end first.
 struct Process {
     runtime: Runtime,
-    failures: mpsc::Receiver<Failure>,
+    failures: mpsc::Receiver<FailureReport>,
     owner: Owner,
 }
 
@@ -210,6 +210,7 @@ impl TestHost {
             options: Arc::new(options),
             driver: Driver::default(),
             plane: watch::Sender::new(None),
+            call_backs: tokio::sync::broadcast::Sender::new(1),
             failures: failed,
         };
         let membership = watch::Sender::new(Membership::Pending);
@@ -255,6 +256,13 @@ impl TestHost {
         });
     }
 
+    /// Waits for the next report of a failure, without handling it.
+    pub fn next_report(&mut self) -> FailureReport {
+        let process = self.process.as_mut().unwrap();
+        let next = async { tokio::time::timeout(PATIENCE, process.failures.recv()).await };
+        process.runtime.block_on(next).unwrap().unwrap()
+    }
+
     /// Handles events of the cluster and failures until this host's membership is as expected.
     pub fn until(&mut self, is_expected: impl Fn(&Membership) -> bool) {
         let process = self.process.as_ref().unwrap();
@@ -282,7 +290,7 @@ impl TestHost {
                     tokio::select! {
                         met = &mut expected => return drop(met.unwrap()),
                         event = news(&mut owner.running) => owner.hear(event).await,
-                        Some(failure) = failures.recv() => owner.recover(failure).await,
+                        Some(report) = failures.recv() => owner.recover_if_current(report).await,
                     }
                 }
             };

@@ -9,6 +9,7 @@ use orch_core::objects::NodeSpec;
 
 use super::super::*;
 use super::fixtures::{Step, TestHost};
+use crate::{AddressRequest, WantedAddresses};
 
 /// The start of the only agent, and no end.
 const ONE_AGENT: (usize, usize) = (1, 0);
@@ -120,6 +121,26 @@ fn failed_agent_starts_again_with_all_other_parts() {
     assert_eq!(host.surroundings.agents(), (1, 1));
     host.does(async |owner| owner.try_again().await);
     assert!(manages(&host.membership()));
+    assert_eq!(host.surroundings.agents(), (2, 1));
+}
+
+#[test]
+fn failure_of_a_stopped_member_does_not_stop_the_next_one() {
+    let mut host = TestHost::new();
+    let failure = async { Err("no such address".to_owned()) };
+    host.surroundings.at(Step::RunAgent, failure);
+    let request = host.init_request();
+    host.does(async |owner| owner.init(request).await).unwrap();
+    let report = host.next_report();
+    let same = AddressRequest {
+        addresses: WantedAddresses::default(),
+        remote_addrs: Vec::new(),
+    };
+    host.does(async |owner| {
+        owner.set_address(same).await.unwrap();
+        owner.recover_if_current(report).await;
+    });
+    assert!(manages(&host.membership()), "{:?}", host.membership());
     assert_eq!(host.surroundings.agents(), (2, 1));
 }
 

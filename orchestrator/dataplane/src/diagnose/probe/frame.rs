@@ -8,7 +8,7 @@ use orch_ebpf_common::{Address, checksum};
 /// The echo port (RFC 862).
 const ECHO: u16 = 7;
 /// Source port of questions. Nothing else sends from it to an echo port through the tunnel.
-const ASKER: u16 = 7007;
+pub(crate) const ASKER: u16 = 7007;
 const IPV4_HEADER: usize = 20;
 const IPV6_HEADER: usize = 40;
 const UDP_HEADER: usize = 8;
@@ -16,9 +16,10 @@ const UDP_HEADER: usize = 8;
 pub(super) const UDP_CHECKSUM: usize = 6;
 const NONCE: usize = size_of::<u64>();
 
-/// Distinguishes the questions of one caller from those of others.
+/// Distinguishes the questions of one caller from those of others: a random number, and their
+/// source port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Nonce(pub u64);
+pub(super) struct Nonce(pub u64, pub u16);
 
 /// A frame whose transport checksum a device must still fill in.
 #[derive(Debug)]
@@ -56,7 +57,7 @@ impl Frame {
         bytes.extend(ip_header(&from, &to, headers::UDP, length));
         let transport = bytes.len();
         let begun = checksum::pseudo_header(&from, &to, headers::UDP, length);
-        bytes.extend(ASKER.to_be_bytes());
+        bytes.extend(nonce.1.to_be_bytes());
         bytes.extend(ECHO.to_be_bytes());
         bytes.extend(length.to_be_bytes());
         // The checksum's beginning, from which a device continues.
@@ -123,7 +124,7 @@ pub(super) fn answer(
     };
     let datagram = packet.get(header..size)?;
     let (head, payload) = datagram.split_at_checked(UDP_HEADER)?;
-    let ports = [ECHO.to_be_bytes(), ASKER.to_be_bytes()].concat();
+    let ports = [ECHO.to_be_bytes(), nonce.1.to_be_bytes()].concat();
     let is_ours =
         to? == own && head[..4] == ports && payload.get(..NONCE)? == nonce.0.to_be_bytes();
     if !is_ours {
@@ -165,7 +166,7 @@ fn sum(from: IpAddr, to: IpAddr, datagram: &[u8]) -> u16 {
 mod tests {
     use super::*;
 
-    const NONCE: Nonce = Nonce(0x0123_4567_89ab_cdef);
+    const NONCE: Nonce = Nonce(0x0123_4567_89ab_cdef, ASKER);
 
     fn hosts() -> [(IpAddr, IpAddr); 2] {
         [("192.0.2.1", "192.0.2.2"), ("2001:db8::1", "2001:db8::2")]
@@ -201,7 +202,7 @@ mod tests {
                 };
                 assert_eq!(answer(&frame, own, NONCE, true), Some(expected));
                 assert_eq!(answer(&frame, other, NONCE, true), None);
-                assert_eq!(answer(&frame, own, Nonce(1), true), None);
+                assert_eq!(answer(&frame, own, Nonce(1, ASKER), true), None);
                 let question = Frame::question(own, other, size, NONCE).bytes;
                 assert_eq!(answer(&question, other, NONCE, false), None);
             }

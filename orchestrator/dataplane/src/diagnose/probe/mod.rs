@@ -6,6 +6,7 @@
 //! wrongly inside of a tunnel.
 
 mod echo;
+mod encrypted;
 mod frame;
 mod socket;
 
@@ -15,7 +16,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 pub use echo::answers_ping;
-pub(crate) use frame::ip_header;
+pub use encrypted::EncryptedProber;
+pub(crate) use frame::{ASKER, ip_header};
 use frame::{Frame, Nonce};
 use socket::HostLink;
 
@@ -54,6 +56,8 @@ pub struct Prober {
     pub(crate) link: u32,
     /// Largest packet that fits the tunnel.
     pub(crate) mtu: usize,
+    /// Source port of the questions.
+    pub(crate) port: u16,
 }
 
 /// What is known of one host's answers.
@@ -76,6 +80,10 @@ impl Prober {
             let missing = |peer: &IpAddr| (*peer, Reached::NoAddress(self.node));
             return Ok(self.peers.iter().map(missing).collect());
         }
+        self.ask_all(nonce)
+    }
+
+    fn ask_all(&self, nonce: u64) -> io::Result<BTreeMap<IpAddr, Reached>> {
         let mut heard: BTreeMap<IpAddr, Heard> = BTreeMap::new();
         heard.extend(self.peers.iter().map(|peer| (*peer, Heard::default())));
         let link = HostLink::open(self.link)?;
@@ -110,7 +118,12 @@ impl Prober {
         let mut silent: BTreeSet<IpAddr> = asked.copied().collect();
         let link = HostLink::open(self.link)?;
         for &host in &silent {
-            link.send(&Frame::question(self.node, host, SMALL, Nonce(nonce)))?;
+            link.send(&Frame::question(
+                self.node,
+                host,
+                SMALL,
+                Nonce(nonce, self.port),
+            ))?;
         }
         let asked = Instant::now();
         while !silent.is_empty() && asked.elapsed() < patience * 2 {
@@ -118,7 +131,8 @@ impl Prober {
             let left = patience.saturating_sub(asked.elapsed()).max(GLANCE);
             match link.receive(left)? {
                 Some((bytes, has_checksum)) => {
-                    let answer = frame::answer(&bytes, self.node, Nonce(nonce), has_checksum);
+                    let answer =
+                        frame::answer(&bytes, self.node, Nonce(nonce, self.port), has_checksum);
                     silent.retain(|host| answer.as_ref().is_none_or(|a| a.from != *host));
                 }
                 None if asked.elapsed() >= patience => break,
@@ -150,7 +164,7 @@ impl Prober {
         for (&peer, heard) in heard {
             for (size, answered) in [(SMALL, heard.small), (self.mtu, heard.large)] {
                 if !answered {
-                    let question = Frame::question(self.node, peer, size, Nonce(nonce));
+                    let question = Frame::question(self.node, peer, size, Nonce(nonce, self.port));
                     link.send(&question)?;
                 }
             }
@@ -174,7 +188,9 @@ impl Prober {
             let Some((bytes, has_checksum)) = link.receive(left)? else {
                 continue;
             };
-            let Some(answer) = frame::answer(&bytes, self.node, Nonce(nonce), has_checksum) else {
+            let Some(answer) =
+                frame::answer(&bytes, self.node, Nonce(nonce, self.port), has_checksum)
+            else {
                 continue;
             };
             let Some(heard) = heard.get_mut(&answer.from) else {

@@ -17,6 +17,8 @@ const HEADER: usize = 10;
 /// `VIRTIO_NET_HDR_F_NEEDS_CSUM`.
 const NEEDS_CHECKSUM: u8 = 1;
 const LARGEST: usize = 65536;
+/// Bytes of the buffer for answers. Thousands of hosts may answer before the first answer is read.
+const RECEIVE_BUFFER: i32 = 32 << 20;
 
 /// The host's end of the host link.
 #[derive(Debug)]
@@ -32,6 +34,7 @@ impl HostLink {
         // SAFETY: the kernel has just opened this descriptor, and nothing else owns it.
         let socket = Self(unsafe { OwnedFd::from_raw_fd(fd) });
         socket.set(libc::SOL_PACKET, libc::PACKET_VNET_HDR, &1_i32)?;
+        socket.set(libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, &RECEIVE_BUFFER)?;
         // SAFETY: plain integers, for which all zeros is a value.
         let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
         address.sll_family = libc::AF_PACKET as u16;

@@ -332,10 +332,20 @@ impl<'a> Decision<'a> {
         let address = packet.destination;
         match self.endpoint(vni, address) {
             None => Outcome::Dropped(DropReason::UnknownEndpoint),
+            Some(node) if node != self.node && self.lacks_key(vni, node) => {
+                Outcome::Dropped(DropReason::NoKey)
+            }
             Some(node) if node != self.node => Outcome::Tunnelled { node, vni, packet },
             Some(_) if self.is_attached(vni, address) => Outcome::Delivered(vni, address),
             Some(_) => Outcome::Dropped(DropReason::EndpointNotAttached),
         }
+    }
+
+    /// Whether a network is encrypted, and this host or the host `node` has no key.
+    fn lacks_key(&self, vni: Vni, node: IpAddr) -> bool {
+        let desired = &self.host.desired;
+        let has_key = |host| desired.encrypting.get(host).is_some_and(|it| !it.has_fault);
+        desired.is_encrypted(vni) && !(has_key(&self.node) && has_key(&node))
     }
 
     /// `overlay_ingress`: what comes out of the tunnel.
@@ -347,6 +357,9 @@ impl<'a> Decision<'a> {
         }
         let network = self.cluster.network_name(vni);
         self.say(format!("it comes from {sender}, in {network}"));
+        if self.host.desired.is_encrypted(vni) {
+            self.say("it was encrypted on the way".to_owned());
+        }
         let Packet {
             source,
             destination,

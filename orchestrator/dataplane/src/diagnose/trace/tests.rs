@@ -32,6 +32,7 @@ fn cluster() -> Cluster {
                 gateway: ip("10.0.10.1"),
             }],
             internal: false,
+            encryption: Default::default(),
         },
     );
     let endpoints = [

@@ -11,6 +11,7 @@ use crate::attachment::Attachment;
 use crate::devices::Paths;
 use crate::maps::diff::repairs;
 use crate::sandbox::Cookies;
+use crate::wireguard::plan::Entries;
 
 const VNI: Vni = Vni(4096);
 /// Last byte of the address of the host that has the maps.
@@ -173,6 +174,7 @@ fn overlay_network(name: u8, range: u8) -> OverlayNetwork {
             gateway: [10, 0, range, 1].into(),
         }],
         internal: false,
+        encryption: Default::default(),
     }
 }
 
@@ -268,6 +270,7 @@ proptest! {
             node: host(OWN),
             outside: &outside(),
             paths: &Paths::default(),
+            encrypted: &Entries::default(),
             attachments: &BTreeMap::new(),
             routers: &BTreeSet::new(),
             lost: &[host(LOST)].into(),

@@ -33,6 +33,7 @@ fn wanted(desired: &DesiredNetwork, attachments: &BTreeMap<u32, attachment::Atta
                 ..Outside::default()
             },
             paths: &Paths::default(),
+            encrypted: &Entries::default(),
             attachments,
             routers: &BTreeSet::from(["router56789ab".into()]),
             lost: &BTreeSet::new(),
@@ -145,6 +146,7 @@ fn networks_are_written_with_their_subnets_and_flags() {
             gateway: ip("10.0.10.1"),
         }],
         internal: true,
+        encryption: Default::default(),
     };
     let mut desired = DesiredNetwork::default();
     desired.networks.insert(network::Vni(4096), network);

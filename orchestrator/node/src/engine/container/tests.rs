@@ -30,6 +30,7 @@ fn network(number: u128, name: &str, subnet: &str) -> Network {
             ipv6: false,
             ipam: Vec::new(),
             mtu: None,
+            encrypted: None,
         },
         vni: Vni::MIN,
         subnets: vec![Subnet {
@@ -38,6 +39,7 @@ fn network(number: u128, name: &str, subnet: &str) -> Network {
         }],
         last_address: None,
         last_address_v6: None,
+        is_prepared: false,
     }
 }
 

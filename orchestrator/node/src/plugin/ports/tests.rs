@@ -34,11 +34,13 @@ fn records() -> Records {
             ipv6: false,
             ipam: Vec::new(),
             mtu: None,
+            encrypted: None,
         },
         vni: Vni::MIN,
         subnets: Vec::new(),
         last_address: None,
         last_address_v6: None,
+        is_prepared: false,
     };
     records.described.insert(network.clone(), described);
     let both = endpoint("10.0.0.5/24", Some("fd00::5/64"), "both");

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::{Side, helper, read, secrets};
-use crate::adopt::{copy_of, is_copy, is_own, named, on_network, why_not_copied};
+use crate::adopt::{copy_of, is_copy, is_own, missing_encryption, named, on_network};
 use crate::client::{Client, name};
 use crate::commands::swarm::{manager_address, post_update};
+use crate::commands::warn;
 use crate::model::{Created, Info, Node};
 use crate::output;
 
@@ -139,18 +140,20 @@ async fn has(orchd: &Client, is_meant: impl Fn(&Node) -> bool) -> Result<bool> {
     Ok(nodes.iter().any(is_meant))
 }
 
-/// Creates the networks, secrets and configs that the Swarm has and orchd lacks.
+/// Creates the networks, secrets and configs that the Swarm has and orchd lacks. Fails if a service
+/// would move from an encrypted network to a plain one.
 pub async fn copy(orchd: &mut Side<'_>, swarm: &Side<'_>, own_node: &str) -> Result<()> {
     let lacks = |there: &[Value], object: &&Value| {
         name(object).is_some_and(|name| named(there, name).is_none())
     };
+    for network in &swarm.has.networks {
+        if let Some(advice) = missing_encryption(network, &orchd.has) {
+            let name = name(network).unwrap_or_default();
+            bail!("the network {name} {advice}, then run this command again");
+        }
+    }
     let networks = swarm.has.networks.iter().filter(|network| !is_own(network));
     for network in networks.filter(|network| lacks(&orchd.has.networks, network)) {
-        if let Some(why) = why_not_copied(network) {
-            let name = name(network).unwrap_or_default();
-            output::diagnostic(&format!("The network {name} {why}"));
-            continue;
-        }
         make(
             orchd.client,
             "/networks/create",
@@ -230,6 +233,7 @@ async fn make(
 ) -> Result<()> {
     let name = name(object).unwrap_or_default();
     let made = orchd.post(path).body(request)?.json::<Created>().await;
-    made.with_context(|| format!("cannot copy the {kind} {name}"))?;
+    let made = made.with_context(|| format!("cannot copy the {kind} {name}"))?;
+    warn(&made.warnings);
     Ok(output::line(&format!("Copied {kind} {name}"))?)
 }

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use serde_json::Value;
 
 use super::fail_with;
-use crate::adopt::{Cluster, named, plan};
+use crate::adopt::{Cluster, named, plan, stranded};
 use crate::args::SwarmAdopt;
 use crate::client::{Client, Endpoint, Host, environment, name};
 use crate::model::{Info, Node};
@@ -91,6 +91,9 @@ pub async fn run(orchd: &Client, args: &SwarmAdopt) -> Result<()> {
             "The hosts are one cluster, which has the Swarm's networks, secrets and configs. Now \
              move its services: orchctl swarm adopt STACK|SERVICE...",
         )?);
+    }
+    if let Some(name) = stranded(&swarm.has, &orchd.has, &wanted, args.back) {
+        bail!("{name} would never run in a Swarm without swarm-cronjob: move both together");
     }
     let moving = wanted
         .iter()

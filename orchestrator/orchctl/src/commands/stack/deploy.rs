@@ -15,11 +15,12 @@ use super::{failed, files, objects, remove_one, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
-use crate::commands::{fail_with, file, warn};
-use crate::model::{Created, Reasons, Suitability, Task};
-use crate::output;
+use crate::commands::{fail_with, file, schedule::announce, warn};
+use crate::model::{self, Created, Reasons, Suitability, Task};
 use crate::progress::{self, Followed, Outcome, Wish};
+use crate::spec::schedule;
 use crate::stack::{self, Condition, IMAGE, Network, Project, Service, Stack, StoredFile};
+use crate::{output, view};
 
 /// Changes the cluster to what the files describe. Errors that are visible in the files are found
 /// before the first change; those that only the manager knows, when it is the service's turn.
@@ -36,6 +37,7 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
     let warnings = stack.warnings.iter().map(ToString::to_string);
     warn(&warnings.collect::<Vec<_>>());
     check_external(client, &stack).await?;
+    check_encryption(client, &stack).await?;
     let there = objects(client, "/services", &args.stack).await?;
     remade::check(&stack.services, &there)?;
     if args.prune {
@@ -114,6 +116,9 @@ impl Deployment<'_> {
                 && self.is_allowed_nowhere(&id).await
             {
                 output::diagnostic(&fault.to_string());
+            }
+            if schedule::is_asked(&service.spec.labels) {
+                announce(self.client, &id, &service.name).await;
             }
             self.services.insert(service.name, (id, wish));
         }
@@ -324,6 +329,27 @@ async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Fails if a network exists and is plain, while the files ask for encryption. A deployment does
+/// not change existing networks, so the stack's traffic would stay readable.
+async fn check_encryption(client: &Client, stack: &Stack) -> Result<()> {
+    let wanted = stack.networks.iter().filter(|n| n.needs_encryption);
+    let wanted: Vec<&str> = wanted.map(|network| network.name.as_str()).collect();
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    // All networks, because external ones do not have the stack's label.
+    let there: Vec<model::Network> = client.get("/networks").json().await?;
+    let is_plain = |name: &str| there.iter().any(|n| n.name == name && n.is_plain());
+    let failures = wanted.into_iter().filter(|name| is_plain(name)).map(|name| {
+        let command = view::encrypt_command(name);
+        format!(
+            "network \"{name}\" is declared as encrypted, but it exists and is not encrypted: run \
+             `{command}`, then deploy again"
+        )
+    });
+    fail_with(failures.collect())
 }
 
 /// Removes services that are no longer in the files.

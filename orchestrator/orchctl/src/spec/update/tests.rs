@@ -34,6 +34,26 @@ fn redis() -> Value {
 }
 
 #[test]
+fn schedule_flags_set_labels_and_empty_values_remove_them() {
+    let line = [
+        "--schedule=0 3 * * *",
+        "--schedule-zone=Asia/Tokyo",
+        "--schedule-overlap=replace",
+        "--schedule-window=1h",
+    ];
+    let scheduled = apply(redis(), &line).unwrap();
+    let mut labels = json!({
+        "a": "1", "orch.cron": "0 3 * * *", "orch.cron.zone": "Asia/Tokyo",
+        "orch.cron.overlap": "replace", "orch.cron.window": "1h",
+    });
+    assert_eq!(scheduled["Labels"], labels);
+    labels.as_object_mut().unwrap().remove("orch.cron.zone");
+    let without_zone = apply(scheduled.clone(), &["--schedule-zone="]).unwrap();
+    assert_eq!(without_zone["Labels"], labels);
+    assert_eq!(apply(scheduled, &["--schedule="]).unwrap(), redis());
+}
+
+#[test]
 fn service_update_without_flags_changes_nothing() {
     assert_eq!(apply(redis(), &[]).unwrap(), redis());
 }

@@ -7,6 +7,7 @@ fn anonymous_volume_is_the_same_in_all_spellings() {
     for volume in [
         "/data",
         "{type: volume, target: /data}",
+        "{type: volume, target: /data, volume: {nocopy: true}}",
         "{type: volume, source: '', target: /data, volume: {nocopy: true, subpath: a}}",
     ] {
         let spec = only(&format!(
@@ -64,4 +65,24 @@ fn capital_letters_and_empty_values_in_a_stack_file_are_read_as_by_docker() {
         file("{source: conf, target: '', uid: '', gid: ''}"),
         file("conf")
     );
+}
+
+#[test]
+fn encrypted_option_of_a_network_is_passed_on_in_all_spellings() {
+    for (written, sent, needs_encryption) in [
+        ("'true'", "true", true),
+        ("true", "true", true),
+        ("''", "", true),
+        ("null", "", true),
+        ("", "", true),
+        ("'false'", "false", false),
+    ] {
+        let declared = "networks:\n  default:\n    driver_opts:\n      encrypted:";
+        let text = format!("services: {{web: {{image: x}}}}\n{declared} {written}\n");
+        let stack = read_text(&text).unwrap();
+        let network = &stack.networks[0];
+        let options = &network.request.as_ref().unwrap()["Options"];
+        assert_eq!(*options, json!({"encrypted": sent}), "{written}");
+        assert_eq!(network.needs_encryption, needs_encryption, "{written}");
+    }
 }

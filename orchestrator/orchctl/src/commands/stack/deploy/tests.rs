@@ -32,7 +32,8 @@ async fn request(stream: &mut TcpStream) -> String {
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-/// A daemon that has one service, in this mode, until it is removed.
+/// A daemon that has one service, in this mode, until it is removed. Outside of the stack, it has
+/// the networks `plain` and `safe`.
 async fn daemon(mode: Value, asked: Asked) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("tcp://{}", listener.local_addr().unwrap());
@@ -48,6 +49,11 @@ async fn daemon(mode: Value, asked: Asked) -> String {
                 }
                 line if line.starts_with("POST ") => json!({ "ID": "new" }),
                 line if line.contains("/services?") => services.clone(),
+                line if line.starts_with("GET /networks ") => json!([
+                    { "Name": "plain", "Driver": "overlay" },
+                    { "Name": "safe", "Driver": "overlay", "Options": { "encrypted": "" } },
+                ]),
+                line if line.starts_with("GET /networks/") => json!({ "Scope": "swarm" }),
                 _ => json!([]),
             };
             if !line.starts_with("GET ") {
@@ -71,9 +77,14 @@ async fn daemon(mode: Value, asked: Asked) -> String {
 
 /// Deploys the service in another mode; returns the requests that change something, and the error.
 async fn deploy(before: Value, now: &str) -> (Vec<String>, Option<String>) {
+    let text = format!("services: {{migrate: {{image: x, deploy: {{mode: {now}}}}}}}");
+    deploy_file(before, &text).await
+}
+
+/// Deploys a file with this text; returns the requests that change something, and the error.
+async fn deploy_file(before: Value, text: &str) -> (Vec<String>, Option<String>) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("shop.yml");
-    let text = format!("services: {{migrate: {{image: x, deploy: {{mode: {now}}}}}}}");
     std::fs::write(&file, text).unwrap();
     let asked = Asked::default();
     let address = daemon(before, Arc::clone(&asked)).await;
@@ -111,6 +122,26 @@ async fn service_that_becomes_a_job_is_removed_and_created_again() {
         error.contains("`orchctl service rm shop_migrate` first"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn plain_network_that_is_declared_as_encrypted_stops_the_deployment_before_any_change() {
+    let deploy = async |network: &str| {
+        let network = format!("{{{network}, driver_opts: {{encrypted: ''}}}}");
+        let text = format!("services: {{migrate: {{image: x}}}}\nnetworks: {{default: {network}}}");
+        deploy_file(json!({ "Replicated": { "Replicas": 1 } }), &text).await
+    };
+    for network in ["name: plain", "name: plain, external: true"] {
+        let (asked, error) = deploy(network).await;
+        assert_eq!(asked, [""; 0]);
+        let error = error.unwrap();
+        let command = "`orchctl network update --encrypted plain`";
+        assert!(error.contains(command), "{error}");
+    }
+    for network in ["name: new", "name: safe, external: true"] {
+        let (_, error) = deploy(network).await;
+        assert_eq!(error, None, "{network}");
+    }
 }
 
 #[test]

@@ -1,0 +1,183 @@
+//! The metrics of managers. Only the leader describes services, nodes and networks, so that sums
+//! over all hosts count each of them once.
+
+use orch_core::allocate::AddressBook;
+use orch_core::consensus::Group;
+use orch_core::health::{Condition, Health};
+use orch_core::objects::node::{NodeState, Role};
+use orch_core::objects::{FileKind, Service};
+use orch_core::store::State;
+use orch_core::task_state::TaskState;
+use orchd_cluster::manager::ManagerHandle;
+
+use super::sheet::{Labels, Sheet, label};
+use crate::convert::words::{self, NODE_STATES, ROLES};
+
+pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
+    let (state, leadership) = (manager.state(), *manager.leadership().borrow());
+    let help = "Whether this manager leads.";
+    sheet.value("orchd_manager_is_leader", help, leadership.established);
+    sheet.value("swarm_manager_leader", help, leadership.established);
+    let help = "Whether this manager knows a leader.";
+    sheet.value(
+        "orchd_manager_has_leader",
+        help,
+        leadership.leader.is_some(),
+    );
+    sheet.value(
+        "orchd_raft_term",
+        "Grows with each election.",
+        leadership.term,
+    );
+    let help = "The number of the last change that this manager has applied.";
+    sheet.value("orchd_raft_applied_index", help, state.version());
+    as_swarm(&state, sheet);
+    if leadership.established {
+        services(&state, sheet);
+        nodes(&state, &manager.group(), sheet);
+        networks(&state, sheet);
+    }
+}
+
+/// The metrics that every manager of Docker Swarm has, for existing dashboards.
+fn as_swarm(state: &State, sheet: &mut Sheet) {
+    let nodes = ["unknown", "down", "ready", "disconnected"].map(|word| {
+        let is_it = |found: NodeState| words::word(NODE_STATES, found) == word;
+        let count = state
+            .nodes()
+            .filter(|node| is_it(node.status.state))
+            .count();
+        (label("state", word), count as u64)
+    });
+    sheet.gauge("swarm_manager_nodes", "The number of nodes.", nodes);
+    let mut tasks = TaskState::ALL.map(|known| (label("state", known.as_str()), 0));
+    for task in state.tasks() {
+        tasks[task.status.state as usize].1 += 1;
+    }
+    sheet.gauge("swarm_manager_tasks_total", "The number of tasks.", tasks);
+    let files = |kind| state.files().filter(|file| file.kind == kind).count();
+    for (name, count) in [
+        ("swarm_manager_services_total", state.services().count()),
+        ("swarm_manager_networks_total", state.networks().count()),
+        ("swarm_manager_secrets_total", files(FileKind::Secret)),
+        ("swarm_manager_configs_total", files(FileKind::Config)),
+    ] {
+        sheet.value(name, "The number of these objects.", count);
+    }
+}
+
+fn services(state: &State, sheet: &mut Sheet) {
+    let services = sheet.bounded("services", state.services()).into_iter();
+    let services: Vec<(&Service, Health<'_>)> = services
+        .map(|service| (service.as_ref(), Health::of(state, service)))
+        .collect();
+    let named = |service: &Service| label("service", &service.spec.name);
+    let mut gauge = |name, help, value: fn(&Service, &Health<'_>) -> Option<u64>| {
+        let series = services.iter().filter_map(|(of, health)| {
+            let value = value(of, health)?;
+            Some((named(of), value))
+        });
+        sheet.gauge(name, help, series);
+    };
+    let help = "Tasks of a service that should run.";
+    gauge("orchd_service_tasks_wanted", help, |_, health| {
+        Some(health.wanted)
+    });
+    let help = "When the last task of a service failed; 0 if none has.";
+    gauge(
+        "orchd_service_last_failure_timestamp_seconds",
+        help,
+        |_, health| Some(health.last_failure.unwrap_or_default().as_nanos() / 1_000_000_000),
+    );
+    let help = "Whether an update or a rollback runs or is paused.";
+    gauge("orchd_service_update_unfinished", help, |of, _| {
+        Some(of.is_updating().into())
+    });
+    let help = "Whether a task of a job has failed and is not started again.";
+    gauge("orchd_job_failed", help, |of, health| {
+        let has_failed = health.condition == Condition::Failed;
+        of.runs_once().then_some(has_failed.into())
+    });
+    let tasks = services.iter().flat_map(|(of, health)| {
+        let counts = [
+            ("running", health.running),
+            ("starting", health.starting),
+            ("waiting", health.waiting),
+        ];
+        counts.map(|(word, count)| ([named(of), label("state", word)].concat(), count))
+    });
+    sheet.gauge(
+        "orchd_service_tasks",
+        "Tasks of a service that have not ended.",
+        tasks,
+    );
+}
+
+fn nodes(state: &State, group: &Group, sheet: &mut Sheet) {
+    let each = sheet
+        .bounded("nodes", state.nodes())
+        .into_iter()
+        .map(|node| {
+            let labels = [
+                label("node", node.name()),
+                label("node_id", node.id.as_str()),
+            ]
+            .concat();
+            (labels, u64::from(node.status.state == NodeState::Ready))
+        });
+    sheet.gauge("orchd_node_ready", "Whether a node is ready.", each);
+    let states = [
+        ("ready", NodeState::Ready),
+        ("down", NodeState::Down),
+        ("unreachable", NodeState::Unreachable),
+        ("unknown", NodeState::Unknown),
+        ("disconnected", NodeState::Disconnected),
+    ];
+    let of_role = |role: Role| {
+        states.map(|(word, meant)| {
+            let nodes = state
+                .nodes()
+                .filter(|n| n.serves_as() == role && n.status.state == meant);
+            let labels = [
+                label("role", words::word(ROLES, role)),
+                label("state", word),
+            ]
+            .concat();
+            (labels, nodes.count() as u64)
+        })
+    };
+    let counts = [Role::Manager, Role::Worker].into_iter().flat_map(of_role);
+    sheet.gauge("orchd_nodes", "The number of nodes.", counts);
+    sheet.value(
+        "orchd_raft_voters",
+        "Managers with a vote.",
+        group.voters.len(),
+    );
+    let help = "Managers with a vote that answer the leader.";
+    let active = group.voters.intersection(&group.active);
+    sheet.value("orchd_raft_voters_ready", help, active.count());
+}
+
+/// Leaves out IPv6 subnets, whose addresses do not run out.
+fn networks(state: &State, sheet: &mut Sheet) {
+    let book = AddressBook::of(state);
+    let mut subnets: Vec<(Labels, u64, u64)> = Vec::new();
+    for network in sheet.bounded("networks", state.networks()) {
+        let usage = book.usage(network).into_iter();
+        subnets.extend(usage.filter(|of| of.subnet.addr().is_ipv4()).map(|of| {
+            let subnet = label("subnet", of.subnet.to_string());
+            let labels = [label("network", &network.spec.name), subnet].concat();
+            (labels, of.in_use + of.free, of.free)
+        }));
+    }
+    let all = subnets
+        .iter()
+        .map(|(labels, all, _)| (labels.clone(), *all));
+    sheet.gauge("orchd_network_addresses", "Addresses of a subnet.", all);
+    let free = subnets.into_iter().map(|(labels, _, free)| (labels, free));
+    sheet.gauge(
+        "orchd_network_addresses_free",
+        "Addresses that are left.",
+        free,
+    );
+}

@@ -1,0 +1,136 @@
+//! The metrics that every host has.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use orch_core::objects::Level;
+use orch_dataplane::{DataPlane, ServiceCounters};
+use orchd_daemon::{Member, Membership};
+use orchd_node::netplane::NetPlane;
+
+use super::sheet::{Sheet, label};
+use crate::Api;
+
+/// Time that the engine and the data plane have to answer. One that hangs must not hide the other
+/// metrics.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+pub async fn describe(api: &Api, sheet: &mut Sheet) {
+    let build = vec![
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("level", Level::CURRENT.0.to_string()),
+    ];
+    sheet.gauge("orchd_build_info", "The version of orchd.", [(build, 1)]);
+    membership(&api.daemon.membership(), sheet);
+    let help = "Open connections to the API.";
+    sheet.value("orchd_api_connections", help, api.places.count());
+    let help = "Open streams of exec and attach to other hosts.";
+    sheet.value("orchd_remote_shells", help, api.shells.count());
+    let plane = async {
+        if let Some(plane) = api.daemon.plane() {
+            data_plane(&plane, sheet).await;
+        }
+    };
+    let ping = tokio::time::timeout(PATIENCE, api.upstream.stream("/_ping"));
+    let (ping, ()) = tokio::join!(ping, plane);
+    let help = "Whether the container engine answers.";
+    sheet.value("orchd_engine_up", help, matches!(ping, Ok(Ok(_))));
+}
+
+fn membership(membership: &Membership, sheet: &mut Sheet) {
+    let current = match membership {
+        Membership::Inactive => "inactive",
+        Membership::Pending => "pending",
+        Membership::Locked => "locked",
+        Membership::Error(_) => "error",
+        Membership::Member(_) => "active",
+    };
+    let states = ["inactive", "pending", "locked", "error", "active"];
+    let states = states.map(|state| (label("state", state), u64::from(state == current)));
+    sheet.gauge(
+        "orchd_membership",
+        "Whether this host takes part in a swarm.",
+        states,
+    );
+    if let Membership::Member(member) = membership {
+        of_member(member, sheet);
+    }
+}
+
+fn of_member(member: &Member, sheet: &mut Sheet) {
+    let help = "Whether this node is a manager.";
+    sheet.value("swarm_node_manager", help, member.manager.is_some());
+    let Some(credentials) = member.credentials.as_ref().map(|own| own.borrow().clone()) else {
+        return;
+    };
+    let ids = vec![
+        ("swarm_id", credentials.identity().cluster.to_string()),
+        ("node_id", member.node_id.to_string()),
+    ];
+    sheet.gauge(
+        "swarm_node_info",
+        "The ids of this node and its swarm.",
+        [(ids, 1)],
+    );
+    if let Ok(lifetime) = credentials.lifetime() {
+        let seconds = |at: SystemTime| at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let help = "When this node's certificate became valid.";
+        sheet.value(
+            "orchd_certificate_start_timestamp_seconds",
+            help,
+            seconds(lifetime.start),
+        );
+        let help = "When this node's certificate ends.";
+        sheet.value(
+            "orchd_certificate_expiry_timestamp_seconds",
+            help,
+            seconds(lifetime.end),
+        );
+    }
+}
+
+async fn data_plane(plane: &NetPlane, sheet: &mut Sheet) {
+    let read =
+        |plane: &mut DataPlane| Ok((plane.drops()?, plane.fill()?, plane.service_counters()?));
+    let Ok(Ok((drops, tables, services))) = tokio::time::timeout(PATIENCE, plane.look(read)).await
+    else {
+        tracing::debug!("the data plane gives no metrics");
+        return;
+    };
+    let drops = drops
+        .into_iter()
+        .map(|(why, count)| (label("reason", why.name()), count));
+    sheet.counter(
+        "orchd_dropped_packets",
+        "Packets that this host has dropped.",
+        drops,
+    );
+    let table = |name: &str| label("table", name.to_lowercase());
+    let entries = tables.iter().map(|fill| (table(fill.name), fill.entries));
+    sheet.gauge(
+        "orchd_table_entries",
+        "Entries in a table of the data plane.",
+        entries,
+    );
+    let room = tables.iter().map(|fill| (table(fill.name), fill.capacity));
+    sheet.gauge(
+        "orchd_table_capacity_entries",
+        "Entries that fit into the table.",
+        room,
+    );
+    let services = sheet.bounded("counters", services);
+    let mut counter = |name, help, value: fn(&ServiceCounters) -> u64| {
+        let series = services
+            .iter()
+            .map(|(name, of)| (label("service", name), value(of)));
+        sheet.counter(name, help, series);
+    };
+    let help = "Connections that this host has led to a service.";
+    counter("orchd_service_connections", help, |of| of.flows);
+    let help = "Packets of these connections, in both directions.";
+    counter("orchd_service_packets", help, |of| of.packets);
+    counter("orchd_service_bytes", "Bytes of these packets.", |of| {
+        of.bytes
+    });
+    let help = "Packets for a service that had no task, or does not accept the client.";
+    counter("orchd_service_refused_packets", help, |of| of.refused);
+}

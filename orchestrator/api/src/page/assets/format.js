@@ -1,0 +1,65 @@
+// Numbers and times as users read them.
+
+const WHOLE = new Intl.NumberFormat("en");
+const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
+const FIGURE = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const UNITS = ["B/s", "kB/s", "MB/s", "GB/s", "TB/s"];
+
+/** A number such as "10,000". */
+export const whole = WHOLE.format;
+
+/** A rounded number such as "0.5" or "12.3K". */
+export const short = SHORT.format;
+
+/**
+ * A number with its noun, such as "1 task" or "2 tasks".
+ * @param {number} number
+ * @param {string} noun
+ * @returns {string}
+ */
+export function count(number, noun) {
+  return `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
+}
+
+/**
+ * @param {number} bytes per second
+ * @returns {string}
+ */
+export function speed(bytes) {
+  let [value, unit] = [Math.round(bytes), 0];
+  for (; value >= 999.5 && unit < UNITS.length - 1; unit += 1) value /= 1000;
+  return `${FIGURE.format(value)} ${UNITS[unit]}`;
+}
+
+/**
+ * The time of day in the browser's time zone. Empty if the time is not valid.
+ * @param {number} time in ms since 1970
+ * @returns {string}
+ */
+function clock(time) {
+  return Number.isNaN(new Date(time).getTime()) ? "" : CLOCK.format(time);
+}
+
+/**
+ * The time of day, with the day before it unless that is today.
+ * @param {number} time in ms since 1970
+ * @returns {string}
+ */
+export function moment(time) {
+  const isToday = new Date(time).toDateString() === new Date().toDateString();
+  return isToday || !clock(time) ? clock(time) : `${DAY.format(time)} ${clock(time)}`;
+}
+
+/**
+ * A length of time in its largest unit, such as "40 s" or "3 min".
+ * @param {number} milliseconds
+ * @returns {string}
+ */
+export function duration(milliseconds) {
+  const seconds = Math.max(0, Math.floor(milliseconds / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
+  return `${Math.floor(seconds / 3600)} h`;
+}

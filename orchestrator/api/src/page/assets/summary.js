@@ -1,0 +1,119 @@
+// The top of the page: the one sentence about the cluster, and the state of the connection.
+
+import { duration, moment, speed, whole } from "./format.js";
+import { Mark } from "./parts.js";
+import { html, useEffect, useState } from "./vendor/preact.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { Markup } from "./vendor/preact.js" */
+/** @import { Summary as Sentence, View } from "./view.js" */
+
+/** A sentence with more characters is set smaller. */
+const LONG = 60;
+
+/**
+ * @param {{manager: string, isOld: boolean}} props
+ * @returns {Markup}
+ */
+export function Bar({ manager, isOld }) {
+  return html`
+    <header class="bar">
+      <b>orchd</b>
+      <span class="cut">seen from ${manager}</span>
+      <span class="pulse ${isOld ? "idle" : "good"}">${isOld ? "not live" : "live"}</span>
+    </header>
+  `;
+}
+
+/**
+ * @param {{summary: Sentence, view: View}} props
+ * @returns {Markup}
+ */
+export function Summary({ summary: { tone, sentence, warnings }, view }) {
+  // In "2 of 14 services have trouble. web is down: ...", the reason gets a line of its own.
+  const [, head = sentence, reason] = /^(\d[^:]*?\.)( .+)$/s.exec(sentence) ?? [];
+  return html`
+    <section class="summary ${tone}">
+      <${Mark} tone=${tone} />
+      <div class="words" role="status">
+        <h1 class=${head.length > LONG ? "long" : ""}>
+          ${head}${reason && html`<span>${reason}</span>`}
+        </h1>
+        <ul class="warnings">
+          ${warnings.map((text) => html`<li class="busy"><b>Warning</b> ${text}</li>`)}
+        </ul>
+      </div>
+      <${Totals} view=${view} />
+    </section>
+  `;
+}
+
+/**
+ * @param {{view: View}} props
+ * @returns {Markup}
+ */
+function Totals({ view }) {
+  let [ready, running, bytes] = [0, 0, 0];
+  for (const host of view.hosts.values()) ready += Number(host.state === "ready");
+  for (const service of view.services.values()) running += service.running;
+  for (const rate of view.rates.at(-1)?.values() ?? []) bytes += rate.bytes;
+  return html`
+    <dl class="totals">
+      <div><dt>hosts ready</dt><dd>${whole(ready)}/${whole(view.hosts.size)}</dd></div>
+      <div><dt>tasks running</dt><dd>${whole(running)}</dd></div>
+      <div><dt>traffic</dt><dd>${view.rates.length > 0 ? speed(bytes) : "–"}</dd></div>
+    </dl>
+  `;
+}
+
+/**
+ * Says that the view is old, since when, and why.
+ * @param {{connection: Connection}} props
+ * @returns {Markup}
+ */
+export function Stale({ connection: { lastLine, trouble } }) {
+  const [now, setNow] = useState(Date.now);
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  // The age is outside of the alert, which a screen reader would otherwise repeat every second.
+  return html`
+    <div class="stale">
+      <${Mark} tone="bad" />
+      <p role="alert">
+        <b>This view is old: it shows the cluster at ${moment(lastLine)}.</b>
+        <span>${trouble} The page reconnects by itself.</span>
+      </p>
+      <b class="age">${duration(now - lastLine)}</b>
+    </div>
+  `;
+}
+
+/**
+ * The whole page while there is no view.
+ * @param {{connection: Connection}} props
+ * @returns {Markup}
+ */
+export function Door({ connection: { phase, trouble } }) {
+  if (phase === "logged out") {
+    return html`
+      <main class="door">
+        <b>orchd</b>
+        <h1>Log in with a link</h1>
+        ${trouble && html`<p class="why bad" role="alert">${trouble}</p>`}
+        <p>Run this command on the manager, and open the link that it prints. A link works once.</p>
+        <pre>orchctl page</pre>
+        <p>To keep a screen on the wall logged in, add <code>--days 30</code>.</p>
+      </main>
+    `;
+  }
+  return html`
+    <main class="door ${trouble ? "" : "late"}">
+      <b>orchd</b>
+      <h1>${trouble ? "The cluster cannot be shown" : "Connecting…"}</h1>
+      ${trouble && html`<p class="why bad" role="alert">${trouble}</p>`}
+      ${trouble && html`<p>The page tries again by itself.</p>`}
+    </main>
+  `;
+}

@@ -1,0 +1,144 @@
+// Follows `/logs` of a service, and keeps its last lines.
+
+import { backoff, messageOf, pause, readLines, useVisible } from "./stream.js";
+import { useLayoutEffect, useState } from "./vendor/preact.js";
+
+/** @typedef {{task: string, host: string, time: string, stderr: boolean, text: string}} Entry */
+/** @typedef {Entry & {number: number, at: number}} Line `at` is the time in ms since 1970. */
+
+/**
+ * @typedef {object} Tail
+ * @property {Line[]} lines The last lines, in the order of their times.
+ * @property {number} total The number of all lines that have arrived.
+ * @property {string | null} trouble Why the stream is broken.
+ */
+
+export const MOST_LINES = 1000;
+const MOST_CHARACTERS = 2000;
+/** New lines are drawn at most this often, so that a flood leaves the page usable. */
+const DRAW_MS = 200;
+
+/** Codes for terminals (ECMA-48), and characters that would reorder the text around them. */
+const CODES = new RegExp(
+  [
+    /(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]?/,
+    /\x1b[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?/,
+    /\x1b[ -/]*[0-~]?/,
+    /[\x00-\x08\x0a-\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/,
+  ]
+    .map((part) => part.source)
+    .join("|"),
+  "g",
+);
+
+/**
+ * A line's text without codes. Of a progress bar that overwrites itself, the last state remains.
+ * @param {string} text
+ * @returns {string}
+ */
+export function plain(text) {
+  const visible = text.replace(CODES, "").trimEnd();
+  const last = visible.slice(visible.lastIndexOf("\r") + 1);
+  return last.length > MOST_CHARACTERS ? `${last.slice(0, MOST_CHARACTERS)} […]` : last;
+}
+
+/** Collects lines, and passes the last ones on at a pace that the browser can draw. */
+class Collector {
+  /**
+   * @param {Tail} tail The lines so far.
+   * @param {(tail: Tail) => void} show
+   */
+  constructor(tail, show) {
+    this.lines = [...tail.lines];
+    this.total = tail.total;
+    this.trouble = tail.trouble;
+    this.show = show;
+    this.timer = 0;
+  }
+
+  /**
+   * @param {Entry} entry
+   * @returns {void}
+   */
+  add(entry) {
+    this.total += 1;
+    this.lines.push({ ...entry, number: this.total, at: Date.parse(entry.time) || Date.now() });
+    if (this.lines.length >= 2 * MOST_LINES) this.trim();
+    this.drawSoon();
+  }
+
+  /**
+   * @param {string | null} trouble
+   * @returns {void}
+   */
+  report(trouble) {
+    if (trouble !== this.trouble) this.drawSoon();
+    this.trouble = trouble;
+  }
+
+  /** @returns {void} */
+  trim() {
+    this.lines = this.lines.sort((a, b) => a.at - b.at).slice(-MOST_LINES);
+  }
+
+  /** @returns {void} */
+  drawSoon() {
+    this.timer ||= setTimeout(() => {
+      this.timer = 0;
+      this.trim();
+      this.show({ lines: [...this.lines], total: this.total, trouble: this.trouble });
+    }, DRAW_MS);
+  }
+}
+
+/**
+ * Reads the logs until the signal aborts, and connects again when the stream breaks.
+ * @param {string} service The service's id.
+ * @param {string | null} task The name of the only task whose lines are wanted.
+ * @param {Collector} collector
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+async function follow(service, task, collector, signal) {
+  /** @type {(entry: Entry) => string} */
+  const identity = (entry) => `${entry.task} ${entry.time}`;
+  for (let failures = 0; !signal.aborted; failures += 1) {
+    // Each stream begins with lines that the stream before it has brought already.
+    const known = new Set(collector.lines.map(identity));
+    try {
+      for await (const batch of readLines(`logs/${encodeURIComponent(service)}`, signal)) {
+        for (const entry of /** @type {(Entry | {error?: string})[]} */ (batch)) {
+          if ("error" in entry) throw new Error(entry.error);
+          if (!("text" in entry) || (task !== null && entry.task !== task)) continue;
+          if (!known.has(identity(entry))) collector.add(entry);
+        }
+        collector.report(null);
+      }
+    } catch (error) {
+      collector.report(messageOf(error));
+    }
+    await pause(backoff(failures), signal);
+  }
+}
+
+/**
+ * The last lines of a service, or of one task. They follow while the tab is visible.
+ * @param {string} service The service's id.
+ * @param {string | null} task
+ * @returns {Tail}
+ */
+export function useTail(service, task) {
+  const [tail, setTail] = useState(/** @type {Tail} */ ({ lines: [], total: 0, trouble: null }));
+  const visible = useVisible();
+  useLayoutEffect(() => {
+    if (!visible) return undefined;
+    const stop = new AbortController();
+    const collector = new Collector(tail, setTail);
+    follow(service, task, collector, stop.signal);
+    return () => {
+      stop.abort();
+      clearTimeout(collector.timer);
+    };
+  }, [service, task, visible]);
+  return tail;
+}

@@ -1,0 +1,127 @@
+// The cluster as the page knows it, and how a line of `/view` changes it.
+
+/** @typedef {"good" | "busy" | "bad" | "idle"} Tone */
+/** @typedef {{tone: Tone, sentence: string, manager: string, warnings: string[]}} Summary */
+/** @typedef {{id: string, name: string, service: string, state: string, tone: Tone}} Task */
+/** @typedef {{id: string, time: number, name: string, text: string, tone: Tone}} ClusterEvent */
+/** @typedef {{connections: number, bytes: number, refused: number}} Rate Amounts per second. */
+/** @typedef {{from: string, to: string, connections: number, refused: number}} Link */
+/** @typedef {{services: Record<string, Rate>, links: Link[], silent: string[]}} Traffic */
+/** @typedef {{reset?: boolean, set?: Record<string, object>, remove?: string[]}} Change */
+
+/**
+ * @typedef {object} Host
+ * @property {string} id
+ * @property {string} name
+ * @property {string} role
+ * @property {string} state
+ * @property {string} availability
+ * @property {Tone} tone
+ * @property {string | null} trouble
+ * @property {Task[]} tasks
+ * @property {number} more The number of tasks that orchd has left out.
+ */
+
+/**
+ * @typedef {object} Service
+ * @property {string} id
+ * @property {string} name
+ * @property {string | null} stack
+ * @property {string} image
+ * @property {string} mode
+ * @property {number} running
+ * @property {number} wanted
+ * @property {string} state
+ * @property {Tone} tone
+ * @property {string | null} why
+ * @property {string[]} ports
+ */
+
+/**
+ * The maps have ids as keys, and are in the order in which the page shows them. A part that a
+ * change does not touch stays the same object, so that results computed from it can be kept.
+ * @typedef {object} View
+ * @property {Summary | null} summary
+ * @property {Map<string, Host>} hosts
+ * @property {Map<string, Service>} services
+ * @property {Map<string, ClusterEvent>} events
+ * @property {Map<string, Rate>[]} rates The last samples by name of service, the newest last.
+ * @property {Link[]} links
+ * @property {string[]} silent The hosts that give no figures about traffic.
+ */
+
+/** The number of samples in a line of traffic. One arrives about every 2 s. */
+export const SAMPLES = 45;
+
+/** @type {Rate} */
+export const NO_TRAFFIC = { connections: 0, bytes: 0, refused: 0 };
+
+/** @type {View} */
+export const EMPTY = {
+  summary: null,
+  hosts: new Map(),
+  services: new Map(),
+  events: new Map(),
+  rates: [],
+  links: [],
+  silent: [],
+};
+
+/** @type {Record<Tone, number>} */
+const URGENCY = { bad: 0, busy: 1, good: 2, idle: 3 };
+
+/** Compares names so that web.2 comes before web.10. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;
+
+/**
+ * @param {{tone: Tone, name: string}} a
+ * @param {{tone: Tone, name: string}} b
+ * @returns {number}
+ */
+export function troubleFirst(a, b) {
+  return URGENCY[a.tone] - URGENCY[b.tone] || byName(a.name, b.name);
+}
+
+/**
+ * Applies the part of a change whose keys begin with `prefix`. The old map is sorted already, so
+ * sorting takes little time even for 10,000 services.
+ * @template {{id: string}} T
+ * @param {Map<string, T>} old
+ * @param {Change} change
+ * @param {string} prefix
+ * @param {(a: T, b: T) => number} order
+ * @returns {Map<string, T>}
+ */
+function merge(old, { set = {}, remove = [] }, prefix, order) {
+  const keys = [...remove, ...Object.keys(set)].filter((key) => key.startsWith(prefix));
+  if (keys.length === 0) return old;
+  const merged = new Map(old);
+  for (const key of keys) {
+    const id = key.slice(prefix.length);
+    if (key in set) merged.set(id, /** @type {T} */ ({ ...set[key], id }));
+    else merged.delete(id);
+  }
+  return new Map([...merged].sort((a, b) => order(a[1], b[1])));
+}
+
+/**
+ * The view after a line of `/view`.
+ * @param {View} view
+ * @param {Change} change
+ * @returns {View}
+ */
+export function apply(view, change) {
+  const old = change.reset ? EMPTY : view;
+  const summary = /** @type {Summary | undefined} */ (change.set?.summary);
+  const traffic = /** @type {Traffic | undefined} */ (change.set?.traffic);
+  const sample = traffic && new Map(Object.entries(traffic.services));
+  return {
+    summary: summary ?? old.summary,
+    hosts: merge(old.hosts, change, "host/", troubleFirst),
+    services: merge(old.services, change, "service/", troubleFirst),
+    events: merge(old.events, change, "event/", (a, b) => Number(b.id) - Number(a.id)),
+    rates: sample ? [...old.rates, sample].slice(-SAMPLES) : old.rates,
+    links: traffic?.links ?? old.links,
+    silent: traffic?.silent ?? old.silent,
+  };
+}

@@ -1,0 +1,68 @@
+//! The page at `--page-addr`: a view of the cluster that updates by itself, and changes nothing.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `assets` | the files that the browser runs |
+//! | `login` | links that work once, and the tokens that browsers get for them |
+//! | `view`, `events`, `traffic` | what is shown |
+//! | `feed` | keeps that current while a page is open |
+//! | `streams` | sends it, and logs |
+
+mod assets;
+mod events;
+mod feed;
+mod login;
+mod streams;
+mod traffic;
+mod view;
+
+use axum::Router;
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::response::Response;
+use axum::routing::{get, post};
+use http::HeaderValue;
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+
+use crate::{Api, host_header};
+pub use login::{Logins, link};
+
+/// The page loads only its own files, and no other site may show it in a frame.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'self'; \
+    frame-ancestors 'none'";
+
+/// The routes at the address of the page.
+pub fn router(api: Api) -> Router {
+    let mut router = Router::new();
+    for asset in assets::ASSETS {
+        router = router.route(asset.path, get(([(CONTENT_TYPE, asset.kind)], asset.text)));
+    }
+    let router = router.route("/login", post(login::log_in));
+    let router = router
+        .with_state(api.clone())
+        .merge(streams::router(api.clone()));
+    router
+        .layer(from_fn_with_state(api, host_header::check))
+        .layer(map_response(async |response| protect(response)))
+}
+
+fn protect(mut response: Response) -> Response {
+    for (name, value) in [
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+        (CACHE_CONTROL, "no-store"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// A task's error for a sentence that names the task already.
+fn plain_error(error: &str) -> &str {
+    error.strip_prefix("task: ").unwrap_or(error)
+}

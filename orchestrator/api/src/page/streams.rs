@@ -1,0 +1,224 @@
+//! The streams that a page reads, as lines of JSON: the view, and the logs of a service.
+//!
+//! A line is made when the browser has taken the one before. So a slow browser gets fewer and
+//! larger differences, and nothing waits for it or piles up.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use futures_util::{Stream, StreamExt as _, stream};
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+use orch_core::control::{find_service, find_task, task_name};
+use orch_core::store::State as Store;
+use orch_proto::{LogOptions, LogText, ReadLogsRequest};
+use orchd_cluster::rpc::log_reader::TaskLines;
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::feed::{Feed, Feeds};
+use super::login;
+use super::view::View;
+use crate::Api;
+use crate::error::ApiError;
+use crate::extract::Path;
+
+/// Pages that may be open at the same time, and logs.
+const STREAMS: usize = 32;
+/// After this silence, an empty line shows the browser that the stream is alive.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// Past lines of each task's log that are shown.
+const TAIL: &str = "200";
+
+#[derive(Clone)]
+struct Streams {
+    api: Api,
+    feeds: Feeds,
+    views: Arc<Semaphore>,
+    logs: Arc<Semaphore>,
+}
+
+pub fn router(api: Api) -> Router {
+    let streams = Streams {
+        api,
+        feeds: Feeds::default(),
+        views: Arc::new(Semaphore::new(STREAMS)),
+        logs: Arc::new(Semaphore::new(STREAMS)),
+    };
+    let router = Router::new().route("/view", get(view));
+    router
+        .route("/logs/{service}", get(logs))
+        .with_state(streams)
+}
+
+/// The right to read a stream.
+struct Ticket {
+    _place: OwnedSemaphorePermit,
+    time_left: Duration,
+}
+
+impl Ticket {
+    fn take(
+        api: &Api,
+        headers: &HeaderMap,
+        of: &Arc<Semaphore>,
+        kind: &str,
+    ) -> Result<Self, ApiError> {
+        let time_left = login::time_left(api, headers)?;
+        let _place = Arc::clone(of).try_acquire_owned().map_err(|_| {
+            ApiError::unavailable(format!(
+                "This manager has {STREAMS} open {kind} already. Close one, or use another manager."
+            ))
+        })?;
+        Ok(Self { _place, time_left })
+    }
+
+    /// The answer with these lines, until the login ends.
+    fn answer(self, lines: impl Stream<Item = String> + Send + 'static) -> Response {
+        let lines = Box::pin(lines.take_until(tokio::time::sleep(self.time_left)));
+        let lines = stream::unfold((lines, self), async |(mut lines, ticket)| {
+            let line = tokio::time::timeout(HEARTBEAT, lines.next()).await;
+            let line = line.unwrap_or_else(|_| Some("{}\n".to_owned()))?;
+            Some((Ok::<_, Infallible>(line), (lines, ticket)))
+        });
+        (
+            [(CONTENT_TYPE, "application/x-ndjson")],
+            Body::from_stream(lines),
+        )
+            .into_response()
+    }
+}
+
+async fn view(State(streams): State<Streams>, headers: HeaderMap) -> Result<Response, ApiError> {
+    let Streams {
+        api, feeds, views, ..
+    } = streams;
+    let ticket = Ticket::take(&api, &headers, &views, "pages")?;
+    let feed = feeds.join(api.manager()?, api.events.clone());
+    Ok(ticket.answer(changes(feed)))
+}
+
+/// The whole view first, then its differences and the traffic.
+fn changes(feed: Arc<Feed>) -> impl Stream<Item = String> + Send {
+    // The feed's own receivers have seen no value, so these copies begin with the current ones.
+    let start = (
+        feed.view.clone(),
+        feed.traffic.clone(),
+        None::<Arc<View>>,
+        feed,
+    );
+    stream::unfold(start, async |(mut views, mut traffic, mut sent, feed)| {
+        let line = loop {
+            tokio::select! {
+                changed = views.changed() => {
+                    changed.ok()?;
+                    let view = Arc::clone(&views.borrow_and_update());
+                    let line = difference(sent.replace(Arc::clone(&view)).as_deref(), &view);
+                    if let Some(line) = line {
+                        break line;
+                    }
+                }
+                Ok(()) = traffic.changed(), if sent.is_some() => {
+                    break format!("{{\"set\":{{\"traffic\":{}}}}}\n", *traffic.borrow_and_update());
+                }
+            }
+        };
+        Some((line, (views, traffic, sent, feed)))
+    })
+}
+
+/// The line that leads from one view to the next; `None` if they are equal. Keys consist of ids,
+/// which need no escaping.
+fn difference(sent: Option<&View>, view: &View) -> Option<String> {
+    let differs =
+        |(key, part): &(&String, &String)| sent.is_none_or(|sent| sent.get(*key) != Some(part));
+    let set = view
+        .iter()
+        .filter(differs)
+        .map(|(key, part)| format!("\"{key}\":{part}"));
+    let set = set.collect::<Vec<_>>().join(",");
+    let Some(sent) = sent else {
+        return Some(format!("{{\"reset\":true,\"set\":{{{set}}}}}\n"));
+    };
+    let gone: Vec<&String> = sent.keys().filter(|key| !view.contains_key(*key)).collect();
+    let differs = !set.is_empty() || !gone.is_empty();
+    differs.then(|| format!("{{\"set\":{{{set}}},\"remove\":{}}}\n", json!(gone)))
+}
+
+async fn logs(
+    State(Streams { api, logs, .. }): State<Streams>,
+    Path(service): Path,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let ticket = Ticket::take(&api, &headers, &logs, "logs")?;
+    let manager = api.manager()?;
+    let options = LogOptions {
+        stdout: true,
+        stderr: true,
+        follow: true,
+        tail: TAIL.to_owned(),
+        ..LogOptions::default()
+    };
+    let wanted = ReadLogsRequest {
+        service_id: find_service(&manager.state(), &service)?.id.to_string(),
+        options: Some(options),
+        ..ReadLogsRequest::default()
+    };
+    let lines = manager.logs(wanted).await?.map(move |lines| match lines {
+        Ok(lines) => log_lines(&manager.state(), &lines),
+        Err(status) => format!("{}\n", json!({ "error": status.message() })),
+    });
+    Ok(ticket.answer(lines))
+}
+
+fn log_lines(state: &Store, lines: &TaskLines) -> String {
+    let known = find_task(state, &lines.task).ok();
+    let task = known
+        .as_ref()
+        .map_or(lines.task.clone(), |task| task_name(state, task));
+    let node = known
+        .as_ref()
+        .and_then(|task| state.node(task.node.as_ref()?));
+    let host = node.map_or(lines.node.as_str(), |node| node.name());
+    let line = |LogText {
+                    time, stderr, text, ..
+                }: &LogText| {
+        let text = String::from_utf8_lossy(text);
+        let text = text.trim_end_matches(['\r', '\n']);
+        let line =
+            json!({"task": task, "host": host, "time": time, "stderr": stderr, "text": text});
+        line.to_string() + "\n"
+    };
+    lines.lines.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn browser_gets_the_whole_view_first_and_then_only_differences() {
+        let view = |parts: &[(&str, &str)]| -> View {
+            parts
+                .iter()
+                .map(|(key, part)| ((*key).into(), (*part).into()))
+                .collect()
+        };
+        let line = |sent, view| serde_json::from_str::<Value>(&difference(sent, view)?).ok();
+        let first = view(&[("a", "1"), ("b", "2"), ("c", "3")]);
+        let second = view(&[("a", "1"), ("b", "4")]);
+        let whole = json!({"reset": true, "set": {"a": 1, "b": 2, "c": 3}});
+        assert_eq!(line(None, &first), Some(whole));
+        let changed = json!({"set": {"b": 4}, "remove": ["c"]});
+        assert_eq!(line(Some(&first), &second), Some(changed));
+        assert_eq!(difference(Some(&second), &second), None);
+    }
+}

@@ -1,0 +1,266 @@
+//! Joins the reports of all hosts into the traffic of each service, and into the links of the map.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::IpAddr;
+
+use axum::body::Body;
+use futures_util::StreamExt as _;
+use http::Request;
+use http::header::HOST;
+use orch_core::ids::NodeId;
+use orch_core::network::Vni;
+use orch_core::objects::Task;
+use orch_core::objects::task::TaskOwner;
+use orch_core::store::State;
+use orchd_cluster::manager::now;
+use orchd_cluster::rpc::control::Control;
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::net::traffic::{Counts, PATH, PERIOD, REMEMBERED, Rates, Report};
+use crate::upstream::exchange;
+
+/// Links are counted in this many spans of time, of which the oldest is dropped.
+const SPANS: u32 = 5;
+/// Most links that are counted in a span, and shown.
+const LINKS: usize = 500;
+/// Longest line of a report, in bytes.
+const LONGEST_REPORT: usize = 4 << 20;
+
+/// Keeps `shown` current, until this is dropped.
+pub async fn follow(manager: Control, shown: watch::Sender<String>) {
+    let (reports, mut reported) = mpsc::channel(16);
+    let mut readers: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
+    // A hidden tab only glances at the view, for which the hosts need not be called.
+    let start = Instant::now() + PERIOD / 2;
+    let mut traffic = Traffic::new(start);
+    let mut ticks = tokio::time::interval_at(start, PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut fresh = Vec::new();
+    loop {
+        tokio::select! {
+            Some(report) = reported.recv() => {
+                fresh.push(report);
+                continue;
+            }
+            _ = ticks.tick() => {}
+        }
+        let state = manager.state();
+        readers.retain(|id, _| state.node(id).is_some_and(|node| node.may_serve()));
+        for node in state.nodes().filter(|node| node.may_serve()) {
+            readers.entry(node.id.clone()).or_insert_with(|| {
+                let reading = read(manager.clone(), node.id.clone(), reports.clone());
+                AbortOnDropHandle::new(tokio::spawn(reading))
+            });
+        }
+        traffic.add(&state, std::mem::take(&mut fresh), Instant::now());
+        shown.send_replace(traffic.show(&state, Instant::now()).to_string());
+    }
+}
+
+/// Passes on the reports of a node. Connects again when they end.
+async fn read(manager: Control, node: NodeId, reports: mpsc::Sender<(NodeId, Report)>) {
+    loop {
+        if let Err(error) = read_once(&manager, &node, &reports).await {
+            tracing::debug!(%node, %error, "a host does not report its traffic");
+        }
+        tokio::time::sleep(PERIOD * 2).await;
+    }
+}
+
+async fn read_once(
+    manager: &Control,
+    node: &NodeId,
+    reports: &mpsc::Sender<(NodeId, Report)>,
+) -> anyhow::Result<()> {
+    let request = Request::get(PATH)
+        .header(HOST, "orchd")
+        .body(Body::empty())?;
+    let answer = exchange(manager.connect_to(node).await?, request).await?;
+    anyhow::ensure!(answer.status().is_success(), "status {}", answer.status());
+    let mut pieces = Body::new(answer.into_body()).into_data_stream();
+    let mut pending = Vec::new();
+    while let Some(piece) = pieces.next().await {
+        pending.extend(piece?);
+        anyhow::ensure!(pending.len() <= LONGEST_REPORT, "a report is too long");
+        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+            let report = serde_json::from_slice(pending.drain(..=end).as_slice())?;
+            let report = of_known_services(&manager.state(), report);
+            reports.send((node.clone(), report)).await?;
+            // A host that reports too often must not fill the manager's memory.
+            tokio::time::sleep(PERIOD / 2).await;
+        }
+    }
+    Ok(())
+}
+
+/// A report without the names that are no services, which a faulty host could make up without end.
+fn of_known_services(state: &State, mut report: Report) -> Report {
+    let is_known = |name: &str| state.service_by_name(name).is_some();
+    report.services.retain(|name, _| is_known(name));
+    report.links.retain(|(link, _)| is_known(&link.service));
+    report
+}
+
+/// The connections between two names.
+type Links = BTreeMap<(String, String), Counts>;
+
+struct Traffic {
+    began: Instant,
+    /// The last rates of each node, and when they came.
+    rates: BTreeMap<NodeId, (Instant, BTreeMap<String, Rates>)>,
+    /// The links of each span, with its beginning; the newest first.
+    spans: VecDeque<(Instant, Links)>,
+}
+
+impl Traffic {
+    fn new(began: Instant) -> Self {
+        Self {
+            began,
+            rates: BTreeMap::new(),
+            spans: VecDeque::new(),
+        }
+    }
+
+    fn add(&mut self, state: &State, reports: Vec<(NodeId, Report)>, now: Instant) {
+        self.rates.retain(|_, (at, _)| now - *at < PERIOD * 3);
+        self.spans.retain(|(began, _)| now - *began < REMEMBERED);
+        let current = self
+            .spans
+            .pop_front_if(|(began, _)| now - *began < REMEMBERED / SPANS);
+        let (began, mut links) = current.unwrap_or((now, Links::new()));
+        let mut clients = None;
+        for (node, report) in reports {
+            self.rates.insert(node, (now, report.services));
+            for (link, counts) in report.links {
+                let clients = clients.get_or_insert_with(|| clients_of(state));
+                let from = link.client.and_then(|client| clients.get(&client).copied());
+                let names = (from.unwrap_or("(outside)").to_owned(), link.service);
+                if links.len() < LINKS || links.contains_key(&names) {
+                    add(links.entry(names).or_default(), counts);
+                }
+            }
+        }
+        self.spans.push_front((began, links));
+    }
+
+    fn show(&self, state: &State, at: Instant) -> Value {
+        let mut services = BTreeMap::<&str, Rates>::new();
+        for (name, rates) in self.rates.values().flat_map(|(_, services)| services) {
+            let sum = services.entry(name).or_default();
+            sum.connections += rates.connections;
+            sum.bytes += rates.bytes;
+            sum.refused += rates.refused;
+        }
+        let mut links = BTreeMap::<&(String, String), Counts>::new();
+        for (names, counts) in self.spans.iter().flat_map(|(_, links)| links) {
+            add(links.entry(names).or_default(), *counts);
+        }
+        let mut links: Vec<_> = links.into_iter().collect();
+        links.sort_by_key(|(_, counts)| Reverse((counts.refused > 0, counts.connections)));
+        let links = links.into_iter().take(LINKS).map(
+            |(
+                (from, to),
+                Counts {
+                    connections,
+                    refused,
+                },
+            )| {
+                json!({ "from": from, "to": to, "connections": connections, "refused": refused })
+            },
+        );
+        // The first reports take a moment.
+        let is_due = at - self.began > PERIOD * 3;
+        let silent = state
+            .nodes()
+            .filter(|node| is_due && !self.rates.contains_key(&node.id));
+        json!({
+            "time": now().as_nanos() / 1_000_000,
+            "services": services,
+            "links": links.collect::<Vec<_>>(),
+            "silent": silent.map(|node| node.name()).collect::<Vec<_>>(),
+        })
+    }
+}
+
+fn add(sum: &mut Counts, counts: Counts) {
+    sum.connections = sum.connections.saturating_add(counts.connections);
+    sum.refused = sum.refused.saturating_add(counts.refused);
+}
+
+/// The name of the service that has each address, or had it last.
+fn clients_of(state: &State) -> HashMap<(Vni, IpAddr), &str> {
+    let mut tasks: Vec<&Task> = state.tasks().map(AsRef::as_ref).collect();
+    tasks.sort_by_key(|task| (task.holds_addresses(), task.meta.created_at));
+    let mut clients = HashMap::new();
+    for task in tasks {
+        let name = match &task.owner {
+            TaskOwner::Service { name, .. } => name.as_str(),
+            TaskOwner::Attachment { .. } => "(container)",
+        };
+        for attachment in &task.attachments {
+            if let Some(network) = state.network(&attachment.network) {
+                clients.extend(
+                    task.addresses_of(attachment)
+                        .map(|at| ((network.vni, at), name)),
+                );
+            }
+        }
+    }
+    clients
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::traffic::Link;
+
+    fn report(node: u128, services: usize) -> (NodeId, Report) {
+        let rates = Rates {
+            bytes: 10.0,
+            ..Rates::default()
+        };
+        let link = |number: usize| {
+            let (client, service) = (None, format!("s{number}"));
+            let (connections, refused) = (1, 0);
+            (
+                Link { client, service },
+                Counts {
+                    connections,
+                    refused,
+                },
+            )
+        };
+        let report = Report {
+            services: [("s0".to_owned(), rates)].into(),
+            links: (0..services).map(link).collect(),
+        };
+        (NodeId::from_random(node), report)
+    }
+
+    #[test]
+    fn names_that_are_no_services_are_dropped_from_a_report() {
+        let report = of_known_services(&State::default(), report(1, 3).1);
+        assert!(report.services.is_empty() && report.links.is_empty());
+    }
+
+    #[test]
+    fn traffic_of_all_hosts_is_added_and_later_forgotten() {
+        let (state, start) = (State::default(), Instant::now());
+        let mut traffic = Traffic::new(start);
+        traffic.add(&state, vec![report(1, 1), report(2, 10 * LINKS)], start);
+        let shown = traffic.show(&state, start);
+        assert_eq!(shown["services"]["s0"]["bytes"], 20.0);
+        assert_eq!(shown["links"][0]["connections"], 2);
+        assert_eq!(shown["links"].as_array().unwrap().len(), LINKS);
+        traffic.add(&state, Vec::new(), start + REMEMBERED);
+        let shown = traffic.show(&state, start + REMEMBERED);
+        assert_eq!(
+            (&shown["services"], &shown["links"]),
+            (&json!({}), &json!([]))
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The side of a task's host: connects to managers that ask for it, and answers their requests
+//! about this node's tasks. The rest of the engine stays out of their reach.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use http::{Request, StatusCode};
+use orchd_daemon::Membership;
+use orchd_link::call_back::CallBack;
+use orchd_node::engine::labels;
+use percent_encoding::percent_decode;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+use super::action::{Action, Asked, is_id};
+use super::audit::{self, Parties};
+use crate::client::Client;
+use crate::connections::{Limits, Places};
+use crate::error::ApiError;
+use crate::server::Server;
+use crate::upstream::DESCRIPTION_LIMIT;
+use crate::version::set_path;
+use crate::{Api, containers, net, proxy};
+
+/// Answers the managers until `shutdown`.
+pub async fn answer_managers(api: Api, shutdown: CancellationToken) {
+    let mut call_backs = api.daemon.call_backs();
+    // The managers count as one client, which may have half of the places.
+    let limits = Limits {
+        connections: 2 * Limits::default().connections,
+        ..Limits::default()
+    };
+    let server = Server::new(router(api), Places::new(limits), limits);
+    while let Some(next) = shutdown.run_until_cancelled(call_backs.recv()).await {
+        match next {
+            Ok(call_back) => {
+                let answering = call(server.clone(), call_back);
+                tokio::spawn(shutdown.clone().run_until_cancelled_owned(answering));
+            }
+            Err(RecvError::Lagged(count)) => {
+                tracing::warn!(
+                    count,
+                    "too many requests of managers at once: some time out"
+                );
+            }
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+async fn call(server: Server, call_back: CallBack) {
+    let manager = call_back.manager();
+    match call_back.connect().await {
+        Ok(stream) => {
+            if let Err(error) = server.serve_opened(stream, Client::Managers).await {
+                tracing::debug!(manager, %error, "a connection to a manager ended");
+            }
+        }
+        Err(error) => tracing::warn!(manager, %error, "cannot connect to a manager that asks"),
+    }
+}
+
+pub(super) fn router(api: Api) -> Router {
+    let router = Router::new().route(net::traffic::PATH, get(net::traffic::report));
+    router.fallback(answer).with_state(api)
+}
+
+async fn answer(State(api): State<Api>, mut request: Request<Body>) -> Result<Response, ApiError> {
+    let host = orchd_node::host::name();
+    if api.daemon.options().no_remote_exec {
+        return Err(ApiError::forbidden(format!(
+            "host {host} does not let other hosts reach its containers: its orchd runs with \
+             --no-remote-exec. Run the command there"
+        )));
+    }
+    let asked = Asked::parse(request.method(), request.uri().path());
+    let asked = asked.filter(|asked| is_id(&asked.container));
+    let asked = asked.ok_or_else(|| ApiError::forbidden("other hosts may not ask for that"))?;
+    let (task, image) = task_of(&api, &asked).await?;
+    let body = audit::peek(&asked, &mut request).await?;
+    let client = request.headers_mut().remove(audit::CLIENT);
+    let client = client.map(|name| {
+        percent_decode(name.as_bytes())
+            .decode_utf8_lossy()
+            .into_owned()
+    });
+    let client = client.unwrap_or_default();
+    audit::log(&asked, &request, &body, Parties { client, task, host });
+    let path = match asked.action == Action::InspectImage {
+        true => format!("/images/{image}/json"),
+        false => asked.path_for_engine(&asked.container),
+    };
+    set_path(&mut request, &path)?;
+    match asked.action == Action::Inspect {
+        true => containers::inspect(State(api), request).await,
+        false => proxy::forward(&api.upstream, request).await,
+    }
+}
+
+/// The name of the task that a request is about, and the id of its image. Refuses all other
+/// containers of the engine.
+async fn task_of(api: &Api, asked: &Asked) -> Result<(String, String), ApiError> {
+    let get = async |path: String| api.upstream.get_within(&path, DESCRIPTION_LIMIT).await;
+    let container = &asked.container;
+    let unknown = || {
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("No such container: {container}"),
+        )
+    };
+    if let Some(exec) = &asked.exec
+        && get(format!("/exec/{exec}/json")).await?["ContainerID"] != container.as_str()
+    {
+        return Err(unknown());
+    }
+    let Membership::Member(member) = api.daemon.membership() else {
+        return Err(unknown());
+    };
+    let found = get(format!("/containers/{container}/json")).await?;
+    let labels = &found["Config"]["Labels"];
+    let name = labels[labels::TASK_NAME].as_str();
+    let name = name.filter(|_| labels[labels::NODE_ID] == member.node_id.as_str());
+    let image = found["Image"].as_str().unwrap_or_default();
+    Ok((name.ok_or_else(unknown)?.to_owned(), image.to_owned()))
+}

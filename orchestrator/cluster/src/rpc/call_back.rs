@@ -1,0 +1,117 @@
+//! A manager's connections to nodes. Nodes take no calls, so the manager asks the leader, the
+//! leader passes the request on, and the node connects to the manager that has asked.
+//!
+//! The bytes do not pass the leader, and not the threads that raft needs.
+
+use std::io;
+use std::time::Duration;
+
+use nix::sys::socket::{setsockopt, sockopt::Linger};
+use orch_core::ids::NodeId;
+use orch_core::objects::{Level, Node};
+use orch_proto::RequestCallBackRequest;
+use orchd_link::call_back::notice_loss;
+use orchd_trust::pki::{Identity, tls};
+use tokio::io::AsyncReadExt as _;
+
+use super::control::Control;
+use crate::manager::WriteError;
+use crate::manager::callers::{CallId, Callers, NodeStream};
+
+/// Time that a node has to connect after it got the request.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The first level whose nodes call back.
+const CALLS_BACK: Level = Level(3);
+
+impl Control {
+    /// A connection on which `node` answers HTTP requests.
+    pub async fn connect_to(&self, node: &NodeId) -> Result<NodeStream, WriteError> {
+        let name = reachable(self.state().node(node).map(AsRef::as_ref))?;
+        let (id, connection) = self.manager().callers.expect(node.clone());
+        let request = RequestCallBackRequest {
+            node_id: node.to_string(),
+            id: id.to_vec(),
+        };
+        self.request_call_back(&request).await?;
+        let connected = tokio::time::timeout(PATIENCE, connection).await;
+        connected.ok().and_then(Result::ok).ok_or_else(|| {
+            WriteError::Unavailable(format!(
+                "host {name} has not connected to this manager within {} s: see \
+                 `journalctl -u orchd` there",
+                PATIENCE.as_secs()
+            ))
+        })
+    }
+
+    /// Waits until a connection to `node` must end, and returns the reason. A node that is down
+    /// does not close its connections, and a new leader may have another opinion on both hosts.
+    pub fn interruption(&self, node: NodeId) -> impl Future<Output = String> + Send + use<> {
+        let (mut states, mut leadership) = (self.manager().watch(), self.manager().leadership());
+        let leader = leadership.borrow().leader;
+        async move {
+            let name = states
+                .borrow()
+                .node(&node)
+                .map(|node| node.name().to_owned());
+            tokio::select! {
+                _ = states.wait_for(|state| !state.node(&node).is_some_and(|n| n.may_serve())) => {
+                    lost(&name.unwrap_or_default())
+                }
+                _ = leadership.wait_for(|now| now.leader.is_some() && now.leader != leader) => {
+                    "the swarm's leader has changed".to_owned()
+                }
+            }
+        }
+    }
+}
+
+/// The message for a connection that broke.
+pub fn lost(host: &str) -> String {
+    format!("the connection to host {host} was lost")
+}
+
+/// The name of a node that can be asked to call back, or the reason why it cannot.
+fn reachable(node: Option<&Node>) -> Result<String, WriteError> {
+    let Some(node) = node else {
+        return Err(WriteError::Unavailable(
+            "the host has left the swarm".into(),
+        ));
+    };
+    let name = node.name();
+    if !node.may_serve() {
+        let words = format!("host {name} is down: see \"orchctl node ls\"");
+        return Err(WriteError::Unavailable(words));
+    }
+    if node.level() < CALLS_BACK {
+        let words = format!("the orchd of host {name} is too old to be reached: upgrade it");
+        return Err(WriteError::Unavailable(words));
+    }
+    Ok(name.to_owned())
+}
+
+/// Whether a connection that a manager has accepted is a call back, and not gRPC.
+pub(super) fn is_call_back(stream: &NodeStream) -> bool {
+    stream.get_ref().1.alpn_protocol() == Some(tls::CALL_BACK)
+}
+
+/// Passes a call back on to its user. Only the node that was asked may answer a request.
+pub(super) async fn receive(callers: &Callers, mut stream: NodeStream) -> io::Result<()> {
+    let (socket, session) = stream.get_ref();
+    let certificate = session.peer_certificates().and_then(<[_]>::first);
+    let certificate = certificate.ok_or_else(|| io::Error::other("it has no certificate"))?;
+    let node = Identity::of(certificate).map_err(io::Error::other)?.node;
+    notice_loss(socket)?;
+    // Closing resets the connection, so that the node can tell that from the end of a shell's
+    // input.
+    let reset = nix::libc::linger {
+        l_onoff: 1,
+        l_linger: 0,
+    };
+    setsockopt(socket, Linger, &reset)?;
+    let mut id = CallId::default();
+    stream.read_exact(&mut id).await?;
+    match callers.deliver(node, id, stream) {
+        true => Ok(()),
+        false => Err(io::Error::other("it was not asked for, or too late")),
+    }
+}

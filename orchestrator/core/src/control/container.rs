@@ -1,0 +1,133 @@
+//! Finds the container of a task by what a user types.
+
+use std::sync::Arc;
+
+use super::{ControlError, find_task};
+use crate::ids::NodeId;
+use crate::objects::Task;
+use crate::objects::task::TaskOwner;
+use crate::store::State;
+use crate::task_state::TaskState;
+
+/// Length of the ids that Docker shows. A shorter text could be the name of something else.
+const SHORT_ID: usize = 12;
+/// Length of an engine's ids.
+const ID: usize = 64;
+
+/// The container of a service's task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TaskContainer<'a> {
+    /// The task.
+    pub task: &'a Task,
+    /// The container's id at its engine.
+    pub id: &'a str,
+    /// The node that has it.
+    pub node: &'a NodeId,
+}
+
+impl<'a> TaskContainer<'a> {
+    fn of(task: &'a Arc<Task>) -> Option<Self> {
+        task.service()?;
+        let id = task.status.container.as_ref()?.id.as_str();
+        let node = task.node.as_ref()?;
+        // A node reports the id. Any other text could be the name of another host's container.
+        (id.len() == ID && is_hexadecimal(id)).then_some(Self { task, id, node })
+    }
+
+    /// The name of the container's host.
+    pub fn host(&self, state: &'a State) -> &'a str {
+        state
+            .node(self.node)
+            .map_or(self.node.as_str(), |node| node.name())
+    }
+
+    /// A key that is largest for the container that a user most likely means.
+    fn rank(&self, state: &State) -> impl Ord + use<> {
+        let is_reached = state.node(self.node).is_some_and(|node| node.may_serve());
+        let runs = self.task.status.state == TaskState::Running;
+        let (is_wanted, created) = (self.task.is_wanted(), self.task.meta.created_at);
+        // The replacement of a failed task has a container before it starts, but no log.
+        let has_started = self.task.status.state >= TaskState::Running;
+        (is_reached, runs, has_started, runs && is_wanted, created)
+    }
+}
+
+/// The name of a task for people: `web.2`, or `agent.HOST` in a service that runs on every node.
+pub fn task_name(state: &State, task: &Task) -> String {
+    let TaskOwner::Service { name, slot, .. } = &task.owner else {
+        return task.id.to_string();
+    };
+    let host = task.node.as_ref().and_then(|id| state.node(id));
+    match host.filter(|_| slot.number().is_none()) {
+        Some(host) => format!("{name}.{}", host.name()),
+        None => format!("{name}.{slot}"),
+    }
+}
+
+/// The container that `text` means in Docker's API: by its id, by its name, or as `SERVICE.SLOT`.
+/// Names of services and ids of tasks do not count, because `docker inspect` asks for a container
+/// first and must still find these.
+pub fn find_container<'a>(state: &'a State, text: &str) -> Option<TaskContainer<'a>> {
+    let Some((service, place)) = text.split_once('.') else {
+        let is_id = text.len() >= SHORT_ID && is_hexadecimal(text);
+        return is_id
+            .then(|| all(state).find(|found| found.id.starts_with(text)))
+            .flatten();
+    };
+    let is_meant = |found: &TaskContainer<'_>| {
+        found.task.slot().is_some_and(|slot| {
+            place == slot.to_string()
+                || place == format!("{slot}.{}", found.task.id)
+                || (slot.number().is_none() && place == found.host(state))
+        })
+    };
+    let tasks = state.tasks_of(Some(&state.service_by_name(service)?.id));
+    let meant = tasks.filter_map(TaskContainer::of).filter(is_meant);
+    meant.max_by_key(|found| found.rank(state))
+}
+
+/// The container that `text` means on orchctl's command line: as in [`find_container`], or a
+/// running task of a service, or a task or a container by the beginning of its id. A task on the
+/// node `near` is preferred.
+pub fn choose_container<'a>(
+    state: &'a State,
+    text: &str,
+    near: &NodeId,
+) -> Result<TaskContainer<'a>, ControlError> {
+    if let Some(service) = state.service_by_name(text) {
+        let running = state.tasks_of(Some(&service.id)).filter(|t| t.is_serving());
+        let running = running.filter_map(TaskContainer::of);
+        let chosen = running.max_by_key(|found| (found.node == near, found.rank(state)));
+        return chosen.ok_or_else(|| {
+            ControlError::FailedPrecondition(format!(
+                "service {text} has no running task: see \"orchctl why {text}\""
+            ))
+        });
+    }
+    if let Some(found) = find_container(state, text) {
+        return Ok(found);
+    }
+    let fits =
+        |of: &TaskContainer<'_>| of.id.starts_with(text) || of.task.id.as_str().starts_with(text);
+    let fitting: Vec<_> = all(state).filter(fits).collect();
+    match fitting[..] {
+        [one] if !text.is_empty() => Ok(one),
+        [] if find_task(state, text).is_ok() => Err(ControlError::FailedPrecondition(format!(
+            "task {text} has no container: see \"orchctl why {text}\""
+        ))),
+        [] | [_] => Err(ControlError::not_found("task", text)),
+        _ => Err(ControlError::Ambiguous {
+            kind: "task".into(),
+            name: text.to_owned(),
+            matches: fitting.len(),
+        }),
+    }
+}
+
+fn all(state: &State) -> impl Iterator<Item = TaskContainer<'_>> {
+    state.tasks().filter_map(TaskContainer::of)
+}
+
+fn is_hexadecimal(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

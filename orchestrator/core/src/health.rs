@@ -1,0 +1,181 @@
+//! How a service is doing, for metrics and the page.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::objects::service::{ServiceMode, UpdateState};
+use crate::objects::{Service, SlotId, Task};
+use crate::store::State;
+use crate::task_state::{DesiredState, TaskState};
+use crate::time::Timestamp;
+
+const LOST_HOST: &str = "the host of a task does not answer";
+
+/// The state of a service in one word.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// All its tasks run.
+    Healthy,
+    /// Tasks are on their way, and none has failed.
+    Starting,
+    /// An update or a rollback is under way.
+    Updating,
+    /// An update or a rollback has stopped after a failure.
+    Paused,
+    /// Some of its tasks cannot run.
+    Degraded,
+    /// None of its tasks can run.
+    Down,
+    /// It is to have no tasks.
+    Stopped,
+    /// It is a job with tasks to run.
+    Working,
+    /// All its tasks have ended well, and do not run again.
+    Done,
+    /// It is a job with a task that has failed, and does not run again.
+    Failed,
+}
+
+/// The tasks of a service, counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Health<'a> {
+    /// The sum of it all.
+    pub condition: Condition,
+    /// Tasks that should run. Those that have done their work do not count.
+    pub wanted: u64,
+    /// Tasks that run and take clients.
+    pub running: u64,
+    /// Tasks that have a host, and take no clients yet.
+    pub starting: u64,
+    /// Tasks that have no address, or no host that answers.
+    pub waiting: u64,
+    /// See [`latest_error`].
+    pub error: Option<&'a str>,
+    /// When the last task failed, as far as the tasks are still known.
+    pub last_failure: Option<Timestamp>,
+}
+
+impl<'a> Health<'a> {
+    /// Looks at the tasks of `service`.
+    pub fn of(state: &'a State, service: &Service) -> Self {
+        let tasks = state.tasks_of(Some(&service.id)).map(AsRef::as_ref);
+        let tasks: Vec<&Task> = tasks.collect();
+        let live = || (tasks.iter()).filter(|t| t.is_wanted() && !t.status.state.is_terminal());
+        // The last report of a lost host stays in its tasks.
+        let is_lost = |task: &Task| {
+            let host = task.node.as_ref().and_then(|id| state.node(id));
+            host.is_some_and(|host| !host.may_serve())
+        };
+        let running = count(live().filter(|task| task.is_serving() && !is_lost(task)));
+        let waits = |task: &Task| task.status.state < TaskState::Assigned || is_lost(task);
+        let waiting = count(live().filter(|task| waits(task)));
+        // A scheduled job also has the tasks of earlier runs.
+        let run = service.job.as_ref().filter(|_| service.runs.is_some());
+        let began = run.map(|run| run.started_at).unwrap_or_default();
+        let mut of_run = tasks.clone();
+        of_run.retain(|task| task.meta.created_at >= began);
+        let slots = by_slot(&of_run);
+        let newest = || slots.values().filter_map(|tasks| tasks.first());
+        let ended = || newest().filter(|task| !task.is_wanted() || task.is_done());
+        let done = count(ended().filter(|task| task.status.state == TaskState::Complete));
+        let given_up = count(ended().filter(|task| has_failed(task)));
+        let wanted = match service.spec.mode {
+            _ if service.runs_once() => count(live()),
+            ServiceMode::Replicated { replicas } => replicas.saturating_sub(done),
+            ServiceMode::Global => count(newest().filter(|task| task.is_wanted())) + given_up,
+            ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 0,
+        };
+        let failures = tasks.iter().filter(|task| has_failed(task));
+        let mut health = Self {
+            condition: Condition::Healthy,
+            wanted,
+            running,
+            starting: count(live()) - running - waiting,
+            waiting,
+            error: error_of(&slots).or(live().any(|task| is_lost(task)).then_some(LOST_HOST)),
+            last_failure: failures.map(|task| task.status.since).max(),
+        };
+        health.condition = match service.runs_once() {
+            true if given_up > 0 => Condition::Failed,
+            true if wanted == 0 => Condition::Done,
+            true => health.lacking().unwrap_or(Condition::Working),
+            false if wanted == 0 && done > 0 => Condition::Done,
+            false => health.of_lasting(service),
+        };
+        health
+    }
+
+    /// The condition of a service whose tasks are meant to run all the time.
+    fn of_lasting(&self, service: &Service) -> Condition {
+        let update = service.update_status.as_ref().map(|status| status.state);
+        let is_paused = matches!(
+            update,
+            Some(UpdateState::Paused | UpdateState::RollbackPaused)
+        );
+        match self.lacking() {
+            _ if self.wanted == 0 => Condition::Stopped,
+            Some(lacking) => lacking,
+            None if is_paused => Condition::Paused,
+            None if service.is_updating() => Condition::Updating,
+            None if self.running < self.wanted => Condition::Starting,
+            None => Condition::Healthy,
+        }
+    }
+
+    /// The condition of a service that lacks tasks because of an error.
+    fn lacking(&self) -> Option<Condition> {
+        let lacks = self.running < self.wanted && self.error.is_some();
+        lacks.then_some(match self.running {
+            0 => Condition::Down,
+            _ => Condition::Degraded,
+        })
+    }
+}
+
+fn count(items: impl Iterator) -> u64 {
+    items.count() as u64
+}
+
+fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}
+
+/// The tasks of each slot, the newest first.
+type Slots<'a> = BTreeMap<&'a SlotId, Vec<&'a Task>>;
+
+fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
+    let mut slots = Slots::new();
+    for task in tasks.iter().filter(|t| t.desired != DesiredState::Remove) {
+        if let Some(slot) = task.slot() {
+            slots.entry(slot).or_default().push(task);
+        }
+    }
+    for tasks in slots.values_mut() {
+        tasks.sort_by_key(|task| Reverse(task.meta.created_at));
+    }
+    slots
+}
+
+/// The latest error of slots whose task should run and does not: what that task waits for, or why
+/// the one before it ended.
+pub fn latest_error<'a>(tasks: &[&'a Task]) -> Option<&'a str> {
+    error_of(&by_slot(tasks))
+}
+
+fn error_of<'a>(slots: &Slots<'a>) -> Option<&'a str> {
+    let as_wanted = |task: &&Task| {
+        let state = task.status.state;
+        matches!(
+            state,
+            TaskState::Running | TaskState::Complete | TaskState::Shutdown
+        )
+    };
+    let troubled = (slots.values()).filter(|tasks| !tasks.first().is_some_and(as_wanted));
+    let last_two = troubled.flat_map(|tasks| tasks.iter().copied().take(2));
+    let failed = last_two.filter(|task| !task.status.error.is_empty());
+    let latest = failed.max_by_key(|task| task.status.since);
+    latest.map(|task| task.status.error.as_str())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! The entries of all data planes that follow from the nodes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::network::{DesiredNetwork, EncryptingHost};
+use crate::objects::Node;
+use crate::objects::node::NodeState;
+use crate::store::State;
+
+/// Replaces everything in `out` that is about hosts.
+pub(super) fn set(out: &mut DesiredNetwork, state: &State) {
+    let (down, others): (Vec<_>, Vec<_>) = state.nodes().partition(|n| is_down(n));
+    // A host that joined again is two nodes with one address. The newer one counts, so it comes
+    // last.
+    let mut keys: Vec<_> = state.nodes().filter(|n| n.encryption.is_some()).collect();
+    keys.sort_by_key(|node| node.meta.created_at);
+    let keys = keys
+        .into_iter()
+        .filter_map(|node| Some((node.underlay()?, encrypting(node)?)));
+    out.encrypting = keys.collect();
+    let addresses = |nodes: Vec<&Arc<Node>>| -> BTreeSet<IpAddr> {
+        nodes.into_iter().filter_map(|n| n.underlay()).collect()
+    };
+    let (down, others) = (addresses(down), addresses(others));
+    out.peers = &down | &others;
+    // The address of such a host is down only if both nodes are.
+    out.down = &down - &others;
+    out.packet_bytes = state.nodes().filter_map(|node| node.packet_bytes()).min();
+}
+
+pub(super) fn is_down(node: &Node) -> bool {
+    node.status.state == NodeState::Down
+}
+
+fn encrypting(node: &Node) -> Option<EncryptingHost> {
+    node.encryption.as_ref().map(|known| EncryptingHost {
+        number: known.number,
+        keys: known.report.keys,
+        has_fault: known.report.fault.is_some(),
+    })
+}
+
+/// Whether the common part is the same with either of two states of a node, apart from its keys.
+pub(super) fn is_alike_for_tasks(a: &Node, b: &Node) -> bool {
+    a.underlay() == b.underlay()
+        && a.may_serve() == b.may_serve()
+        && is_down(a) == is_down(b)
+        && a.packet_bytes() == b.packet_bytes()
+}
+
+/// Whether two states of a node have the same keys.
+pub(super) fn has_same_keys(a: &Node, b: &Node) -> bool {
+    encrypting(a) == encrypting(b)
+}

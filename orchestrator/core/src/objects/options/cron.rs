@@ -1,0 +1,186 @@
+//! Options of scheduled jobs: orchd's own labels, and those of the add-on swarm-cronjob.
+
+use std::time::Duration;
+
+use super::{Labels, OptionError};
+use crate::objects::ServiceSpec;
+use crate::objects::service::ServiceMode;
+use crate::objects::task::RestartCondition;
+use crate::objects::timetable::{Timetable, Zone};
+use crate::time::{self, Timestamp};
+
+/// The schedule. The other labels begin with it.
+pub const CRON: &str = "orch.cron";
+const ZONE: &str = "orch.cron.zone";
+const OVERLAP: &str = "orch.cron.overlap";
+const WINDOW: &str = "orch.cron.window";
+pub(super) const LABELS: [&str; 4] = [CRON, ZONE, OVERLAP, WINDOW];
+
+const ADD_ON_ENABLE: &str = "swarm.cronjob.enable";
+const ADD_ON_SCHEDULE: &str = "swarm.cronjob.schedule";
+const ADD_ON_SKIP: &str = "swarm.cronjob.skip-running";
+const ADD_ON_REPLICAS: &str = "swarm.cronjob.replicas";
+/// The last part of the name of the add-on's image.
+const ADD_ON_IMAGE: &str = "swarm-cronjob";
+
+/// By default a run may begin this much later than its time, which covers any change of the leader.
+const DEFAULT_WINDOW: Duration = Duration::from_secs(60);
+const WINDOWS: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(10)..=Duration::from_secs(31 * 86_400);
+
+/// What happens to a run that is due while the one before still works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Overlap {
+    /// It is left out.
+    Skip,
+    /// The one before is stopped.
+    Replace,
+}
+
+/// When and how a job runs.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    /// The times.
+    pub timetable: Timetable,
+    /// Their zone; `None` for that of the swarm.
+    pub zone: Option<Zone>,
+    /// See [`Overlap`].
+    pub overlap: Overlap,
+    /// How much later than its time a run may still begin.
+    pub window: Duration,
+    /// The mode of a run. The add-on's services are no jobs, but run like ones.
+    pub mode: ServiceMode,
+    /// Whether the add-on's labels ask for it.
+    pub is_of_add_on: bool,
+}
+
+impl Schedule {
+    /// The schedule in a service's labels, if it has one.
+    pub fn of(spec: &ServiceSpec) -> Result<Option<Self>, OptionError> {
+        let labels = &spec.labels;
+        let is_of_add_on = !labels.contains_key(CRON);
+        let (label, overlap, mode) = if !is_of_add_on {
+            (CRON, Overlap::Skip, spec.mode.clone())
+        } else if asks_for_runs(spec) {
+            let skips = read(labels, ADD_ON_SKIP, go_bool)?.unwrap_or_default();
+            let overlap = if skips {
+                Overlap::Skip
+            } else {
+                Overlap::Replace
+            };
+            (ADD_ON_SCHEDULE, overlap, add_on_mode(spec)?)
+        } else {
+            return Ok(None);
+        };
+        let text = labels.get(label).map_or("", String::as_str);
+        let timetable = Timetable::parse(text).map_err(|e| OptionError::value(label, text, e))?;
+        Ok(Some(Self {
+            timetable,
+            zone: read(labels, ZONE, Zone::parse)?,
+            overlap: read(labels, OVERLAP, parse_overlap)?.unwrap_or(overlap),
+            window: read(labels, WINDOW, parse_window)?.unwrap_or(DEFAULT_WINDOW),
+            mode,
+            is_of_add_on,
+        }))
+    }
+
+    /// The first time after `moment`. `default` is the zone of the swarm.
+    pub fn after(&self, moment: Timestamp, default: &Zone) -> Option<Timestamp> {
+        self.timetable
+            .after(moment, self.zone.as_ref().unwrap_or(default))
+    }
+}
+
+/// Whether labels have one of orchd's own options for schedules.
+pub fn has_options(labels: &Labels) -> bool {
+    LABELS.iter().any(|label| labels.contains_key(*label))
+}
+
+/// Whether the labels of two specs give the same times.
+pub fn has_same_times(one: &Labels, other: &Labels) -> bool {
+    [CRON, ZONE, ADD_ON_SCHEDULE]
+        .iter()
+        .all(|label| one.get(*label) == other.get(*label))
+}
+
+/// Whether labels ask the add-on to run their service.
+pub fn is_for_add_on(labels: &Labels) -> bool {
+    labels
+        .get(ADD_ON_ENABLE)
+        .is_some_and(|value| go_bool(value) == Ok(true))
+}
+
+/// Whether the add-on's labels make a job of a service. They do not if its tasks run all the time:
+/// the add-on only restarts those.
+pub fn asks_for_runs(spec: &ServiceSpec) -> bool {
+    let restart = spec.task.restart.as_ref().map(|policy| policy.condition);
+    let restarts_always = restart.is_none_or(|condition| condition == RestartCondition::Any);
+    let is_lasting = !spec.mode.is_job() && spec.replicas() != Some(0) && restarts_always;
+    is_for_add_on(&spec.labels) && !is_lasting
+}
+
+/// Whether a service runs the add-on itself.
+pub fn is_add_on(spec: &ServiceSpec) -> bool {
+    let image = spec
+        .task
+        .container
+        .image
+        .split('@')
+        .next()
+        .unwrap_or_default();
+    let name = image
+        .rsplit('/')
+        .next()
+        .and_then(|last| last.split(':').next());
+    name == Some(ADD_ON_IMAGE) && spec.replicas() != Some(0)
+}
+
+fn add_on_mode(spec: &ServiceSpec) -> Result<ServiceMode, OptionError> {
+    let count = |text: &str| {
+        let count = text
+            .parse()
+            .ok()
+            .filter(|count| (1..=10_000).contains(count));
+        count.ok_or("a number from 1 to 10000")
+    };
+    let tasks = read(&spec.labels, ADD_ON_REPLICAS, count)?.unwrap_or(1);
+    Ok(match &spec.mode {
+        ServiceMode::Replicated { .. } => ServiceMode::ReplicatedJob {
+            max_concurrent: tasks,
+            total_completions: tasks,
+        },
+        ServiceMode::Global | ServiceMode::GlobalJob => ServiceMode::GlobalJob,
+        job @ ServiceMode::ReplicatedJob { .. } => job.clone(),
+    })
+}
+
+fn read<T>(
+    labels: &Labels,
+    label: &str,
+    parse: impl Fn(&str) -> Result<T, &'static str>,
+) -> Result<Option<T>, OptionError> {
+    let parsed = |value: &String| parse(value).map_err(|e| OptionError::value(label, value, e));
+    labels.get(label).map(parsed).transpose()
+}
+
+/// The words of Go's `strconv.ParseBool`, which the add-on uses.
+fn go_bool(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        _ => Err("\"true\" or \"false\""),
+    }
+}
+
+fn parse_overlap(text: &str) -> Result<Overlap, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "skip" => Ok(Overlap::Skip),
+        "replace" => Ok(Overlap::Replace),
+        _ => Err("\"skip\" or \"replace\""),
+    }
+}
+
+fn parse_window(text: &str) -> Result<Duration, &'static str> {
+    let window = time::parse_span(text).filter(|span| WINDOWS.contains(span));
+    window.ok_or("a time from 10s to 744h, such as 10m")
+}

@@ -1,0 +1,286 @@
+//! Rebalancing: moves running tasks to the hosts that the scheduler would choose today.
+//!
+//! The whole cluster has one move at a time, so each is decided on settled numbers. A move starts
+//! the new task first. Every move makes the spread strictly better ([`schedule::better_place`]), so
+//! rebalancing ends, and nothing moves back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::cron::LEVEL;
+use super::predicates::{is_drained, is_open, is_settled, is_up_to_date, node_of};
+use super::slots::Slots;
+use super::tasks::{new_task, stop};
+use crate::alarm::{Alarm, Clockwork};
+use crate::allocate;
+use crate::ids::{NodeId, ServiceId};
+use crate::objects::mount::MountSource;
+use crate::objects::options::cron::asks_for_runs;
+use crate::objects::options::rebalance::is_automatic;
+use crate::objects::service::{PublishMode, UpdateConfig};
+use crate::objects::task::RestartCondition;
+use crate::objects::{Balance, Move, Service, ServiceSpec, Task};
+use crate::schedule::{self, Gain};
+use crate::scope::{Scope, Unit};
+use crate::store::{Object, State, Tx};
+use crate::task_state::DesiredState;
+
+/// Time for which the hosts must have stayed the same before tasks are moved by themselves.
+pub const CALM: Duration = Duration::from_secs(600);
+/// Time in which a new task has to serve, its image included. Other services wait meanwhile.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// Longest time for which a new task is watched before the old one stops. The service's time for
+/// watching updates counts if it is shorter.
+const LONGEST_WATCH: Duration = Duration::from_secs(60);
+
+/// Why the tasks of a service are never moved.
+pub fn why_fixed(spec: &ServiceSpec) -> Option<&'static str> {
+    let mut mounts = spec.task.container.mounts.iter();
+    let has_data = mounts.any(|mount| match mount.source {
+        MountSource::Volume { .. } => true,
+        MountSource::Bind { .. } => !mount.read_only,
+        MountSource::Tmpfs { .. } => false,
+    });
+    let restart = spec.task.restart.as_ref().map(|policy| policy.condition);
+    let mut ports = spec.endpoint.ports.iter();
+    Some(if spec.mode.is_job() || asks_for_runs(spec) {
+        "it is a job"
+    } else if spec.replicas().is_none() {
+        "it runs on every host"
+    } else if has_data {
+        "its tasks have volumes, which stay on their hosts"
+    } else if restart == Some(RestartCondition::None) {
+        "its tasks are not to be started again"
+    } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {
+        "its clients connect to the hosts of its tasks"
+    } else {
+        return None;
+    })
+}
+
+/// Continues the move of a service.
+pub(super) fn follow(
+    tx: &mut Tx<'_>,
+    service: Arc<Service>,
+    slots: &mut Slots,
+    (clockwork, alarm): (Clockwork, &mut Alarm),
+) -> Arc<Service> {
+    let Some(moving) = service.balance.as_ref().and_then(|of| of.moving.as_ref()) else {
+        return service;
+    };
+    let monitor = service
+        .spec
+        .update
+        .as_ref()
+        .and_then(|config| config.monitor);
+    let watch = match clockwork {
+        Clockwork::Runs => monitor
+            .unwrap_or(UpdateConfig::DEFAULT_MONITOR)
+            .min(LONGEST_WATCH),
+        // In a plan no task fails.
+        Clockwork::Stands => Duration::ZERO,
+    };
+    match progress(tx, (moving, watch), slots, alarm) {
+        Ok(false) => service,
+        Ok(true) => change(tx, service, |balance| balance.moving = None),
+        Err(why) => change(tx, service, |balance| end(balance, Some(why))),
+    }
+}
+
+/// Stores another progress of a service.
+fn change(
+    tx: &mut Tx<'_>,
+    mut service: Arc<Service>,
+    change: impl FnOnce(&mut Balance),
+) -> Arc<Service> {
+    let known = service.balance.as_deref().cloned().unwrap_or_default();
+    let mut balance = known.clone();
+    change(&mut balance);
+    if balance != known {
+        Arc::make_mut(&mut service).balance = Some(Box::new(balance));
+        tx.put(Object::Service(Arc::clone(&service)));
+    }
+    service
+}
+
+fn end(balance: &mut Balance, failure: Option<String>) {
+    (balance.is_asked, balance.moving, balance.failure) = (false, None, failure);
+    balance.is_by_label = false;
+}
+
+/// Stops the old task once the new one has served for the time `watch`. Returns whether the move is
+/// over, which includes the old task's last connections, or why it has failed.
+fn progress(
+    tx: &mut Tx<'_>,
+    (moving, watch): (&Move, Duration),
+    slots: &mut Slots,
+    alarm: &mut Alarm,
+) -> Result<bool, String> {
+    let (old, new) = (tx.task(&moving.old).cloned(), tx.task(&moving.new).cloned());
+    let is_late = moving.until.since(tx.now()).is_zero() || moving.until.since(tx.now()) > PATIENCE;
+    let Some(old) = old.filter(|old| !old.status.state.is_terminal()) else {
+        return Ok(true);
+    };
+    let mut is_leaving = !old.is_wanted() || is_drained(tx, &old);
+    if old.is_wanted() {
+        // Its slot was scaled away if it has no record.
+        let Some(new) = new else {
+            return Ok(true);
+        };
+        let slot = old.slot().and_then(|id| slots.0.get_mut(id));
+        let proved = new.running_since.unwrap_or_default() + watch;
+        if is_settled(tx, &new) && proved > tx.now() && !is_late {
+            alarm.set(proved);
+        } else if let Some(slot) = slot.filter(|_| is_settled(tx, &new)) {
+            slot.stop(tx, DesiredState::Shutdown, |task| task.id == old.id);
+            is_leaving = true;
+        } else if is_late || !new.is_wanted() || is_drained(tx, &new) {
+            return Err(failure(tx, &new));
+        }
+    }
+    // A host that does not answer would not report the end of the old task.
+    let is_silent = !node_of(tx, &old).is_some_and(|node| node.may_serve());
+    let is_over = is_late || (is_leaving && is_silent);
+    if !is_over {
+        alarm.set(moving.until);
+    }
+    Ok(is_over)
+}
+
+fn failure(state: &State, new: &Task) -> String {
+    let host = node_of(state, new).map_or("another host", |node| node.name());
+    match new.status.error.as_str() {
+        "" => format!("the new task on {host} did not come up"),
+        error => format!("the new task on {host} did not come up: {error}"),
+    }
+}
+
+/// Asks for a rebalancing when the hosts that take tasks have changed and then stayed the same.
+pub(super) fn watch_hosts(
+    tx: &mut Tx<'_>,
+    id: &ServiceId,
+    (clockwork, alarm): (Clockwork, &mut Alarm),
+) {
+    let Some(service) = tx.service(id).cloned() else {
+        return;
+    };
+    if is_automatic(&service.spec.labels) != Ok(true) || tx.level() < LEVEL {
+        change(tx, service, |of| (of.hosts, of.due) = (0, None));
+    } else if clockwork == Clockwork::Runs {
+        let (hosts, now, is_updating) = (open_hosts(tx), tx.now(), service.is_updating());
+        change(tx, service, |balance| {
+            // A time beyond that is from a clock that was wrong.
+            if hosts != balance.hosts || balance.due.is_some_and(|due| due.since(now) > CALM) {
+                (balance.hosts, balance.due) = (hosts, Some(now + CALM));
+            }
+            match balance.due {
+                Some(due) if due > now => alarm.set(due),
+                Some(_) if !is_updating => {
+                    balance.is_by_label |= !balance.is_asked;
+                    (balance.is_asked, balance.failure, balance.due) = (true, None, None);
+                }
+                Some(_) | None => {}
+            }
+        });
+    }
+}
+
+/// A number that stands for the hosts that take tasks. FNV-1a, because the number is stored: the
+/// standard hasher may change with the compiler.
+fn open_hosts(state: &State) -> u64 {
+    let open = state.nodes().filter(|node| is_open(node));
+    let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    open.flat_map(|node| node.id.as_str().bytes())
+        .fold(0xcbf2_9ce4_8422_2325, mix)
+}
+
+/// A move that would make the spread better.
+struct Candidate {
+    gain: Gain,
+    service: Arc<Service>,
+    old: Task,
+    to: NodeId,
+}
+
+/// Begins the next move, unless one is under way. If no service has a move, all are done: until
+/// then, a move of one service may give another one a better place.
+pub(super) fn take_turns(tx: &mut Tx<'_>) {
+    let is_idle = |service: &Arc<Service>| service.balance.iter().all(|of| of.moving.is_none());
+    while tx.rebalancing().take(1).any(is_idle) {
+        let Some(next) = next_move(tx) else {
+            for service in tx.rebalancing().cloned().collect::<Vec<_>>() {
+                change(tx, service, |balance| end(balance, None));
+            }
+            return;
+        };
+        let id = next.service.id.clone();
+        let begun = begin_move(tx, next);
+        let Some(service) = tx.service(&id).cloned() else {
+            return;
+        };
+        change(tx, service, |balance| match begun {
+            Ok(moving) => balance.moving = Some(moving),
+            Err(why) => end(balance, Some(why)),
+        });
+    }
+}
+
+/// All services are spread before the hosts are evened out. In the other order, tasks would fill an
+/// empty host, and have to leave it again when other services take their share of it.
+fn next_move(tx: &Tx<'_>) -> Option<Candidate> {
+    let mut first = None;
+    for found in tx.rebalancing().filter_map(|of| candidate(tx, of)) {
+        match found.gain {
+            Gain::Service => return Some(found),
+            Gain::Cluster => first = first.or(Some(found)),
+        }
+    }
+    first
+}
+
+fn candidate(tx: &Tx<'_>, service: &Arc<Service>) -> Option<Candidate> {
+    // The hosts have changed again, so the label waits for calm once more.
+    let awaits_calm = (service.balance.iter()).any(|of| of.is_by_label && of.due.is_some());
+    if awaits_calm || service.is_updating() || why_fixed(&service.spec).is_some() {
+        return None;
+    }
+    let slots = Slots::by_service(tx.tasks_of(Some(&service.id))).remove(&service.id)?;
+    let movable = slots.0.values().filter_map(|slot| {
+        let mut wanted = slot.wanted();
+        let only = wanted.next().filter(|_| wanted.next().is_none());
+        only.filter(|task| is_settled(tx, task) && is_up_to_date(service, task))
+    });
+    let (gain, old, to) = schedule::better_place(tx, service, movable.map(AsRef::as_ref))?;
+    Some(Candidate {
+        gain,
+        service: Arc::clone(service),
+        old: old.clone(),
+        to,
+    })
+}
+
+/// Makes the new task, and gives it its addresses and its node at once. It must not wait for them:
+/// it would hold up all other moves, and could run on no other node if the old task ended.
+fn begin_move(tx: &mut Tx<'_>, next: Candidate) -> Result<Move, String> {
+    let slot = next.old.slot().ok_or("its task has no slot")?;
+    let new = Task {
+        node: Some(next.to),
+        ..new_task(tx, &next.service, slot, None)
+    };
+    let id = new.id.clone();
+    tx.put(new);
+    let scope = Scope::Only(BTreeSet::from([Unit::Service(next.service.id.clone())]));
+    allocate::run(tx, &scope);
+    schedule::run(tx, &scope);
+    if let Some(waiting) = tx.task(&id).filter(|new| !new.occupies_node()).cloned() {
+        stop(tx, Task::clone(&waiting), DesiredState::Remove);
+        return Err(failure(tx, &waiting));
+    }
+    Ok(Move {
+        old: next.old.id,
+        new: id,
+        until: tx.now() + PATIENCE,
+    })
+}

@@ -1,0 +1,148 @@
+//! Every kind of traffic arrives, and none of it can be read between the hosts.
+
+use std::net::UdpSocket;
+
+use nix::sys::socket::{setsockopt, sockopt};
+use orch_core::objects::encryption::Encryption;
+use orch_dataplane::Reached;
+
+use super::{Pair, expect_sessions, tell_secret};
+use crate::capture::{Capture, SECRET};
+use crate::cluster::{PORT, PUBLISHED, VIP};
+use crate::lab::{Lab, overlay, overlay_v6, underlay, underlay_v6};
+use crate::sizes::{mtu_of, try_sizes};
+use crate::sockets::{PATIENCE, connect, greeting};
+
+#[test]
+fn tasks_hosts_and_outside_clients_reach_a_task_and_nothing_is_readable_between_hosts() {
+    let lab = Lab::new(2);
+    let mut pair = Pair::encrypted(&lab);
+    let capture = Capture::start(&lab);
+    let inside = [
+        pair.task.address,
+        pair.task.address_v6,
+        overlay(VIP),
+        overlay_v6(VIP),
+    ];
+    for client in [&pair.asker.namespace, &pair.one.namespace] {
+        for address in inside {
+            let stream = connect(client, address, PORT).unwrap();
+            assert!(greeting(&stream).starts_with("task "));
+            tell_secret(&stream);
+        }
+        assert!(
+            client
+                .ping(&format!("-c1 -W5 {}", pair.task.address))
+                .answered
+        );
+    }
+    for direct_return in [false, true] {
+        pair.cluster
+            .each_pool(|pool| pool.direct_return = direct_return)
+            .apply();
+        for (address, client) in [
+            (underlay(1), underlay(100)),
+            (underlay_v6(1), underlay_v6(100)),
+        ] {
+            let stream = connect(&lab.client, address, PUBLISHED).unwrap();
+            assert_eq!(greeting(&stream), format!("task {client}"));
+            tell_secret(&stream);
+        }
+    }
+    assert_eq!(capture.expect_encrypted().fragments, 0);
+}
+
+#[test]
+fn encrypted_tunnel_works_between_hosts_with_ipv6_only() {
+    let lab = Lab::over_ipv6(2);
+    let pair = Pair::encrypted(&lab);
+    assert_eq!(mtu_of(&pair.asker), "1370");
+    let capture = Capture::start(&lab);
+    tell_secret(&pair.connect());
+    capture.expect_encrypted();
+    let prober = pair
+        .one
+        .run(|_, plane| plane.as_ref().unwrap().encrypted_prober(None));
+    let reached = pair.one.namespace.run(|| prober.unwrap().run(7).unwrap());
+    assert_eq!(reached[&pair.two.address], Reached::Whole(1370));
+}
+
+#[test]
+fn encrypted_packets_of_every_size_arrive_or_their_sender_gets_an_mtu_error() {
+    try_sizes(1500, true, Encryption::Encrypted);
+    try_sizes(9000, false, Encryption::Encrypted);
+}
+
+#[test]
+fn datagrams_that_the_kernel_has_merged_arrive_one_by_one() {
+    let lab = Lab::new(2);
+    let pair = Pair::encrypted(&lab);
+    let capture = Capture::start(&lab);
+    let bind = |port| move || UdpSocket::bind(("::", port)).unwrap();
+    let (client, server) = (
+        pair.asker.namespace.run(bind(0)),
+        pair.task.namespace.run(bind(PORT)),
+    );
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    setsockopt(&client, sockopt::UdpGsoSegment, &1000).unwrap();
+    for address in [pair.task.address, pair.task.address_v6] {
+        client
+            .send_to(SECRET.repeat(2000).as_bytes(), (address, PORT))
+            .unwrap();
+        for _ in 0..20 {
+            let mut datagram = [0; 2000];
+            let length = server.recv(&mut datagram).unwrap();
+            assert_eq!(&datagram[..length], SECRET.repeat(100).as_bytes());
+        }
+    }
+    capture.expect_encrypted();
+}
+
+#[test]
+fn tunnel_of_two_tasks_works_inside_an_encrypted_network() {
+    let lab = Lab::new(2);
+    let pair = Pair::encrypted(&lab);
+    let capture = Capture::start(&lab);
+    let (asker, task) = (&pair.asker, &pair.task);
+    for (id, ends) in [
+        (1, [asker.address, task.address]),
+        (2, [asker.address_v6, task.address_v6]),
+    ] {
+        for (end, remote, last) in [(asker, ends[1], 1), (task, ends[0], 2)] {
+            let settings = format!("id {id} remote {remote} dstport {} dev eth0", 8470 + id);
+            end.namespace
+                .ip(&format!("link add own{id} up type vxlan {settings}"));
+            end.namespace
+                .ip(&format!("addr add 172.30.{id}.{last}/24 dev own{id}"));
+        }
+        let address = format!("172.30.{id}.2").parse().unwrap();
+        let stream = connect(&asker.namespace, address, PORT).unwrap();
+        assert!(greeting(&stream).starts_with("task "));
+        tell_secret(&stream);
+    }
+    capture.expect_encrypted();
+}
+
+#[test]
+fn network_in_use_is_switched_in_both_directions_without_losing_a_connection() {
+    let lab = Lab::new(2);
+    let mut pair = Pair::plain(&lab);
+    let other = pair.one.container_on(crate::lab::TWIN_VNI, 4);
+    let outside = connect(&lab.client, underlay(1), PUBLISHED).unwrap();
+    greeting(&outside);
+    let streams = [pair.connect(), outside];
+    pair.cluster.encryption(Encryption::Prepared).keys().apply();
+    expect_sessions(&lab);
+    for (encryption, mtu) in [(Encryption::Encrypted, "1390"), (Encryption::Plain, "1450")] {
+        pair.cluster.encryption(encryption).apply();
+        assert_eq!([mtu_of(&pair.asker), mtu_of(&other)], [mtu, "1450"]);
+        let capture = Capture::start(&lab);
+        streams.iter().for_each(tell_secret);
+        assert_eq!(capture.end().readable > 0, encryption.is_plain());
+    }
+    let devices = pair.one.namespace.ip("-br link");
+    assert!(
+        !devices.contains("orch-wg") && !devices.contains("orch-split"),
+        "{devices}"
+    );
+}

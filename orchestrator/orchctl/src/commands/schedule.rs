@@ -1,0 +1,46 @@
+//! `service run`, and what other commands say about scheduled jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use jiff::tz::TimeZone;
+
+use super::service::wait;
+use crate::args::ServiceRun;
+use crate::client::{Client, segment};
+use crate::model::{Run, Service, Task};
+use crate::progress::{self, Wish};
+use crate::spec::schedule::is_asked;
+use crate::{output, view};
+
+/// `service run`
+pub async fn run(client: &Client, args: &ServiceRun) -> Result<()> {
+    let path = format!("/services/{}/run", segment(&args.service));
+    let run: Run = client.post_orch(&path).json().await?;
+    output::line(&args.service)?;
+    let wish = Wish::Run(run.job_iteration.index);
+    wait(client, &run.id, wish, &args.wait).await
+}
+
+/// Says when a service runs next, if orchd runs it on a schedule. The change before has succeeded,
+/// so a failure to ask is no error.
+pub async fn announce(client: &Client, id: &str, name: &str) {
+    if let Ok(Some(at)) = progress::next_run(client, id).await {
+        let at = view::local_time(&at, &TimeZone::system());
+        output::diagnostic(&format!("{name} runs next at {at}"));
+    }
+}
+
+/// The ids of the scheduled jobs, if some of these tasks may belong to one.
+pub async fn scheduled(client: &Client, tasks: &[Task]) -> Result<BTreeSet<String>> {
+    let of_jobs = tasks.iter().filter(|task| task.job_iteration.is_some());
+    let ids: BTreeMap<&str, bool> = of_jobs.map(|task| (&*task.service_id, true)).collect();
+    if ids.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let filters = serde_json::json!({ "id": ids }).to_string();
+    let call = client.get("/services").query("filters", &filters);
+    let mut services: Vec<Service> = call.json().await?;
+    services.retain(|service| is_asked(&service.spec.labels));
+    Ok(services.into_iter().map(|service| service.id).collect())
+}

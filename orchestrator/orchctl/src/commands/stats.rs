@@ -1,0 +1,63 @@
+//! `stats`: the resources that tasks use, once or until their containers are gone.
+
+use std::{cell::RefCell, time::Duration};
+
+use anyhow::{Context as _, Result};
+use futures_util::future::try_join_all;
+
+use super::task::{self, flag};
+use crate::{
+    args::Stats,
+    client::{Client, decode, json_lines},
+    format::Row,
+    output, view,
+};
+
+/// The engines send a sample each second.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Moves the cursor to the top of the screen, and clears everything below it.
+const CLEAR: &str = "\x1b[H\x1b[J";
+
+pub async fn run(client: &Client, args: &Stats) -> Result<()> {
+    let mut paths = Vec::new();
+    for task in &args.tasks {
+        paths.push(task::locate(client, task).await?);
+    }
+    // The last sample of each task.
+    let rows: RefCell<Vec<Option<Row>>> = RefCell::new(vec![None; paths.len()]);
+    let read = async |(place, (task, path)): (usize, (&String, &String))| {
+        let call = client.get(&format!("{path}/stats"));
+        let samples = call.query("stream", flag(!args.no_stream)).stream().await?;
+        let read = json_lines(samples, |line| {
+            let row = view::stats_row(task, &decode(line)?, !args.no_trunc);
+            rows.borrow_mut()[place] = Some(row);
+            anyhow::Ok(())
+        });
+        read.await
+            .with_context(|| format!("cannot read the statistics of {task}"))?;
+        if !args.no_stream {
+            rows.borrow_mut()[place] = None;
+        }
+        anyhow::Ok(())
+    };
+    let reading = try_join_all(args.tasks.iter().zip(&paths).enumerate().map(read));
+    let table = || {
+        let rows: Vec<Row> = rows.borrow().iter().flatten().cloned().collect();
+        view::STATS.render(&rows, args.format.as_deref(), false)
+    };
+    if args.no_stream {
+        reading.await?;
+        return Ok(output::print(&table()?)?);
+    }
+    let clear = if output::is_live() { CLEAR } else { "" };
+    let showing = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            output::print(&format!("{clear}{}", table()?))?;
+        }
+    };
+    tokio::select! {
+        read = reading => read.map(drop),
+        failed = showing => failed,
+    }
+}

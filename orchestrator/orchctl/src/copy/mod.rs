@@ -1,0 +1,19 @@
+//! The files of `cp`: where a copy goes, and tar archives as streams. Nothing here knows HTTP.
+
+mod pack;
+mod place;
+mod unpack;
+
+pub use pack::pack;
+pub use place::{Existing, Location, Place, Side};
+pub use unpack::{pass_on, unpack};
+
+use std::path::Path;
+
+/// Says that a device, a named pipe or a socket is not copied.
+fn left_out(path: &Path) {
+    let path = path.display();
+    crate::output::diagnostic(&format!(
+        "Warning: {path} is left out: it is no file, folder or link"
+    ));
+}

@@ -1,0 +1,44 @@
+//! Schedules of jobs, which are labels: Docker's API has no fields for them.
+//! docs/guide/scheduled-jobs.md lists them; the daemon judges their values.
+
+use orch_api_types::Labels;
+
+use crate::args::ScheduleFlags;
+
+const CRON: &str = "orch.cron";
+const ZONE: &str = "orch.cron.zone";
+const OVERLAP: &str = "orch.cron.overlap";
+const WINDOW: &str = "orch.cron.window";
+/// The label with which a service asks the add-on swarm-cronjob to run it.
+pub const ADD_ON_ENABLE: &str = "swarm.cronjob.enable";
+
+/// Writes what was typed. The options of a schedule are removed with it.
+pub(super) fn put(labels: &mut Labels, flags: &ScheduleFlags) {
+    if flags.schedule.as_deref() == Some("") {
+        labels.retain(|label, _| ![ZONE, OVERLAP, WINDOW].contains(&label.as_str()));
+    }
+    put_one(labels, CRON, flags.schedule.as_deref());
+    put_one(labels, ZONE, flags.schedule_zone.as_deref());
+    put_one(labels, OVERLAP, flags.schedule_overlap.as_deref());
+    put_one(labels, WINDOW, flags.schedule_window.as_deref());
+}
+
+/// Sets a label if a value was typed. An empty one removes it.
+pub(super) fn put_one(labels: &mut Labels, label: &str, typed: Option<&str>) {
+    match typed {
+        Some("") => drop(labels.remove(label)),
+        Some(value) => drop(labels.insert(label.to_owned(), value.to_owned())),
+        None => {}
+    }
+}
+
+/// Whether labels ask for a schedule, in orchd's way or in that of swarm-cronjob.
+pub fn is_asked(labels: &Labels) -> bool {
+    labels.contains_key(CRON) || is_for_add_on(labels)
+}
+
+/// Whether labels ask swarm-cronjob to run their service.
+pub fn is_for_add_on(labels: &Labels) -> bool {
+    let is_true = |value: &String| ["1", "t", "true"].contains(&value.to_lowercase().as_str());
+    labels.get(ADD_ON_ENABLE).is_some_and(is_true)
+}

@@ -1,0 +1,231 @@
+# Alert rules for Prometheus. Each cluster is one job, whose name begins with "orchd".
+#
+# Only the leader has the series about the cluster. When another manager leads, they have another
+# "instance", and are missing for a moment. So the rules leave that label out, and keep each series
+# for two minutes with last_over_time: an alert neither ends nor begins to wait again. While there
+# are values of two leaders, the better one counts. Scrape at least once a minute.
+
+groups:
+  - name: orchd-services
+    rules:
+      # Only jobs have the series orchd_job_failed. They have their own rules below.
+      - alert: OrchdServiceDown
+        expr: |
+          min by (job, service) (last_over_time(orchd_service_tasks_wanted[2m])) > 0
+          and max by (job, service) (last_over_time(orchd_service_tasks{state="running"}[2m])) == 0
+          unless on (job, service) last_over_time(orchd_job_failed[2m])
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No task of service {{ $labels.service }} runs.
+          description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
+
+      - alert: OrchdTasksMissing
+        expr: |
+          min by (job, service) (last_over_time(orchd_service_tasks_wanted[2m]))
+          - max by (job, service) (last_over_time(orchd_service_tasks{state="running"}[2m])) > 0
+          unless on (job, service) last_over_time(orchd_job_failed[2m])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Service {{ $labels.service }} lacks {{ $value }} of its tasks.
+          description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
+
+      # Failures within the same 30 seconds count once, so one bad moment of many tasks is no loop.
+      - alert: OrchdCrashLoop
+        expr: |
+          changes(max by (job, service) (orchd_service_last_failure_timestamp_seconds)[15m:30s]) >= 5
+        labels: {severity: warning}
+        annotations:
+          summary: Tasks of service {{ $labels.service }} fail again and again.
+          description: >-
+            Run `orchctl why {{ $labels.service }}` on a manager to see the last error, and
+            `orchctl service logs {{ $labels.service }}` to see what the tasks wrote.
+
+      - alert: OrchdUpdateStuck
+        expr: min by (job, service) (last_over_time(orchd_service_update_unfinished[2m])) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The update of service {{ $labels.service }} is paused or does not end.
+          description: >-
+            Run `orchctl service ps {{ $labels.service }}` on a manager to see the new tasks.
+            `orchctl service rollback {{ $labels.service }}` goes back.
+
+      - alert: OrchdJobFailed
+        expr: min by (job, service) (last_over_time(orchd_job_failed[2m])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A task of job {{ $labels.service }} has failed and is not started again.
+          description: >-
+            Run `orchctl service logs {{ $labels.service }}` on a manager to see what it wrote.
+            Then run the job again, or remove it.
+
+      - alert: OrchdJobWaiting
+        expr: |
+          min by (job, service) (last_over_time(orchd_service_tasks{state="waiting"}[2m])) > 0
+          and on (job, service) last_over_time(orchd_job_failed[2m])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Tasks of job {{ $labels.service }} wait.
+          description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
+
+  - name: orchd-cluster
+    rules:
+      - alert: OrchdNoLeader
+        expr: max by (job) (orchd_manager_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has no leader, so failed tasks are not replaced.
+          description: >-
+            Run `orchctl info` on each manager. More than half of the managers must run, be
+            unlocked, and reach each other.
+
+      # A majority is floor(voters / 2) + 1. A cluster with one manager is taken to be intended.
+      - alert: OrchdTooFewManagers
+        expr: |
+          max by (job) (
+            last_over_time(orchd_raft_voters_ready[2m])
+            - (floor(last_over_time(orchd_raft_voters[2m]) / 2) + 1)
+          ) < 1
+          and min by (job) (last_over_time(orchd_raft_voters[2m])) > 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster loses its leader if one more manager fails.
+          description: >-
+            Run `orchctl node ls` on a manager. Start the missing managers, or replace them with
+            `orchctl node demote` and `orchctl node promote`. Have three or five.
+
+      - alert: OrchdNodeNotReady
+        expr: max by (job, node, node_id) (last_over_time(orchd_node_ready[2m])) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} is not ready.
+          description: >-
+            Run `orchctl doctor` on that host. If it is gone for good, run
+            `orchctl node rm {{ $labels.node_id }}` on a manager.
+
+      # A full subnet is harmless while another subnet of the network has room.
+      - alert: OrchdAddressesLow
+        expr: |
+          max by (job, network) (
+            sum without (subnet) (last_over_time(orchd_network_addresses_free[2m]))
+            / sum without (subnet) (last_over_time(orchd_network_addresses[2m]))
+          ) < 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Network {{ $labels.network }} has {{ $value | humanizePercentage }} of its addresses left.
+          description: >-
+            New tasks will wait. Run `orchctl network inspect {{ $labels.network }}` on a manager to
+            see its subnets, and move services to a larger network.
+
+  - name: orchd-hosts
+    rules:
+      - alert: OrchdEngineDown
+        expr: orchd_engine_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Docker Engine on {{ $labels.instance }} does not answer.
+          description: Run `systemctl status docker` and `orchctl doctor` on that host.
+
+      - alert: OrchdHostNotActive
+        expr: max without (state) (orchd_membership{state="active"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Host {{ $labels.instance }} does not take part in the cluster.
+          description: >-
+            Run `orchctl info` on that host to see the reason. A locked manager needs
+            `orchctl swarm unlock`.
+
+      # A certificate may live for an hour or for months. It is renewed while 20 % or more are left.
+      - alert: OrchdCertificateNotRenewed
+        expr: |
+          (orchd_certificate_expiry_timestamp_seconds - time())
+          / (orchd_certificate_expiry_timestamp_seconds - orchd_certificate_start_timestamp_seconds)
+          < 0.15
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The node certificate of {{ $labels.instance }} is overdue for renewal.
+          description: >-
+            Run `orchctl doctor` on that host to check its clock and its way to the managers. Check
+            the external authority if there is one.
+
+      - alert: OrchdTableFilling
+        expr: orchd_table_entries / orchd_table_capacity_entries > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Table {{ $labels.table }} on {{ $labels.instance }} is
+            {{ $value | humanizePercentage }} full.
+          description: >-
+            Run `orchctl net ls` on that host. For the table flows, `orchctl net services` shows
+            whose connections fill it, and the option --flow-table-size of orchd makes it larger.
+
+      # One burst is in the range for five minutes, so it does not fire this rule or the next one.
+      - alert: OrchdConnectionsDropped
+        expr: |
+          rate(orchd_dropped_packets_total{
+            reason=~"flow-table-full|no-port-left|ingress-collision"
+          }[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Host {{ $labels.instance }} has no room for new connections ({{ $labels.reason }}).
+          description: >-
+            Run `orchctl net drops` on that host to see what is used up, and `orchctl flows` to see
+            the connections that use it.
+
+      - alert: OrchdEncryptedTrafficDropped
+        expr: rate(orchd_dropped_packets_total{reason=~"no-key|not-encrypted"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Host {{ $labels.instance }} drops packets of encrypted networks ({{ $labels.reason }}).
+          description: >-
+            Run `orchctl info` on a manager to see which host cannot encrypt, and `orchctl doctor`
+            on that host.
+
+  - name: orchd-monitoring
+    rules:
+      - alert: OrchdTargetDown
+        expr: up{job=~"orchd.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus gets no metrics from {{ $labels.instance }}.
+          description: >-
+            Run `orchctl info` on that host. If orchd answers, see the error on Prometheus' page of
+            targets.
+
+      - alert: OrchdClusterMetricsMissing
+        expr: |
+          (count by (job) (up{job=~"orchd.*"}) unless on (job) orchd_raft_voters)
+          or absent(up{job=~"orchd.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus gets no metrics from a leader, so no alert about services can fire.
+          description: >-
+            Run `orchctl node ls` on a manager to find the leader. Every manager needs the option
+            --metrics-addr, and must be a target of Prometheus.
+
+      - alert: OrchdObjectsOmitted
+        expr: max by (job, kind) (last_over_time(orchd_omitted_objects[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} {{ $labels.kind }} have no metrics, because there are too many."
+          description: >-
+            No alert fires for them. Watch them with `orchctl service ls`, `orchctl node ls` or
+            `orchctl net services`.

@@ -1,0 +1,101 @@
+//! A cluster with plain networks begins to encrypt, and one host's firewall is in the way.
+
+use anyhow::{Result, ensure};
+use xtask::lab::place::Place;
+use xtask::lab::{self, Host, Options, probe};
+use xtask::story::stage::{SOON, Stage};
+use xtask::wait;
+
+use super::capture::{Capture, SECRET};
+use super::{device, docker, expect_listed, expect_readable, prints, talkers};
+use crate::harness::in_unwatched_lab;
+
+/// The port of the test's server in the listener's container.
+const PORT: u16 = 7007;
+const CLOSED: &str = "UDP port 2377 of host n3 is closed";
+const OPEN: &str = "iptables -I INPUT -p udp --dport 2377 -j ACCEPT";
+
+/// Without a watch, because hosts rightly drop the plain packets that cross the switching.
+#[test]
+fn network_in_use_is_encrypted_once_all_ports_are_open_and_keeps_its_connections() -> Result<()> {
+    let options = Options {
+        managers: 2,
+        ..Options::swarm(3)
+    };
+    in_unwatched_lab(options, |stage| {
+        let (n1, n3) = (stage.host(1)?, stage.host(3)?);
+        stage.orchctl(n1, "network create --driver overlay net")?;
+        talkers::create(stage, "net")?;
+        let talkers = talkers::are_answered(stage, "net", 3)?;
+        let listener = stage.cluster.only("net-listener")?;
+        let listener = Place::container(n1, &listener.container)?;
+        probe::serve(&listener, SECRET, PORT, &[])?;
+        let connection = probe::hold(&talkers[2].1, &[format!("tcp,net-listener,{PORT}")])?;
+        let capture = Capture::begin()?;
+
+        let close = "-A INPUT -p udp --dport 2377 -j DROP";
+        n3.cmd("iptables")?.words(close).ok()?;
+        update_is_refused(stage, &capture)?;
+        closed_port_is_named_and_opened(stage, n1, n3)?;
+
+        // The manager n2 does not lead.
+        let update = lab::orchctl(stage.host(2)?).words("network update --encrypted net");
+        let shown = update.output()?.shown();
+        ensure!(shown == "net", "the update prints {shown}");
+        // The frames until now were sent before the switching.
+        capture.take()?;
+        expect_listed(stage, "net", true)?;
+        talkers::are_answered(stage, "net", 3)?;
+        stage.holds("a connection survives the update", connection.end())?;
+        capture.expect_encrypted(stage, "as soon as the update has returned")?;
+        new_networks_are_encrypted_by_default(stage, n1)
+    })
+}
+
+fn update_is_refused(stage: &Stage, capture: &Capture) -> Result<()> {
+    let refused = stage.refused(stage.host(1)?, "network update --encrypted net")?;
+    let wanted = ["network net stays in plain text", CLOSED];
+    stage.says("the refusal names the host", &refused, &wanted)?;
+    let removed = wait::until("it", SOON, || {
+        for &host in stage.cluster.hosts() {
+            let found = device::find(host, device::MAIN)?;
+            ensure!(found.is_none(), "{} still has one", host.name());
+        }
+        Ok(())
+    });
+    stage.holds("the hosts remove their encrypted tunnels again", removed)?;
+    expect_listed(stage, "net", false)?;
+    capture.take()?;
+    talkers::are_answered(stage, "net", 3)?;
+    expect_readable(stage, capture, "net")
+}
+
+/// Follows the warnings as a user does: from the manager to the host's doctor, and to its rule.
+fn closed_port_is_named_and_opened(stage: &Stage, manager: Host, closed: Host) -> Result<()> {
+    let create = lab::orchctl(manager).words("network create -d overlay --opt encrypted second");
+    prints(stage, create, "a new network names the host", &[CLOSED])?;
+    let info = || docker(manager, "info");
+    prints(stage, info(), "docker info names the host", &[CLOSED])?;
+    let report = stage.refused(closed, "doctor")?;
+    stage.says("doctor there names the firewall rule", &report, &[OPEN])?;
+    closed.cmd("sh")?.args(["-c", OPEN]).ok()?;
+    let ended = wait::until("it", SOON, || {
+        let output = info().output()?;
+        let has_warning = output.shown().contains("UDP port");
+        ensure!(output.success() && !has_warning, "{}", output.stderr);
+        Ok(())
+    });
+    stage.holds("that rule ends the warning", ended)
+}
+
+fn new_networks_are_encrypted_by_default(stage: &Stage, manager: Host) -> Result<()> {
+    stage.orchctl(manager, "network create --driver overlay earlier")?;
+    let shown = stage.orchctl(manager, "swarm update --encrypt-networks")?;
+    let lines = shown.lines().map(str::trim);
+    let named = lines.filter_map(|line| line.strip_prefix("orchctl network update --encrypted "));
+    let named: Vec<&str> = named.collect();
+    ensure!(named == ["earlier", "ingress"], "commands for {named:?}");
+    docker(manager, "network create --driver overlay later").ok()?;
+    expect_listed(stage, "later", true)?;
+    expect_listed(stage, "earlier", false)
+}

@@ -1,0 +1,250 @@
+//! The page in headless Chromium, with real clicks. Pictures of it are saved in `target/lab/page`.
+
+mod browser;
+mod http;
+
+use std::fs;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use xtask::lab::{self, Daemon, Host};
+use xtask::story::stage::{self, SOON, Stage};
+use xtask::wait::{self, secs};
+use xtask::workspace;
+
+use self::browser::Browser;
+use self::http::{Answer, Server};
+use crate::harness::in_swarm;
+
+const PORT: u16 = 9324;
+/// The number of pages that may be open at one manager.
+const VIEWS: usize = 32;
+/// A log line that a careless page would turn into elements.
+const MARKUP: &str = "<img src=x onerror=alert(1)><b>bold</b>";
+/// The reason with which the service `pay` fails.
+const WHY: &str = "non-zero exit (3)";
+
+/// The page that n1 serves, and a browser on that host.
+struct Visit<'a> {
+    stage: &'a Stage,
+    page: Server,
+    browser: Browser,
+}
+
+#[test]
+fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> {
+    in_swarm(2, |stage| {
+        let host = stage.host(1)?;
+        let page = Server { host, port: PORT };
+        host.end(Daemon::Orchd, "TERM")?;
+        serve(page)?;
+        create_services(stage, host)?;
+        // Chromium cancels requests when its host gets a new network device. So it starts after
+        // the host's task.
+        let browser = Browser::start(host)?;
+        browser.screen(1440, 900, "light")?;
+        let visit = Visit {
+            stage,
+            page,
+            browser,
+        };
+        visit.logs_in()?;
+        let loaded = visit.browser.value("performance.timeOrigin")?;
+        visit.sees_hosts_and_traffic()?;
+        visit.follows_logs()?;
+        visit.photograph("good")?;
+        visit.sees_a_failure()?;
+        visit.photograph("trouble")?;
+        let complaints = visit.browser.complaints()?;
+        let quiet = stage::ensure(complaints.is_empty(), format!("{complaints:?}"));
+        stage.holds("the browser's console has no error", quiet)?;
+        visit.outlasts_a_restart()?;
+        let same = visit.browser.value("performance.timeOrigin")? == loaded;
+        stage.holds("the page was never reloaded", stage::ensure(same, "it was"))?;
+        visit.is_guarded()
+    })
+}
+
+/// Starts orchd with the page.
+fn serve(page: Server) -> Result<()> {
+    lab::start_with(page.host, &[format!("--page-addr={}", page.address())])
+}
+
+/// Creates `web` on n1, `cache` without tasks, and on n2 `shop`, which calls both, and `pay`, which
+/// fails when it finds the file `/stop`.
+fn create_services(stage: &Stage, n1: Host) -> Result<()> {
+    let create = |options: &str, script: &str| {
+        let words = format!("service create --detach --network net {options} busybox:1.35 sh -c");
+        lab::orchctl(n1).words(&words).arg(script).ok()
+    };
+    stage.orchctl_until(n1, "node ls", "both hosts are ready", |nodes| {
+        stage::ensure(nodes.matches("Ready").count() == 2, nodes)
+    })?;
+    stage.orchctl(n1, "network create --driver overlay net")?;
+    let server = "exec httpd -f -h /etc";
+    create("--name web --constraint node.hostname==n1", server)?;
+    create("--name cache --replicas 0", server)?;
+    let on_n2 = "--constraint node.hostname==n2";
+    let pay = format!("echo '{MARKUP}'; until [ -e /stop ]; do sleep 0.1; done; exit 3");
+    let once = format!("--name pay --restart-condition none {on_n2}");
+    create(&once, &pay)?;
+    stage.running("web", 1)?;
+    let cache = stage.cluster.vip("cache", "net")?;
+    let calls = format!("wget -qO- http://web/hostname; wget -qO- http://{cache}/");
+    let shop = format!("while :; do {calls}; sleep 0.3; done");
+    create(&format!("--name shop {on_n2}"), &shop)?;
+    stage.running("pay", 1)?;
+    stage.running("shop", 1).map(drop)
+}
+
+impl Visit<'_> {
+    fn logs_in(&self) -> Result<()> {
+        let view = self.page.send("GET /view", &[], "")?;
+        self.answers("a view without a login", &view, 401)?;
+        let address = format!("http://{}/", self.page.address());
+        self.browser.open(&address)?;
+        self.shows("how to log in", ".door", &["orchctl page"])?;
+        // The console has the status 401 now, as it should.
+        self.browser.complaints()?;
+
+        let link = self.link("page --days 30")?;
+        self.browser.open(&link)?;
+        self.shows("that all is well", ".summary.good h1", &["services run"])?;
+        let shown = self.browser.value("location.href")?;
+        let clean = stage::ensure(shown == address.as_str(), shown.to_string());
+        self.stage.holds("the key has left the address", clean)?;
+        let again = self.post_key(&link, &self.page.address())?;
+        self.answers("a second login with the same link", &again, 403)
+    }
+
+    fn sees_hosts_and_traffic(&self) -> Result<()> {
+        self.shows("n1", ".host[data-name=n1]", &["leader", "ready", "web.1"])?;
+        self.shows("n2", ".host[data-name=n2]", &["worker", "pay.1", "shop.1"])?;
+        let web = ".service[data-name=web]";
+        self.shows("web with traffic", web, &["healthy", "1/1", "B/s"])?;
+        let open = ".arrow[data-from=shop][data-to=web]";
+        self.shows("that shop calls web", open, &["shop to web"])?;
+        let refused = ".arrow.refused[data-from=shop][data-to=cache] text";
+        self.shows("that cache refuses shop", refused, &["refused"])
+    }
+
+    fn follows_logs(&self) -> Result<()> {
+        self.browser.click(".service[data-name=pay]")?;
+        self.shows("a log line with HTML as text", ".log", &["pay.1", MARKUP])?;
+        let pay = self.stage.cluster.only("pay")?;
+        let write = r"printf '\033[32mgreen\033[0m news\n' >/proc/1/fd/1";
+        self.stage.script(&pay, write)?;
+        self.shows("a new line without its codes", ".log", &[" green news"])?;
+        self.browser.click("dialog .close")?;
+        self.hides("the details", "dialog")?;
+
+        self.browser.click(".host[data-name=n2] [title='pay.1']")?;
+        let wanted = ["Logs of pay.1", "green news"];
+        self.shows("the logs of a task", ".logs", &wanted)?;
+        self.browser.click("dialog .close")?;
+        self.hides("the details", "dialog")
+    }
+
+    fn sees_a_failure(&self) -> Result<()> {
+        let cluster = &self.stage.cluster;
+        self.stage.script(&cluster.only("pay")?, "touch /stop")?;
+        wait::until("the API to show the failure", SOON, || {
+            let tasks = cluster.tasks("pay")?;
+            ensure!(tasks.iter().any(|task| task.state == "failed"), "{tasks:?}");
+            Ok(())
+        })?;
+        let failed = Instant::now();
+        self.shows("why pay fails", ".summary.bad h1", &["pay", WHY])?;
+        let took = failed.elapsed();
+        let soon = stage::ensure(took <= wait::patient(secs(2)), format!("{took:?}"));
+        self.stage.holds("it does so within 2 s", soon)?;
+        let first = ".services li:first-child";
+        self.shows("pay as the first service", first, &["pay", "0/1", WHY])?;
+        self.shows("the event", ".event.bad", &["pay.1", "n2", WHY])
+    }
+
+    /// Saves pictures of a wall and a phone, and checks that no screen scrolls sideways.
+    fn photograph(&self, name: &str) -> Result<()> {
+        let folder = workspace::target().join("lab/page");
+        fs::create_dir_all(&folder)?;
+        for (screen, width, scheme) in [
+            ("phone", 360, "light"),
+            ("wall", 1440, "dark"),
+            ("wall", 1440, "light"),
+        ] {
+            self.browser.screen(width, 900, scheme)?;
+            let file = folder.join(format!("{name}-{screen}-{scheme}.png"));
+            self.browser.photograph(&file)?;
+            let needed = self.browser.value("document.documentElement.scrollWidth")?;
+            let fits = stage::ensure(needed == width, format!("it needs {needed}"));
+            let claim = format!("the {scheme} page fits into {width} px");
+            self.stage.holds(&claim, fits)?;
+        }
+        Ok(())
+    }
+
+    fn outlasts_a_restart(&self) -> Result<()> {
+        self.page.host.end(Daemon::Orchd, "TERM")?;
+        self.shows("that it is old", ".stale", &["This view is old"])?;
+        serve(self.page)?;
+        self.hides("that it is old", ".stale")?;
+        self.shows("the cluster with the same login", ".summary", &["pay"])
+    }
+
+    fn is_guarded(&self) -> Result<()> {
+        let stranger = format!("other.example:{PORT}");
+        let misled = self.page.send_as(&stranger, "GET /", &[], "")?;
+        self.answers("a request for another name", &misled, 421)?;
+        let foreign = self.post_key(&self.link("page")?, &stranger)?;
+        self.answers("a login from another site", &foreign, 403)?;
+        let login = self.post_key(&self.link("page")?, &self.page.address())?;
+        self.answers("a login from the page itself", &login, 200)?;
+
+        let token = login.json()?["token"].as_str().map(str::to_owned);
+        let token = format!("Authorization: Bearer {}", token.context("no token")?);
+        let view = || self.page.send("GET /view", &[token.as_str()], "");
+        // The browser has the first view.
+        let open = (1..VIEWS).map(|_| view()).collect::<Result<Vec<_>>>()?;
+        let statuses: Vec<u16> = open.iter().map(|view| view.status).collect();
+        let all = stage::ensure(statuses == [200; VIEWS - 1], format!("{statuses:?}"));
+        self.stage.holds("32 views are open", all)?;
+        self.answers("the 33rd view", &view()?, 503)
+    }
+
+    /// The link that an `orchctl` command prints.
+    fn link(&self, words: &str) -> Result<String> {
+        let printed = self.stage.orchctl(self.page.host, words)?;
+        let mut words = printed.split_whitespace();
+        let link = words.find(|word| word.starts_with("http://"));
+        Ok(link.context("orchctl has printed no link")?.to_owned())
+    }
+
+    /// Posts the key of a link, as a script of `site` would.
+    fn post_key(&self, link: &str, site: &str) -> Result<Answer> {
+        let (_, key) = link.split_once('#').context("the link has no key")?;
+        let origin = format!("Origin: http://{site}");
+        let body = json!({"key": key}).to_string();
+        self.page.send("POST /login", &[origin.as_str()], &body)
+    }
+
+    fn answers(&self, request: &str, answer: &Answer, status: u16) -> Result<()> {
+        let verdict = stage::ensure(answer.status == status, answer.status.to_string());
+        let claim = format!("{request} gets the status {status}");
+        self.stage.holds(&claim, verdict)
+    }
+
+    fn shows(&self, thing: &str, selector: &str, wanted: &[&str]) -> Result<()> {
+        let shown = self.browser.shows(selector, wanted);
+        self.stage.holds(&format!("the page shows {thing}"), shown)
+    }
+
+    fn hides(&self, thing: &str, selector: &str) -> Result<()> {
+        let gone = wait::until("it", SOON, || {
+            let text = self.browser.text(selector)?;
+            stage::ensure(text.is_empty(), text)
+        });
+        let claim = format!("the page no longer shows {thing}");
+        self.stage.holds(&claim, gone)
+    }
+}

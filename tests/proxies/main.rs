@@ -1,0 +1,21 @@
+//! The real Traefik and the real HAProxy in front of services.
+//!
+//! `cargo xtask test proxies` makes images of both programs, and runs these scenarios as root.
+#![expect(clippy::print_stdout, reason = "a scenario reports its figures")]
+
+mod addresses;
+mod changes;
+mod https;
+mod load;
+
+use anyhow::Result;
+use xtask::lab::{Lab, Options};
+use xtask::story::stage::Stage;
+
+/// Runs a scenario in a swarm of `count` hosts with one manager, and removes the lab.
+fn in_swarm(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
+    let lab = Lab::up(Options::swarm(count))?;
+    let played = play(&Stage::new(lab.hosts()));
+    let ended = lab.down();
+    played.and(ended)
+}

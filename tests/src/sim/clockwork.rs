@@ -1,0 +1,81 @@
+//! Checks of the work that the leader begins by itself: scheduled runs, and moves of rebalancing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use orch_core::ids::ServiceId;
+use orch_core::objects::{Move, Service};
+use orch_core::store::State;
+use orch_core::time::Timestamp;
+
+use super::user::options::PERIOD;
+use super::{Violation, ensure};
+
+/// Most moves of a service in one rebalancing. A service has up to five tasks, and faults may crowd
+/// them again meanwhile.
+const MOST_MOVES: u64 = 20;
+/// A schedule begins anew if the clock goes back by more than this.
+const CORRECTION: Duration = Duration::from_secs(3 * 3600);
+
+/// The runs and moves that the log has so far.
+#[derive(Debug, Default)]
+pub(super) struct Clockwork {
+    /// The last scheduled time that each job has behind it, as a multiple of [`PERIOD`].
+    runs: BTreeMap<ServiceId, u128>,
+    /// The number of moves of each service that is being rebalanced.
+    moves: BTreeMap<ServiceId, u64>,
+}
+
+/// The move of a service that is under way.
+pub(super) fn moving(service: &Service) -> Option<&Move> {
+    service.balance.as_ref()?.moving.as_ref()
+}
+
+impl Clockwork {
+    /// Checks an entry of the log, by the states before and after it.
+    pub(super) fn check(&mut self, before: &State, after: &State) -> Result<(), Violation> {
+        for service in after.services() {
+            let old = before.service(&service.id).map(AsRef::as_ref);
+            self.run_starts_once(old, service)?;
+            self.rebalancing_ends(old, service)?;
+        }
+        let moves = after.services().filter_map(|s| moving(s)).count();
+        ensure!(moves <= 1, "{moves} moves are under way");
+        Ok(())
+    }
+
+    /// Checks that each run is for a later time than the run before, or than the job's creation.
+    fn run_starts_once(&mut self, old: Option<&Service>, new: &Service) -> Result<(), Violation> {
+        let Some(runs) = &new.runs else {
+            return Ok(());
+        };
+        let time = |at: Timestamp| u128::from(at.as_nanos()) / PERIOD.as_nanos();
+        let last = self.runs.entry(new.id.clone());
+        let last = last.or_insert(time(new.meta.created_at));
+        let known = old.and_then(|old| old.runs.as_ref());
+        if known.is_some_and(|known| known.handled.since(runs.handled) > CORRECTION) {
+            *last = time(runs.handled);
+        }
+        let start = |service: &Service| Some(service.job.as_ref()?.started_at);
+        if let Some(at) = start(new).filter(|at| old.and_then(start) != Some(*at)) {
+            ensure!(time(at) > *last, "a past time gets a run: {new:#?}");
+            *last = time(at);
+        }
+        Ok(())
+    }
+
+    /// Checks that the number of moves is bounded. `finally` checks that the last one ends.
+    fn rebalancing_ends(&mut self, old: Option<&Service>, new: &Service) -> Result<(), Violation> {
+        if !new.balance.as_ref().is_some_and(|balance| balance.is_asked) {
+            self.moves.remove(&new.id);
+        } else if moving(new).is_some() && moving(new) != old.and_then(moving) {
+            let moves = self.moves.entry(new.id.clone()).or_default();
+            *moves += 1;
+            ensure!(
+                *moves <= MOST_MOVES,
+                "a rebalancing makes {moves} moves: {new:#?}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! Requests about schedules, rebalancing and retired addresses. Users make them in a part of the
+//! clusters only, because they add many entries to the log.
+
+use std::time::Duration;
+
+use orch_core::control::{self, ControlError};
+use orch_core::level::Level;
+use orch_core::objects::ServiceSpec;
+use orch_core::store::{State, Tx};
+
+use crate::sim::dice::Dice;
+
+/// Every scheduled job runs at the multiples of this time.
+pub(in crate::sim) const PERIOD: Duration = Duration::from_secs(20);
+
+/// Whether users make these requests. They do in a quarter of the clusters, chosen by the id.
+pub(in crate::sim) fn are_used(state: &State) -> bool {
+    let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
+    state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 0)
+}
+
+/// Gives most jobs a schedule, and some other services the labels for rebalancing and for a proxy.
+pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
+    if !are_used(state) {
+        return;
+    }
+    let mut set = |key: &str, value: &str| spec.labels.insert(key.to_owned(), value.to_owned());
+    if spec.mode.is_job() && dice.percent(80) {
+        set("orch.cron", &format!("@every {}s", PERIOD.as_secs()));
+        if dice.percent(60) {
+            set("orch.cron.overlap", "replace");
+        }
+    }
+    if dice.percent(30) {
+        set("orch.rebalance", "true");
+    }
+    if dice.percent(30) {
+        set("traefik.enable", "true");
+    }
+}
+
+/// At times asks for a rebalancing of all services; `None` if the user asks for something else.
+pub(super) fn rebalance(tx: &mut Tx<'_>, dice: &mut Dice) -> Option<Result<(), ControlError>> {
+    (are_used(tx) && dice.percent(15)).then(|| control::rebalance(tx, &[]))
+}
