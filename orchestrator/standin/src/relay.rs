@@ -50,6 +50,9 @@ impl Default for Limits {
 const RETRY: Duration = Duration::from_millis(50);
 /// Time that an orchd that did not answer has for a sign of life.
 const BRIEF: Duration = Duration::from_millis(200);
+/// Time in which systemd has to name the reason why orchd is down. It is short, because the engine
+/// waits meanwhile, but longer than the second between two starts of orchd.
+const SEARCH_LIMIT: Duration = Duration::from_millis(1500);
 /// A call that orchd answers at once.
 const PROBE: &str = "/Plugin.Activate";
 
@@ -230,7 +233,7 @@ impl Relay {
         {
             return Err(Fault::Down(reason));
         }
-        let reason = systemd::why_orchd_is_down().await;
+        let reason = systemd::why_orchd_is_down(SEARCH_LIMIT).await;
         self.learn(down(Some((now, reason.clone()))));
         Err(Fault::Down(reason))
     }

@@ -4,17 +4,15 @@ use std::env;
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::process::Command;
 
 /// orchd's own unit.
 const UNIT: &str = "orchd.service";
-/// Time that systemctl has to answer.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// Time in which a unit that fails at each start shows the reason at least once: systemd keeps it
-/// for the second between two starts (`RestartSec`), and forgets it during a start.
-const SEARCH_LIMIT: Duration = Duration::from_millis(1500);
+/// This folder exists if systemd runs the host (sd_booted(3)).
+const BOOTED: &str = "/run/systemd/system";
 /// Time between two questions to systemd.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// The properties of a unit that say why it does not run.
@@ -52,27 +50,40 @@ pub async fn report_life() {
     }
 }
 
-/// Why orchd does not run on this host.
-pub async fn why_orchd_is_down() -> String {
+/// Why orchd does not run on this host. Asks systemd again and again, at most for `limit`: systemd
+/// keeps the reason only for the second between two starts (`RestartSec`), and forgets it during a
+/// start.
+pub async fn why_orchd_is_down(limit: Duration) -> String {
+    search(limit, ask_systemd).await
+}
+
+/// Calls `ask` for the properties of orchd's unit until they have a reason.
+async fn search<F: Future<Output = Option<String>>>(
+    limit: Duration,
+    mut ask: impl FnMut() -> F,
+) -> String {
     let search = async {
         loop {
-            if let Some(reason) = ask_systemd().await {
-                return reason;
+            if let Some(reason) = reason(&ask().await?) {
+                return Some(reason);
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         }
     };
-    let found = tokio::time::timeout(SEARCH_LIMIT, search).await;
-    found.unwrap_or_else(|_| "it does not answer: `journalctl -u orchd` says more".to_owned())
+    let found = tokio::time::timeout(limit, search).await.ok().flatten();
+    found.unwrap_or_else(|| "it does not answer: `journalctl -u orchd` says more".to_owned())
 }
 
+/// The properties of orchd's unit; `None` on a host without systemd.
 async fn ask_systemd() -> Option<String> {
+    if !Path::new(BOOTED).exists() {
+        return None;
+    }
     let show = Command::new("systemctl")
         .args(["show", "--property", PROPERTIES, UNIT])
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(ASK_LIMIT, show).await.ok()?.ok()?;
-    reason(&String::from_utf8_lossy(&output.stdout))
+    Some(String::from_utf8_lossy(&show.await.ok()?.stdout).into_owned())
 }
 
 /// The reason in the properties of orchd's unit.
@@ -83,7 +94,7 @@ fn reason(properties: &str) -> Option<String> {
     };
     let known = |name: &str| property(name).unwrap_or_default();
     Some(match (known("LoadState"), known("ActiveState")) {
-        // There is no systemd.
+        // systemctl has failed.
         ("", _) => return None,
         ("masked", _) => format!("{UNIT} is masked: `systemctl unmask {UNIT}`"),
         ("not-found", _) => "it is not installed, or not completely".to_owned(),
@@ -107,6 +118,24 @@ fn reason(properties: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn search_goes_on_while_orchd_starts_and_after_systemctl_has_failed() {
+        let mut answers = [
+            "LoadState=loaded\nActiveState=active",
+            "",
+            "LoadState=loaded\nActiveState=activating\nStatusText=wrong option",
+        ]
+        .into_iter();
+        let ask = || std::future::ready(answers.next().map(str::to_owned));
+        assert_eq!(search(Duration::MAX, ask).await, "wrong option");
+    }
+
+    #[tokio::test]
+    async fn search_does_not_wait_for_its_limit_on_a_host_without_systemd() {
+        let reason = search(Duration::MAX, || async { None }).await;
+        assert!(reason.contains("does not answer"), "{reason}");
+    }
 
     #[test]
     fn reason_why_orchd_is_down_is_read_from_its_systemd_unit() {

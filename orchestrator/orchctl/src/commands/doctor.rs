@@ -1,5 +1,7 @@
 //! `doctor`
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow, bail};
 use orchd_standin::systemd;
 
@@ -8,6 +10,10 @@ use crate::{
     model::CheckResult,
     output, view,
 };
+
+/// Time in which systemd has to name the reason why orchd is down. On an overloaded host, one
+/// question and one failing start take seconds each.
+const SEARCH_LIMIT: Duration = Duration::from_secs(15);
 
 /// Prints the results of all checks of this host. Fails if one of them failed.
 pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
@@ -32,7 +38,7 @@ async fn explained(error: Error) -> anyhow::Error {
     if let Error::Silent { host, .. } | Error::Connect { host, .. } = &error
         && host.starts_with("unix:")
     {
-        let reason = systemd::why_orchd_is_down().await;
+        let reason = systemd::why_orchd_is_down(SEARCH_LIMIT).await;
         return anyhow!("{error}\nThe reason: {reason}");
     }
     error.into()
