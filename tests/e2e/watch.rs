@@ -33,6 +33,10 @@ const EXPECTED: &[(DropReason, &str)] = &[
         DropReason::EndpointNotAttached,
         "last packets of connections whose container has ended",
     ),
+    (
+        DropReason::TooManyRefusals,
+        "a client that retries quickly until a service has a task is not refused each time",
+    ),
 ];
 
 /// The drop counters before the scenario, and the connections that must stay open.
