@@ -43,6 +43,7 @@ mod callers;
 mod carrier;
 mod copies;
 mod joining;
+mod levels;
 mod logs;
 mod replacement;
 mod rotation;

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use orch_core::objects::encryption::Stage;
-use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
+use orch_dataplane::wireguard::{Implementation, OwnKeys, PrivateKey};
 
-use super::{Pair, answering, expect_answers};
+use super::{Pair, answering, expect_answers, tell_secret};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::PORT;
 use crate::lab::{Host, Lab};
@@ -88,4 +88,24 @@ fn key_changes_without_a_lost_packet() {
     assert_ne!(changing.keys.lock().unwrap().main, before);
     assert!(!changing.namespace.ip("-br link").contains("detour"));
     capture.expect_encrypted();
+}
+
+#[test]
+fn detour_that_cannot_be_made_leaves_the_main_device_working() {
+    let lab = Lab::new(2);
+    let mut pair = Pair::encrypted(&lab);
+    let stream = pair.connect();
+    // orchd-wireguard does not start while a folder has the name of its socket.
+    std::fs::create_dir(pair.one.run_dir.path().join("orch-wg-detour.sock")).unwrap();
+    assert_eq!(advance(pair.one, 100).stage, Some(Stage::OfferingDetour));
+    pair.cluster.keys().apply();
+    let tunnel = pair
+        .one
+        .run(|_, plane| plane.as_ref().unwrap().encrypted_tunnel().clone());
+    if tunnel.implementation == Some(Implementation::Process) {
+        assert_eq!(tunnel.devices.len(), 1, "the detour was made");
+    }
+    assert_eq!(tunnel.fault, None);
+    tell_secret(&stream);
+    tell_secret(&pair.connect());
 }

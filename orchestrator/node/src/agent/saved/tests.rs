@@ -4,8 +4,9 @@ use std::os::unix::fs::DirEntryExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::ids::FileId;
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::ids::{FileId, NetworkId};
+use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
+use orch_core::objects::encryption::Encryption;
 use orch_core::objects::{FileKind, FileSpec, StoredFile};
 
 use super::*;
@@ -246,4 +247,42 @@ fn content_that_a_crash_left_behind_is_removed_by_the_next_save() {
     again.load().unwrap();
     again.save(&with_configs(2, &[7])).unwrap();
     assert_eq!(place.contents().len(), 1);
+}
+
+fn with_network(version: u64, encryption: Encryption) -> Assignment {
+    let overlay = OverlayNetwork {
+        id: NetworkId::from_random(1),
+        name: "back".to_owned(),
+        subnets: Vec::new(),
+        internal: false,
+        encryption,
+    };
+    let mut network = DesiredNetwork::default();
+    network.networks.insert(Vni(4096), overlay);
+    network.note_encryption();
+    Assignment {
+        network: network.into(),
+        ..assignment(version, 0)
+    }
+}
+
+#[test]
+fn plain_network_is_not_loaded_again_if_its_switch_to_encryption_could_not_be_saved() {
+    let plain = with_network(1, Encryption::Plain);
+    for (next, left) in [
+        (Encryption::Plain, Some(plain.clone())),
+        (Encryption::Encrypted, None),
+    ] {
+        let place = Place::new();
+        let mut saved = place.saved(1);
+        saved.save(&plain).unwrap();
+        // No change can be written while a folder has the name of its file.
+        let obstacle = changes_in(place.folder.path());
+        std::fs::create_dir(&obstacle).unwrap();
+        saved.save(&with_network(2, next)).unwrap_err();
+        std::fs::remove_dir(&obstacle).unwrap();
+        assert_eq!(place.saved(1).load().unwrap(), left, "{next:?}");
+        saved.save(&with_network(2, next)).unwrap();
+        assert_eq!(place.saved(1).load().unwrap(), Some(with_network(2, next)));
+    }
 }
