@@ -23,7 +23,8 @@ const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
 /// The VXLAN header of the network [`VNI`].
 const VXLAN: [u8; 8] = [8, 0, 0, 0, 0, 0x10, 1, 0];
-/// Longer than the kernel needs to hand a packet to a device of the same host.
+/// Time limit for a drop to be counted. Longer than the kernel needs to hand a packet to a device
+/// of the same host.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A world whose network is encrypted, and whose hosts have keys.
@@ -98,7 +99,7 @@ fn packets_to_another_host_get_tunnel_headers_with_the_inner_addresses() {
 fn large_packet_that_may_be_fragmented_is_not_left_to_the_vxlan_device() {
     let at = Addresses::V4;
     let large = sized(&at, at.remote, 1500);
-    // One fragment that is larger than the packet is the packet without the flag "don't fragment".
+    // With so large a fragment size, the result is the whole packet without "don't fragment".
     let frame = |link| large.fragments(link, 4000).remove(0);
     let sent = world().run("task_ingress", &frame(FROM_CLIENT));
     assert_encrypted(sent, &frame(TUNNEL));

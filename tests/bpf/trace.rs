@@ -169,7 +169,7 @@ impl Twins {
         }
     }
 
-    /// Checks that the programs count a packet as one without a key. The trace names only this
+    /// Checks that the programs drop a packet because a key is missing. The trace names only this
     /// reason, but the programs also answer the packet with a refusal.
     fn assert_refused_without_key(&mut self, program: &str, frame: &[u8], packet: Packet) {
         let before = self.world.dropped(DropReason::NoKey);

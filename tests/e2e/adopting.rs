@@ -131,7 +131,7 @@ fn shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back() 
         a_service_of_the_same_name_is_left_alone(&terminal)?;
         an_encrypted_network_stays_encrypted(&terminal)?;
         nothing_is_left_of_the_swarm(&terminal)?;
-        // The copy of the encrypted network has the range of one that was just removed.
+        // orchd's copy of the encrypted network has the subnet of a network that was just removed.
         let log = std::fs::read_to_string(stage.host(1)?.log(Daemon::Orchd))?;
         let is_clean = ensure(!log.contains("restored=\"route"), "a route was put back");
         stage.holds("the route of a new network is no repair", is_clean)?;
@@ -177,8 +177,9 @@ fn a_service_of_the_same_name_is_left_alone(terminal: &Terminal<'_>) -> Result<(
     Ok(())
 }
 
-/// Docker encrypts with any value of the option. No task uses the network, because Docker would
-/// need the kernel's IPsec for that, which the test machine may lack.
+/// Checks that an adopted network stays encrypted. Docker encrypts with any value of the option
+/// `encrypted`, even `false`. No task uses the network, because Docker would need the kernel's
+/// IPsec for that, which the test machine may lack.
 fn an_encrypted_network_stays_encrypted(terminal: &Terminal<'_>) -> Result<()> {
     terminal.run("docker network create -d overlay --opt encrypted=false vault")?;
     terminal.run("orchctl network create -d overlay vault")?;

@@ -20,8 +20,8 @@ use crate::harness::in_swarm;
 use access::{API_PORT, Access, METRICS_PORT};
 use prometheus::Prometheus;
 
-/// All of this is one scenario, because the time in which Prometheus finds the hosts is enough for
-/// the other checks.
+/// All checks of monitoring are one scenario, because the time in which Prometheus finds the hosts
+/// is enough for the other checks.
 #[test]
 fn prometheus_monitors_a_cluster_with_the_packaged_files_and_two_tokens() -> Result<()> {
     in_swarm(2, |stage| {
@@ -68,7 +68,8 @@ fn restart(host: Host, access: &Access, further: &[String]) -> Result<usize> {
     Ok(start)
 }
 
-/// Also looks for errors, because the watch finds them only in a log of text.
+/// Checks that orchd's log is JSON from the byte `start` on. Also looks for errors, because the
+/// watch finds them only in a log of text.
 fn log_is_json(host: Host, start: usize) -> Result<()> {
     let log = fs::read_to_string(host.log(Daemon::Orchd))?;
     let log = log.get(start..).context("the log has become shorter")?;

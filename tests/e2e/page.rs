@@ -1,4 +1,5 @@
-//! The page in headless Chromium, with real clicks. Pictures of it are saved in `target/lab/page`.
+//! Tests the managers' web page in headless Chromium, with real clicks. Pictures of the page are
+//! saved in `target/lab/page`.
 
 mod browser;
 mod http;
@@ -18,7 +19,7 @@ use self::http::{Answer, Server};
 use crate::harness::in_swarm;
 
 const PORT: u16 = 9324;
-/// The number of pages that may be open at one manager.
+/// The number of browser tabs that may show one manager's page at a time.
 const VIEWS: usize = 32;
 /// A log line that a careless page would turn into elements.
 const MARKUP: &str = "<img src=x onerror=alert(1)><b>bold</b>";
@@ -105,7 +106,7 @@ impl Visit<'_> {
         let address = format!("http://{}/", self.page.address());
         self.browser.open(&address)?;
         self.shows("how to log in", ".door", &["orchctl page"])?;
-        // The console has the status 401 now, as it should.
+        // Discards the expected status 401 from the browser's console.
         self.browser.complaints()?;
 
         let link = self.link("page --days 30")?;
@@ -164,7 +165,8 @@ impl Visit<'_> {
         self.shows("the event", ".event.bad", &["pay.1", "n2", WHY])
     }
 
-    /// Saves pictures of a wall and a phone, and checks that no screen scrolls sideways.
+    /// Saves pictures of the page on a wall screen and on a phone, and checks that no screen
+    /// scrolls sideways.
     fn photograph(&self, name: &str) -> Result<()> {
         let folder = workspace::target().join("lab/page");
         fs::create_dir_all(&folder)?;

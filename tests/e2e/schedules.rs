@@ -133,7 +133,8 @@ fn await_runs(stage: &Stage, service: &str, count: usize) -> Result<()> {
     stage.holds(&format!("{service} has {count} more runs"), ran)
 }
 
-/// A service with the labels of swarm-cronjob runs until the add-on itself is there.
+/// Checks that orchd runs a service with the labels of the add-on swarm-cronjob on schedule, but
+/// only until the cluster has a service of that add-on.
 fn leave_to_the_add_on(stage: &Stage, host: Host) -> Result<()> {
     // The tasks are read from n1, so that is where the changes are made.
     let n1 = stage.host(1)?;
@@ -154,15 +155,15 @@ fn leave_to_the_add_on(stage: &Stage, host: Host) -> Result<()> {
         contains(listed, &["by cron"])
     })?;
     let before = task_ids(stage, "old")?;
-    // The other job has the same times, so it shows that one of them has passed.
+    // `JOB` has the same schedule, so its next run shows that `old` was due too.
     await_runs(stage, JOB, 1)?;
     let after = task_ids(stage, "old")?;
     ensure!(after.is_subset(&before), "orchd still runs the job");
     Ok(())
 }
 
-/// Checks that no scheduled time got two runs, and no task two containers. A busy machine may leave
-/// times out, when the run before has not ended.
+/// Checks that no scheduled time got two runs, and no task two containers. A busy machine may skip
+/// a scheduled time, when the run before has not ended.
 fn count_runs(stage: &Stage, host: Host) -> Result<()> {
     let started = fs::read_to_string(host.path("/run/starts/tasks")?)?;
     let tasks: BTreeSet<&str> = started.lines().collect();

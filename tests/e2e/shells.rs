@@ -19,7 +19,7 @@ use crate::group::{await_managers, leader};
 use crate::harness::in_lab;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/shells");
-/// The two programs that must do the same.
+/// The two command lines, which must behave alike.
 const CLIENTS: [&str; 2] = ["orchctl", "docker"];
 
 /// The hosts by their roles, and the tasks on the worker.
@@ -48,7 +48,7 @@ fn tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine() 
     in_lab(options, |stage| {
         let scene = Scene::set_up(stage)?;
         let (far, console) = (&*scene.far.container, &*scene.console.container);
-        // First, because it counts on no other shell being open.
+        // `crowd.py` runs first, because it needs all other shells to be closed.
         scene.python("crowd.py", &[far, console])?;
         for (client, ticker) in CLIENTS.into_iter().zip(&scene.tickers) {
             commands::all(&scene, client, ticker)?;

@@ -98,7 +98,7 @@ fn ca_rotation_completes_despite_an_absent_node_and_a_killed_leader() -> Result<
             ensure!(output.contains("Down"), "{output}");
             Ok(())
         })?;
-        // Back to the default: on a busy machine, the other hosts would miss short heartbeats too.
+        // Restores the default period: on a busy machine, live hosts would miss short heartbeats.
         stage.orchctl(managers[0], "swarm update --dispatcher-heartbeat 5s")?;
         let killed = leader(stage, managers[0])?;
         let others: Vec<Host> = managers.into_iter().filter(|h| *h != killed).collect();

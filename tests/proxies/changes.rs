@@ -127,7 +127,7 @@ fn change(stage: &Stage, began: Instant) -> Result<()> {
         orchctl(&format!("service scale --detach {}", scales.join(" ")))?;
         settle(stage, count, |_| true)?;
     }
-    // After the first drain, n3 runs all tasks. With stop-first, none would be left to answer.
+    // After the first drain, n3 runs all tasks. Draining it stop-first would leave none to answer.
     for (number, order) in [(2, "stop-first"), (3, "start-first")] {
         let drained = stage.host(number)?;
         let drain = format!("--availability drain --label-add orch.drain.order={order}");

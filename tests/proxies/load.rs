@@ -40,7 +40,8 @@ pub struct Request {
 pub struct Load(Mutex<Vec<Request>>);
 
 impl Load {
-    /// Sends requests to all sites while `play` runs, and returns them with its result.
+    /// Sends requests to all sites while `play` runs, and returns the result of `play` and the
+    /// requests.
     pub fn during<T>(
         sites: &[Site],
         play: impl FnOnce(&Self) -> Result<T>,

@@ -9,7 +9,7 @@ use xtask::vm::machine::Machines;
 use crate::uplinks::{BIG, form_cluster};
 use crate::{install, run, until};
 
-/// Prints a host's public key, which is in the alias of its device.
+/// Prints the alias of a host's WireGuard device, which has the host's public key in it.
 const KEY: &str = "cat /sys/class/net/orch-wg/ifalias";
 /// The start of a command that runs a script in the task of the service `client`.
 const IN_TASK: &str = "docker exec $(docker ps --quiet --filter name=client) sh -c";

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C and SIGTERM.
+//! Handles Ctrl-C (SIGINT), SIGTERM and SIGHUP.
 //!
 //! A signal only sets a flag. [`crate::cmd`] checks the flag while it waits for a command in the
 //! foreground, and [`crate::wait`] while it waits for a condition. Both return an error if the flag

@@ -31,7 +31,7 @@ pub const TASK: &str = "isolated";
 /// names the program's cgroups and its lab folder, so programs of one checkout that run at the same
 /// time need different names.
 pub fn cmd(name: &str) -> Cmd {
-    // Not the file of this process, which a build may have replaced since its start.
+    // Not `current_exe`, because a build may have replaced that file since this process started.
     let xtask = workspace::target().join("debug/xtask");
     Cmd::new(xtask).args([TASK, name, "--"]).hide()
 }

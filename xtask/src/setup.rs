@@ -71,7 +71,7 @@ const SDK: &[Need] = &[
     program("prometheus", &["prometheus"]),
 ];
 
-/// Needed by tests: a browser for the page.
+/// Needed by tests: a browser for the managers' web page.
 const BROWSER: &[Need] = &[program(
     "chromedriver",
     &["chromium-driver", "fonts-dejavu-core"],

@@ -67,7 +67,7 @@ pub fn cargo() -> Cmd {
 }
 
 /// Builds the programs that the lab runs. One test is built with them: cargo then gives all crates
-/// the features that they have in tests, and does not build them a second time for those.
+/// the features that they have in tests, and does not build them a second time for the tests.
 pub fn build() -> Result<()> {
     cargo()
         .words("build --quiet --workspace --bins --test e2e")

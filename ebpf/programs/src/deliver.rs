@@ -212,9 +212,9 @@ fn rewritten(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
 }
 
 /// For a packet of the network `vni` that is about to enter the tunnel to the host `node`: the
-/// decision [`TOO_BIG`] if it is too big and must not be fragmented, or a refusal if it cannot be
-/// encrypted. `None` for all other packets. This is checked before the packet is rewritten, so that
-/// the answer matches the packet as its sender sent it.
+/// decision [`TOO_BIG`] if it is too big and must not be fragmented, or a refusal or drop if it
+/// must be encrypted and a key is missing. `None` for all other packets. This is checked before the
+/// packet is rewritten, so that the answer matches the packet as its sender sent it.
 #[inline(always)]
 fn refuse(packet: &Packet, vni: Vni, node: &Address) -> Option<Outcome> {
     let is_encrypted = encrypted::is_required(packet.config, vni);

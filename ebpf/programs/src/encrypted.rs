@@ -18,8 +18,9 @@ use crate::scratch::{anew, room};
 use crate::skb::Skb;
 use crate::{maps, wrap};
 
-/// Whether packets of a network may travel between hosts in the encrypted tunnel only. That is also
-/// so for a network that this host does not know, because it might be an encrypted one.
+/// Whether packets of a network may travel between hosts in the encrypted tunnel only. With the
+/// flag [`Config::ENCRYPTS`], that is also so for a network that this host does not know, because
+/// it might be an encrypted one.
 #[inline(always)]
 pub fn is_required(config: &Config, vni: Vni) -> bool {
     config.flags & Config::ENCRYPTS != 0 && may_be_encrypted(vni.get())
@@ -129,7 +130,7 @@ fn try_send(packet: &Packet) -> Outcome {
     wrap::begin_headers(packet, &mut room.tunnel);
     if !(wrap::can_take_headers(packet) && skb.make_room_for_tunnel(TunnelHeaders::LEN)) {
         if skb.gso_size() != 0 {
-            // The kernel copies the Ethernet header to each part, so its addresses carry the rest.
+            // Each part inherits the MAC addresses, so they carry the VXLAN header and destination.
             skb.store(0, &{ room.tunnel.vxlan })?;
             skb.store(VxlanHeader::LEN, &room.path.destination)?;
             return Ok(skb.to_device(packet.config.splitter_ifindex));
@@ -141,19 +142,21 @@ fn try_send(packet: &Packet) -> Outcome {
     Ok(skb.to_device(room.path.ifindex))
 }
 
-/// Makes room for the tunnel headers in a packet of a task's own tunnel. The kernel refuses to mark
-/// a packet as a tunnel packet twice, but needs that mark only to split a merged one.
+/// Makes room for the tunnel headers in a packet that is a tunnel packet already, because a task
+/// runs a tunnel of its own. The kernel refuses to mark a packet as a tunnel packet twice, but
+/// needs that mark only to split a merged one.
 #[inline(always)]
 fn make_room_in_tunnel_packet(skb: Skb) -> Result<(), DropReason> {
     if skb.ether_type() == ETHERTYPE_IPV4 {
         return skb.extend_front(TunnelHeaders::LEN);
     }
-    // The kernel must take the result for an IPv4 packet. That change removes some bytes.
+    // The tunnel packet is IPv4. `change_family` marks it so, and removes the 20 extra bytes.
     skb.extend_front(TunnelHeaders::LEN + Ipv6Header::LEN - Ipv4Header::LEN)?;
     skb.change_family(ETHERTYPE_IPV4)
 }
 
-/// Sends a part of a packet that [`try_send`] has sent through the splitter.
+/// Sends one part of a merged packet into the encrypted tunnel, after [`try_send`] has passed the
+/// merged packet through the splitter.
 #[inline(always)]
 pub fn after_splitter(skb: Skb) -> Outcome {
     const _: () = assert!(VxlanHeader::LEN + size_of::<Be32>() == EthernetHeader::ETHER_TYPE);

@@ -69,7 +69,7 @@ pub fn ingress(skb: Skb) -> Outcome {
         return unwrap::receive(&packet);
     }
     if packet.kind == Kind::Udp && packet.destination_port.get() == config.encryption_port {
-        // The same holds for the encrypted tunnel.
+        // WireGuard gets the packets for its port, even if a service publishes that port.
         return Ok(PASS);
     }
     let way = recent::way(&packet, Vni::HOST);

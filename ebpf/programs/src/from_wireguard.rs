@@ -123,7 +123,7 @@ fn take_off_headers(skb: Skb) -> Result<(), DropReason> {
     let bytes = match carried.get() {
         ETHERTYPE_IPV4 => TunnelHeaders::LEN,
         ETHERTYPE_IPV6 => {
-            // The kernel must take the result for an IPv6 packet. That change adds some bytes.
+            // The inner packet is IPv6. `change_family` marks the packet so, and adds 20 bytes.
             skb.change_family(ETHERTYPE_IPV6)?;
             TunnelHeaders::LEN + Ipv6Header::LEN - Ipv4Header::LEN
         }

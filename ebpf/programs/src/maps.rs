@@ -147,7 +147,7 @@ lookups! {
     /// How packets of encrypted networks get to the host with this underlay address. Has no value
     /// if they cannot, because a key is missing.
     encrypted_path(ENCRYPTED_PATHS: Address) -> EncryptedPath;
-    /// The host that has an address inside the encrypted tunnel.
+    /// The host that has the given inner address.
     inner_host(INNER_ADDRESSES: Be32) -> InnerHost;
     /// The settings of an overlay network, if this host knows the network.
     network(NETWORKS: Vni) -> Network;

@@ -15,8 +15,9 @@ const BY_PARTS: u32 = 0xffff;
 /// than this, even if an ICMP error asks for it (RFC 8200 section 5).
 const IPV6_MIN: u32 = 1280;
 
-/// Practically every path carries packets of this size, so the MTU is not looked up for them. Every
-/// host must accept them, whole or in fragments (RFC 791 section 3.1).
+/// Practically every path carries packets of this size, because every host must accept them, whole
+/// or in fragments (RFC 791 section 3.1). So the MTU is not looked up for a frame of at most this
+/// many bytes, its Ethernet header included.
 pub const SMALL: u32 = 576;
 
 /// Whether a packet fits the tunnel. If the kernel has merged several packets into this one and
@@ -36,9 +37,9 @@ pub fn is_too_big(packet: &Packet, limit: u32) -> bool {
 /// The size of the largest packet that the plain or the encrypted tunnel takes. For IPv6, it is at
 /// least [`IPV6_MIN`]. If the tunnel carries less than that, the tunnel packets are fragmented.
 ///
-/// TCP segments of outside clients may be as large in the encrypted tunnel as in the plain one.
-/// Their size is lowered when a connection begins. So only connections have such segments that
-/// began before their network was encrypted, and ICMP errors might not reach their clients.
+/// TCP segments of outside clients have the plain tunnel's limit in the encrypted tunnel too,
+/// because an ICMP error might not reach the client. Only connections that began before their
+/// network was encrypted have such large segments: the segment size of later ones is lowered.
 #[inline(always)]
 pub fn limit(packet: &Packet, is_encrypted: bool) -> u32 {
     let most = match is_encrypted && (packet.is_of_task() || packet.kind != Kind::Tcp) {

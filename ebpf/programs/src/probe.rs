@@ -33,12 +33,12 @@ pub fn ask(packet: &Packet) -> Option<Outcome> {
     }
     let source = &packet.ip.source;
     let is_inner = is_probe(packet) && packet.destination_port == ECHO && is_own_inner(source);
-    // The host also forwards packets of others, which must not pass as probes.
+    // Packets that this host only forwards have no socket, and must not pass as probes.
     (is_inner && packet.skb.has_socket())
         .then(|| encrypted::send_probe(packet, source.v4(), destination.v4()))
 }
 
-/// Whether an address is one of this host inside the encrypted tunnel.
+/// Whether an address is one of this host's inner addresses.
 #[inline(always)]
 fn is_own_inner(address: &Address) -> bool {
     address.is_v4() && maps::inner_host(&address.v4()).is_some_and(|host| host.ifindex != 0)

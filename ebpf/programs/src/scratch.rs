@@ -152,8 +152,8 @@ pub struct Room {
     pub tunnel: TunnelHeaders,
     /// The path by which a packet is about to enter the encrypted tunnel.
     pub path: EncryptedPath,
-    /// For a packet that came out of the VXLAN device or the splitter: what its tunnel headers
-    /// said.
+    /// For a packet that came out of the VXLAN device or the splitter: the content of its removed
+    /// tunnel headers.
     pub arrival: Arrival,
     /// Buffer for a part of a packet that is read or written.
     pub bytes: [u8; QUOTED_MAX],

@@ -194,7 +194,8 @@ fn try_put_on(packet: &Packet, node: &Address) -> Result<bool, DropReason> {
     Ok(true)
 }
 
-/// Fills in those tunnel headers that follow from the packet as it is before room is made for them.
+/// Fills in the inner Ethernet header and the UDP ports of `headers`. Call this before room for the
+/// headers is made in the packet, because these values follow from the unchanged packet.
 #[inline(always)]
 pub fn begin_headers(packet: &Packet, headers: &mut TunnelHeaders) {
     let (skb, config) = (packet.skb, packet.config);

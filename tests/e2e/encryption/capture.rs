@@ -37,7 +37,7 @@ pub struct Frames {
 pub struct Capture(Arc<Mutex<Reader>>);
 
 struct Reader {
-    /// A packet socket. The standard library has no type for it, and this one reads it as well.
+    /// A packet socket. The standard library has no type for it, but `UdpSocket` can read it.
     socket: UdpSocket,
     client: Ipv4Addr,
     room: Vec<u8>,

@@ -26,7 +26,7 @@ pub fn key(host: Host) -> Result<String> {
 }
 
 /// The process number of `orchd-wireguard` on a host. `None` if this machine's kernel has
-/// WireGuard, because the program does not run then.
+/// WireGuard, because `orchd-wireguard` does not run then.
 pub fn process(host: Host) -> Result<Option<u32>> {
     let show = host.cmd("ip")?.words("-details link show dev").arg(MAIN);
     if show.ok()?.contains(" wireguard ") {

@@ -1,6 +1,6 @@
 //! Encrypted networks as users see them, with a capture on the switch between the hosts.
 //!
-//! Thin hosts cannot reboot, so `real_hosts` has the reboot.
+//! Thin hosts cannot reboot, so the module `real_hosts` tests a reboot.
 
 pub mod capture;
 pub mod device;
@@ -88,7 +88,7 @@ fn create_networks(stage: &Stage, host: Host) -> Result<()> {
     expect_listed(stage, "open", false)
 }
 
-/// Sends the text from a task on n2 to the virtual address of the listener on n1.
+/// Sends [`SECRET`] from a task on n2 to the virtual address of the listener on n1.
 fn reach_a_vip(stage: &Stage, (task, _): &Talker) -> Result<()> {
     let vip = stage.cluster.vip(&format!("{NETWORK}-listener"), NETWORK)?;
     let claim = "a task reaches a VIP whose task is on another host";
@@ -96,8 +96,8 @@ fn reach_a_vip(stage: &Stage, (task, _): &Talker) -> Result<()> {
     echoed.map(drop)
 }
 
-/// Deploys a stack with a task on n2. Sends it the text through `host`: from a container of `docker
-/// run`, and from a client at the published port.
+/// Deploys a stack with a task on n2. Sends that task [`SECRET`] through `host`: from a container
+/// of `docker run`, and from a client at the published port.
 fn reach_a_stack(stage: &Stage, host: Host) -> Result<()> {
     let file = host.state().join("shop.yml");
     fs::write(&file, STACK)?;
@@ -114,7 +114,7 @@ fn reach_a_stack(stage: &Stage, host: Host) -> Result<()> {
     prints(stage, docker(host, &run), claim, &[SECRET])
 }
 
-/// A command that sends the text to a Redis, which sends it back.
+/// A command that sends [`SECRET`] to a Redis, which sends it back.
 fn echo(server: &str, port: u16) -> String {
     format!("timeout 10 redis-cli -h {server} -p {port} echo {SECRET}")
 }
@@ -148,7 +148,8 @@ fn expect_listed(stage: &Stage, network: &str, is_encrypted: bool) -> Result<()>
     Ok(())
 }
 
-/// Checks that the capture has found the text, which proves that it would find a leak.
+/// Checks that the capture has found [`SECRET`] in a plain network, which proves that it would find
+/// a leak.
 fn expect_readable(stage: &Stage, capture: &Capture, network: &str) -> Result<()> {
     let checked = capture.take().and_then(|frames| {
         ensure!(frames.readable > 0, "{frames:?}");

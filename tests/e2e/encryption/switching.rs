@@ -15,7 +15,8 @@ const PORT: u16 = 7007;
 const CLOSED: &str = "UDP port 2377 of host n3 is closed";
 const OPEN: &str = "iptables -I INPUT -p udp --dport 2377 -j ACCEPT";
 
-/// Without a watch, because hosts rightly drop the plain packets that cross the switching.
+/// Without a watch, because hosts rightly drop plain packets that are under way when the network
+/// becomes encrypted.
 #[test]
 fn network_in_use_is_encrypted_once_all_ports_are_open_and_keeps_its_connections() -> Result<()> {
     let options = Options {
@@ -42,7 +43,7 @@ fn network_in_use_is_encrypted_once_all_ports_are_open_and_keeps_its_connections
         let update = lab::orchctl(stage.host(2)?).words("network update --encrypted net");
         let shown = update.output()?.shown();
         ensure!(shown == "net", "the update prints {shown}");
-        // The frames until now were sent before the switching.
+        // The frames until now were sent before the network was encrypted.
         capture.take()?;
         expect_listed(stage, "net", true)?;
         talkers::are_answered(stage, "net", 3)?;
@@ -70,7 +71,8 @@ fn update_is_refused(stage: &Stage, capture: &Capture) -> Result<()> {
     expect_readable(stage, capture, "net")
 }
 
-/// Follows the warnings as a user does: from the manager to the host's doctor, and to its rule.
+/// Follows the warnings as a user does: from the manager to the host's doctor, and to the firewall
+/// rule that the doctor suggests.
 fn closed_port_is_named_and_opened(stage: &Stage, manager: Host, closed: Host) -> Result<()> {
     let create = lab::orchctl(manager).words("network create -d overlay --opt encrypted second");
     prints(stage, create, "a new network names the host", &[CLOSED])?;

@@ -50,7 +50,7 @@ pub fn kill_orchd(stage: &Stage, host: Host) -> Result<()> {
 }
 
 /// Kills `orchd-wireguard`, which takes its device with it. Where the kernel's module encrypts
-/// instead, removes the device. orchd must repair both.
+/// instead, removes the device. In both cases, orchd must make the device again.
 pub fn kill_wireguard(stage: &Stage, host: Host) -> Result<()> {
     let index = || anyhow::Ok(device::find(host, device::MAIN)?.map(|it| it["ifindex"].clone()));
     let before = index()?;
@@ -92,12 +92,12 @@ pub fn change_keys(stage: &Stage) -> Result<()> {
     stage.holds("no ping is lost while the keys change", pings.end())
 }
 
-/// Removes n3 while its orchd is stopped. So n3 does not learn of it, and goes on sending.
+/// Removes n3 while its orchd is stopped. So n3 does not learn of its removal, and goes on sending.
 pub fn remove_last_node(stage: &Stage) -> Result<()> {
     let talkers = talkers::are_answered(stage, NETWORK, 3)?;
     let (receivers, (_, sender)) = (&talkers[..2], &talkers[2]);
     stage.host(3)?.end(Daemon::Orchd, "TERM")?;
-    // Talkers get no other echo requests than these.
+    // Talkers get no other echo requests than those that n3 sends below.
     let arrived = || -> Result<Vec<u64>> {
         let counts = receivers.iter().map(|(_, at)| icmp_count(at, "InEchos"));
         counts.collect()

@@ -10,11 +10,11 @@ use serde_json::Value;
 use xtask::cmd::Cmd;
 use xtask::workspace;
 
-/// The folder of the files on a host.
+/// The folder in which the package installs the files for Prometheus and Grafana.
 pub const INSTALLED: &str = "/usr/share/orchd/monitoring";
 const RULE_TESTS: [&str; 2] = ["cluster_alerts.yml", "host_alerts.yml"];
 
-/// The folder of the files in the workspace.
+/// The folder of the files for Prometheus and Grafana in the workspace.
 pub fn folder() -> PathBuf {
     workspace::root().join(format!("packaging/files{INSTALLED}"))
 }

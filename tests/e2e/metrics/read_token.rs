@@ -86,7 +86,7 @@ pub fn shows_nothing_private(stage: &Stage, access: &Access) -> Result<()> {
     stage.orchctl(manager, SERVICE)?;
     // A label gives the service a previous spec, and replaces no task while the tasks are read.
     stage.orchctl(manager, "service update --detach --label-add a=1 private")?;
-    // Without these, the search below would find nothing even if nothing were hidden.
+    // Full access must show the private text, or its absence below would prove nothing.
     let previous = stage.cluster.service("private")?["PreviousSpec"].to_string();
     ensure!(previous.matches(PRIVATE).count() == 6, "{previous}");
     let socket = stage.cluster.api()?;

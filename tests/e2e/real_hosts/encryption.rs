@@ -7,8 +7,8 @@ use xtask::story::stage::Stage;
 use crate::encryption::capture::Capture;
 use crate::encryption::{NETWORK, device, talkers};
 
-/// Opens the port on all hosts, and creates the network with its talkers. Returns a capture that
-/// has run from before their first packet.
+/// Opens the encrypted tunnel's port on all hosts, and creates the network with its talkers.
+/// Returns a capture that has run from before their first packet.
 pub fn begin(stage: &Stage) -> Result<Capture> {
     for host in stage.cluster.hosts() {
         host.cmd("ufw")?.words("allow 2377/udp").ok()?;

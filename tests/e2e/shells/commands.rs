@@ -11,7 +11,7 @@ use xtask::wait;
 
 use super::{Scene, name_for};
 
-/// Checks each command of one client. `ticker` ends by it.
+/// Checks each command of one client. The check of `attach` ends the task `ticker`.
 pub fn all(scene: &Scene, client: &str, ticker: &Task) -> Result<()> {
     let far = name_for(client, &scene.far);
     let holds =
@@ -131,12 +131,12 @@ fn attach(scene: &Scene, client: &str, ticker: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the asked manager and the task's host both log a use, from its start to its end.
+/// Checks that the asked manager and the task's host both log the start and the end of an `exec`.
 pub fn use_is_logged(scene: &Scene) -> Result<()> {
     const FIELDS: [&str; 7] = [
         "client=", "action=", "exec", "task=", "host=", "n3", "command=",
     ];
-    // With only the service's name.
+    // The command names only the service, and not its task.
     scene.stage.orchctl(scene.asked, "exec far echo audited")?;
     for host in [scene.asked, scene.worker] {
         let logged = wait::until("both lines", SOON, || {

@@ -26,7 +26,7 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048))
 far, console = sys.argv[1:]
 ATTACH = f"/containers/{console}/attach?stream=1&stdin=1&stdout=1"
 
-# Most are attached to one task, because that starts no process.
+# Most shells are attached to one task, because that starts no process.
 cats = [Stream(new_exec(far, ["cat"]) + "/start", {}) for _ in range(10)]
 shells = cats + [Stream(ATTACH) for _ in range(190)]
 assert {shell.status for shell in shells} == {101}, [shell.status for shell in shells]
@@ -38,7 +38,7 @@ refused.expect(b"200 shells")
 assert len(ask("GET", "/nodes")) == 3
 assert ask("GET", f"/containers/{far}/json")["Id"] == far
 
-# Each comes from another user, because one user gets only a share of the connections.
+# Each connection comes from another user, because one user gets only a share of the connections.
 others = [events_for(user) for user in range(60000, 61010)]
 # The test's other parts have a few connections of their own.
 assert 990 <= (admitted := sum(is_admitted for _, is_admitted in others)) <= 1000, admitted

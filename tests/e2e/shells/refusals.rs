@@ -27,7 +27,7 @@ pub fn worker_reaches_only_its_own_tasks(scene: &Scene) -> Result<()> {
     stage.says("a worker reaches its own task", &own, &["reached"])
 }
 
-/// Leaves the asked manager as the only one.
+/// Demotes the leader, which must end open streams. Afterwards `scene.asked` is the only manager.
 pub fn streams_end_when_the_leader_changes(scene: &Scene) -> Result<()> {
     let demote = format!("node demote {}", scene.leader.name());
     streams_end(scene, "the swarm's leader has changed", || {
@@ -43,7 +43,7 @@ pub fn streams_end_when_the_leader_changes(scene: &Scene) -> Result<()> {
     again.map(drop)
 }
 
-/// Leaves the worker without its orchd.
+/// Kills the worker's orchd, which must end open streams. Does not start that orchd again.
 pub fn streams_end_when_the_host_is_lost(scene: &Scene) -> Result<()> {
     streams_end(scene, "the connection to host n3 was lost", || {
         scene.worker.kill(Daemon::Orchd)

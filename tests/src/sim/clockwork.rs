@@ -12,15 +12,16 @@ use super::user::options::PERIOD;
 use super::{Violation, ensure};
 
 /// Most moves of a service in one rebalancing. A service has up to five tasks, and faults may crowd
-/// them again meanwhile.
+/// them on few nodes again meanwhile.
 const MOST_MOVES: u64 = 20;
 /// A schedule begins anew if the clock goes back by more than this.
 const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 
-/// The runs and moves that the log has so far.
+/// The scheduled runs and the moves of tasks in the raft log so far.
 #[derive(Debug, Default)]
 pub(super) struct Clockwork {
-    /// The last scheduled time that each job has behind it, as a multiple of [`PERIOD`].
+    /// For each job, the last scheduled time that must get no further run, as a multiple of
+    /// [`PERIOD`].
     runs: BTreeMap<ServiceId, u128>,
     /// The number of moves of each service that is being rebalanced.
     moves: BTreeMap<ServiceId, u64>,

@@ -57,7 +57,8 @@ pub(super) enum Intent {
         node: NodeId,
         host: usize,
     },
-    /// Make all nodes active, so that they take tasks. Some users also rebalance all services.
+    /// Make all nodes active, so that they take tasks. In some clusters, also rebalance all
+    /// services.
     ActivateAll,
     /// Remove all services, and all attachments of containers.
     RemoveEverything,
@@ -175,7 +176,7 @@ fn activate_all(tx: &mut Tx<'_>, group: &Group) -> Result<(), ControlError> {
         spec.availability = Availability::Active;
         control::update_node(tx, &id, version, spec, group)?;
     }
-    // The faults have crowded the tasks, and none ends this rebalancing early.
+    // Faults have crowded the tasks on few nodes, and no later fault ends this rebalancing early.
     if user::options::are_used(tx) {
         control::rebalance(tx, &[])?;
     }

@@ -20,7 +20,7 @@ use super::{curves, in_process};
 /// The largest number of services, and of tasks that wait.
 pub const LARGEST: u32 = 10_000;
 
-/// Something that is measured.
+/// A quantity that is measured, with its name and unit in the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 struct Metric {
     name: &'static str,
@@ -31,10 +31,10 @@ const fn metric(name: &'static str, unit: &'static str) -> Metric {
     Metric { name, unit }
 }
 
-/// The figures at one size of a cluster.
+/// The figures that were measured with one number of services or of waiting tasks.
 #[derive(Debug, Clone, Default, Serialize)]
 struct Point {
-    /// The number of services or of waiting tasks.
+    /// The number of services or of waiting tasks; 1 for the figures of logs and configs.
     size: u32,
     figures: Vec<(Metric, f64)>,
 }
@@ -61,17 +61,16 @@ impl Point {
 /// The figures of Docker Swarm or of orchd.
 #[derive(Debug, Clone, Default, Serialize)]
 struct Measured {
-    /// Beside more and more services.
+    /// One point for each number of services in the cluster.
     services: Vec<Point>,
-    /// Beside more and more tasks that wait.
+    /// One point for each number of tasks that wait for a node.
     waiting: Vec<Point>,
-    /// With large configs and long logs.
+    /// The figures with large configs and long logs.
     bulk: Point,
 }
 
-/// Measures Docker Swarm and orchd with up to `largest` services. With `only`, measures one of
-/// them:
-/// `docker` or `orchd`.
+/// Measures Docker Swarm and orchd with up to `largest` services or waiting tasks. With `only`,
+/// measures one of them: `docker` or `orchd`.
 pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
     let machine = Machine::look(&["dockerd"])?;
     let measure = |kind, name| match only {
@@ -103,7 +102,8 @@ fn measure(kind: Kind, largest: u32) -> Result<Measured> {
     })
 }
 
-/// Each part has a swarm of its own, so that the memory of the others does not count.
+/// Runs `measure` in a new swarm of four hosts, so that memory from earlier measurements does not
+/// count.
 fn in_new_swarm<T>(kind: Kind, measure: impl FnOnce(&Swarm) -> Result<T>) -> Result<T> {
     let swarm = Swarm::up(kind, 4)?;
     let measured = measure(&swarm);

@@ -1,7 +1,7 @@
 //! Finds out which ways to encrypt this machine's kernel has.
 //!
-//! Each is tried in a network namespace that ends with the command. The list of loaded modules
-//! would not show it, because the kernel loads a module at its first use.
+//! Each way is tried by an `ip` command in a temporary network namespace. The list of loaded
+//! modules would not give the answer, because the kernel loads a module at its first use.
 
 use anyhow::{Result, bail};
 

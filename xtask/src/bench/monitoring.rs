@@ -1,5 +1,5 @@
-//! Measures what metrics and the page cost a manager: memory and processor time while they are not
-//! used, and the time of a scrape beside many services.
+//! Measures what metrics and the web page cost a manager: memory and processor time while they are
+//! not used, and the time of a scrape beside many services.
 
 use std::fmt::Write as _;
 use std::thread;
@@ -20,7 +20,7 @@ const TASKS: u64 = 10;
 /// Number of services beside which scrapes are measured.
 const SERVICES: usize = 1_000;
 const SCRAPES: usize = 50;
-/// Pause after a daemon's start, in which it finishes loading and comparing.
+/// Pause after a daemon's start, so that its work at the start is not measured.
 const SETTLING: Duration = Duration::from_secs(10);
 /// Time over which the idle daemon's processor time is measured.
 const IDLE: Duration = Duration::from_secs(20);
@@ -28,7 +28,7 @@ const IDLE: Duration = Duration::from_secs(20);
 /// Aims: additional MB, additional percent of one processor, and milliseconds of a scrape.
 const AIMS: [f64; 3] = [5.0, 0.1, 20.0];
 
-/// What an idle daemon uses.
+/// The memory and processor time that an idle daemon uses.
 #[derive(Debug, Clone, Copy)]
 struct Usage {
     megabytes: f64,
@@ -36,7 +36,8 @@ struct Usage {
     processor: f64,
 }
 
-/// Measures an idle manager with and without metrics and page in `rounds` rounds, then scrapes.
+/// Measures an idle manager with and without metrics and the web page, `rounds` times. Then
+/// measures how long a scrape of the metrics takes.
 pub fn run(rounds: u32) -> Result<Results> {
     let machine = Machine::look(&["dockerd"])?;
     let swarm = Swarm::up(Kind::Orchd, 1)?;

@@ -92,7 +92,7 @@ pub struct Scene {
     second: Host,
     /// Two hosts outside of orchd's cluster. Their engines form a Docker swarm.
     docker: [Host; 2],
-    /// The WireGuard of both the hosts and the bare tunnel.
+    /// The implementation of WireGuard that orchd's hosts and the baseline's tunnel use.
     implementation: Implementation,
     /// The route through Docker's encrypted overlay, or the reason why there is none.
     docker_encrypted: Result<Probe, String>,

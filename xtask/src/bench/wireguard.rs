@@ -2,8 +2,8 @@
 //!
 //! On a kernel without the module, the baseline and orchd's hosts run the same release build of
 //! `orchd-wireguard`. A debug build is so slow that it would hide the cost of everything else. The
-//! messages to the program are those of `wireguard::protocol` in orch-dataplane. They are written
-//! here again, because xtask is built first and must be quick to build.
+//! messages to `orchd-wireguard` are those of `wireguard::protocol` in orch-dataplane. They are
+//! written here again, because xtask is built first and must be quick to build.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -80,7 +80,8 @@ impl End {
     }
 }
 
-/// The tunnel's programs, if it has any. They end when this value is dropped.
+/// The tunnel's `orchd-wireguard` processes; none with the kernel's module. They end when this
+/// value is dropped.
 #[derive(Debug)]
 pub struct Tunnel {
     _programs: Vec<Background>,
@@ -96,8 +97,9 @@ pub fn build_program() -> Result<()> {
         .through_ok()
 }
 
-/// Makes a host's orchd start the release build of the program, by mounting it over the one beside
-/// orchd. Only this host has the mount. Call this before the first encrypted network is made.
+/// Makes a host's orchd start the release build of `orchd-wireguard`, by mounting it over the one
+/// beside orchd. Only this host has the mount. Call this before the first encrypted network is
+/// made.
 pub fn use_release_build(host: Host) -> Result<()> {
     let mount = host.cmd("mount")?.arg("--bind");
     let files = [release_build(), workspace::binary(PROGRAM)];
@@ -128,7 +130,7 @@ pub fn create(implementation: Implementation) -> Result<Tunnel> {
     })
 }
 
-/// Starts the program, and waits until it has made its device.
+/// Starts `orchd-wireguard` for one end of the tunnel, and waits until it has made its device.
 fn start_program(end: &End) -> Result<Background> {
     let identity = json!({ "key": bytes(end.private_key)?, "port": PORT });
     fs::write(end.file("json"), format!("{identity}\n"))?;
@@ -142,7 +144,8 @@ fn start_program(end: &End) -> Result<Background> {
     Ok(program)
 }
 
-/// Gives the program its only peer. The client's first packet begins the handshake.
+/// Gives the `orchd-wireguard` of `end` its only peer. The client's first packet begins the
+/// handshake.
 fn send_peer(end: &End, peer: &End) -> Result<()> {
     let peer = json!({
         "key": bytes(peer.public_key)?, "address": peer.address, "endpoint": peer.endpoint(),
@@ -158,7 +161,7 @@ fn send_peer(end: &End, peer: &End) -> Result<()> {
     check_answer(&answer)
 }
 
-/// Fails unless a line of the program says that it has done what was asked.
+/// Fails unless a line from `orchd-wireguard` reports success.
 fn check_answer(line: &str) -> Result<()> {
     let answer = serde_json::from_str::<Result<(), String>>(line);
     let answer = answer.with_context(|| format!("{PROGRAM} answered {line:?}"))?;
@@ -211,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_or_silence_of_the_program_is_an_error() {
+    fn refusal_or_silence_of_orchd_wireguard_is_an_error() {
         assert!(check_answer("{\"Ok\":null}\n").is_ok());
         let refused = check_answer("{\"Err\":\"no port\"}").unwrap_err();
         assert_eq!(refused.to_string(), "orchd-wireguard: no port");

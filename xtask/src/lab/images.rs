@@ -150,7 +150,8 @@ fn redis(tree: &Path) -> Result<()> {
     add_programs(tree, &programs)
 }
 
-/// Copies programs of this machine with their libraries. Each has its name here, and in the image.
+/// Copies programs of this machine with their libraries into the image's `tree`. Each pair is a
+/// program's name on this machine and its name in the image.
 pub(super) fn add_programs(tree: &Path, programs: &[(&str, &str)]) -> Result<()> {
     let mut libraries = BTreeSet::new();
     for (program, name) in programs {

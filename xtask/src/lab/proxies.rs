@@ -1,6 +1,7 @@
 //! Makes images of the real Traefik and the real HAProxy, for `cargo xtask test proxies`.
 //!
-//! They are started like the public images. Debian has no Traefik, so it comes from conda-forge.
+//! The images have the start commands of the public ones. Debian has no Traefik, so it comes from
+//! conda-forge.
 
 use std::fs;
 use std::path::Path;
@@ -46,11 +47,11 @@ fn traefik(tree: &Path) -> Result<()> {
         .arg(&download)
         .limit(secs(900))
         .ok()?;
-    // Without its symbols the program is a quarter smaller, and engines import it sooner.
+    // Without its symbols Traefik is a quarter smaller, and engines import it sooner.
     let strip = Cmd::new("strip").arg(download.join("bin/traefik"));
     strip.arg("-o").arg(tree.join("bin/traefik")).ok()?;
     fs::remove_dir_all(download)?;
-    // The program needs the dynamic loader, but `ldd` does not say so. Any other program brings it.
+    // Traefik needs the dynamic loader, but `ldd` does not say so. Copying `true` adds the loader.
     add_programs(tree, &[("true", "true")])
 }
 

@@ -1,4 +1,4 @@
-//! Much data in few objects: long logs and large configs.
+//! Measures the cost of much data in few objects: long logs and large configs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -25,7 +25,8 @@ pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 
 const LINES: usize = 200_000;
 const READERS: usize = 10;
 const CONFIGS: u32 = 80;
-/// The largest config has one byte less than 1,000 KiB. Base64 has four letters for three bytes.
+/// Length of a config's data in Base64. A config must be smaller than 1,000 KiB. Base64 has four
+/// letters for three bytes.
 const CONFIG_LETTERS: usize = (1_000 * 1_024 - 1) / 3 * 4;
 
 pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
@@ -33,7 +34,7 @@ pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
     let mut point = Point::at(1);
     point.add(START, client.starts()?);
     logs(swarm, &client, &mut point)?;
-    // This goal compares orchd only with itself.
+    // The aim for large configs compares orchd only with itself.
     if kind == Kind::Orchd {
         add_configs(&client)?;
         point.add(BESIDE_CONFIGS, client.starts()?);
@@ -41,11 +42,11 @@ pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
     Ok(point)
 }
 
-/// One way to read the log.
+/// The API and the path from which a task's log is read.
 struct Log(Api, String);
 
 impl Log {
-    /// Reads all lines, and returns the seconds.
+    /// Reads all lines, and returns the seconds that this took.
     fn read(&self) -> Result<f64> {
         let began = Instant::now();
         let log = self.0.text("GET", &self.1, "")?;
@@ -58,7 +59,7 @@ impl Log {
         Ok(seconds)
     }
 
-    /// Fails unless it has each line once.
+    /// Fails unless the log has exactly [`LINES`] lines.
     fn check(&self) -> Result<()> {
         let lines = self.0.text("GET", &self.1, "")?.matches("line ").count();
         ensure!(lines == LINES, "{}: {lines} of {LINES} lines", self.1);

@@ -22,7 +22,7 @@ pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
 /// Number of rounds of which the median is taken.
 pub const ROUNDS: u32 = 200;
 
-/// The network of the services that are changed.
+/// The network of the services that [`Client::round`] creates and changes.
 const NETWORK: &str = "changing";
 /// A constraint that no node meets, so that no container starts.
 pub const NOWHERE: &str = "node.labels.none==here";
@@ -34,7 +34,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Finds the leader.
+    /// Finds the swarm's leader, and returns a client of its API.
     pub fn of(swarm: &Swarm) -> Result<Self> {
         let managers = swarm.hosts().iter().take(3);
         let leads = |host: &&Host| {
@@ -71,12 +71,12 @@ impl Client {
         Ok(took)
     }
 
-    /// Creates an object of a kind, such as `services`. Returns the milliseconds.
+    /// Creates an object of a kind, such as `services`. Returns the milliseconds that this took.
     pub fn create(&self, kind: &str, spec: &Value) -> Result<f64> {
         self.timed("POST", &format!("/{kind}/create"), spec)
     }
 
-    /// Removes an object of a kind. Returns the milliseconds.
+    /// Removes an object of a kind, such as `services`. Returns the milliseconds that this took.
     pub fn remove(&self, kind: &str, name: &str) -> Result<f64> {
         self.timed("DELETE", &format!("/{kind}/{name}"), &Value::Null)
     }
@@ -92,7 +92,7 @@ impl Client {
         Ok([created, updated, scaled, self.remove("services", name)?])
     }
 
-    /// Adds the median time of each of the [`CHANGES`] to a point.
+    /// Runs [`ROUNDS`] rounds, and adds the median time of each of the [`CHANGES`] to `point`.
     pub fn changes(&self, point: &mut Point) -> Result<()> {
         let rounds = (0..ROUNDS).map(|round| self.round(&format!("changing{round}")));
         let rounds: Vec<_> = rounds.collect::<Result<_>>()?;
@@ -102,8 +102,9 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the milliseconds of the update, without those for reading the spec. Docker Swarm
-    /// refuses an update if it has given the service an address meanwhile; that one does not count.
+    /// Changes a service's spec. Returns the milliseconds of the update, without reading the spec.
+    /// Docker Swarm refuses an update if it has given the service an address meanwhile; then only
+    /// the repeated update counts.
     fn update(&self, name: &str, change: impl Fn(&mut Value)) -> Result<f64> {
         let updated = soon("an update", || {
             let mut service = self.api.want(&format!("/services/{name}"))?;
@@ -137,14 +138,14 @@ impl Client {
         median((0..7).map(|_| {
             let (_, seconds) = self.start(service("starting"))?;
             self.remove("services", "starting")?;
-            // The next container does not start while this one is removed.
+            // Lets the engine remove this container, so that it does not slow the next start.
             thread::sleep(Duration::from_secs(1));
             Ok(seconds)
         }))
     }
 }
 
-/// The spec of a service without tasks. If it gets some, they wait.
+/// The spec of a service without tasks. If it is scaled up, no node can run its tasks.
 pub fn service(name: &str) -> Value {
     let container = json!({ "Image": "busybox:1.35", "Command": SLEEP, "StopSignal": "SIGKILL" });
     json!({
@@ -154,7 +155,7 @@ pub fn service(name: &str) -> Value {
     })
 }
 
-/// Like [`service`], on a network. Every host must learn its name and its virtual address.
+/// Like [`service`], on a network. So every host must learn the service's name and virtual address.
 pub fn on_network(name: &str) -> Value {
     let mut spec = service(name);
     spec["TaskTemplate"]["Networks"] = json!([{ "Target": NETWORK }]);
@@ -171,8 +172,8 @@ pub fn median(figures: impl Iterator<Item = Result<f64>>) -> Result<f64> {
     Ok(Summary::of(figures).context("nothing was measured")?.median)
 }
 
-/// Repeats an attempt until it succeeds, more often than `wait::until`. Returns its result, and the
-/// seconds until then.
+/// Repeats an attempt until it succeeds, with shorter pauses than `wait::until`. Returns its
+/// result, and the seconds until then.
 pub fn soon<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
     let began = Instant::now();
     loop {

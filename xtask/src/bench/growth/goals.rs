@@ -1,4 +1,4 @@
-//! Holds the figures of orchd against their aims.
+//! Compares orchd's figures with their aims.
 
 use super::client::{CHANGES, CREATE, UPDATE};
 use super::services::{LEADER, LIST, MEMORY, NETWORK, PUBLISH, RESTART, WORKER};
@@ -24,7 +24,7 @@ impl Goals {
     }
 }
 
-/// The figure of a metric at a size.
+/// The figure of a metric that was measured with `size` services or waiting tasks.
 fn at(points: &[Point], size: u32, metric: Metric) -> Option<f64> {
     points.iter().find(|point| point.size == size)?.get(metric)
 }
@@ -33,7 +33,7 @@ fn ratio(figure: Option<f64>, baseline: Option<f64>) -> Option<f64> {
     Some(figure? / baseline?)
 }
 
-/// The goals for which these figures suffice.
+/// All goals, except those that need a figure which was not measured.
 pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     let mut goals = Goals::default();
     let own = |size, metric| at(&orchd.services, size, metric);
@@ -76,7 +76,8 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     goals.0
 }
 
-/// An aim of "as fast as" allows a tenth more, because these times vary by that much.
+/// Adds the goals for logs and configs. An aim of "as fast as" allows a tenth more time, because
+/// these times vary by that much.
 fn add_bulk(goals: &mut Goals, point: &Point) {
     for (metric, (baseline, words), most) in [
         (bulk::BESIDE_CONFIGS, (bulk::START, "without them"), 1.1),

@@ -63,7 +63,8 @@ pub fn curves(docker: &Measured, orchd: &Measured) -> Vec<Curve> {
     curves
 }
 
-/// The page with all results. `simulated` is the table of changes beside running tasks.
+/// The report with all results, in Markdown. `simulated` is the table of changes beside tasks that
+/// run on simulated hosts.
 pub fn markdown(
     machine: &Machine,
     (docker, orchd): (&Measured, &Measured),
@@ -94,7 +95,7 @@ pub fn markdown(
     Ok(text + &table("tasks", docker, orchd)?)
 }
 
-/// A table with a row for each metric and a column for each size.
+/// A table with a row for each metric and a column for each number of services or of waiting tasks.
 fn table(of: &str, docker: &[Point], orchd: &[Point]) -> Result<String> {
     let sizes: Vec<String> = orchd.iter().map(|point| point.size.to_string()).collect();
     let mut text = format!("| {of} | unit | {} |\n", sizes.join(" | "));

@@ -1,4 +1,4 @@
-//! Changes, lists and restarts beside more and more services, which have no tasks.
+//! Measures changes, lists and restarts in a cluster with more and more services without tasks.
 
 use std::net::Ipv4Addr;
 use std::thread;
@@ -36,14 +36,15 @@ const SIZES: [u32; 4] = [10, 100, 1_000, super::LARGEST];
 /// This number of services shares one network, one secret and one config. Two of these services
 /// publish a port.
 const GROUP: u32 = 10;
-/// The first published port. The ports that the cluster chooses are searched from there on.
+/// The first published port. The cluster also begins at this port when it searches for a free one.
 const FIRST_PORT: u32 = 30_000;
 /// Prefix length of the groups' subnets. With it, each network has enough addresses for its
 /// services, and all networks fit into the default address pool.
 const PREFIX: u32 = 26;
 /// Time for the hosts to finish the work that follows from changes.
 const SETTLING: Duration = Duration::from_secs(1);
-/// Pause between changes that come alone. Managers send hosts those within 20 ms together.
+/// Pause after which a change is sent to the hosts on its own. A manager sends changes together if
+/// they come within 20 ms.
 const APART: Duration = Duration::from_millis(25);
 
 pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
@@ -83,8 +84,8 @@ pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
     Ok(points)
 }
 
-/// Creates the service with this number, and returns the milliseconds. Before the first service of
-/// each group, creates the network, secret and config that the group shares.
+/// Creates the service with this number, and returns the milliseconds that this took. Before the
+/// first service of each group, creates the network, secret and config that the group shares.
 fn add_service(client: &Client, number: u32) -> Result<f64> {
     let group = number / GROUP;
     if number.is_multiple_of(GROUP) {
@@ -143,8 +144,8 @@ fn changes(swarm: &Swarm, client: &Client, hosts: [Host; 3], point: &mut Point) 
     Ok(())
 }
 
-/// Milliseconds of processor time that the daemons of hosts use for some work and what follows from
-/// it.
+/// Milliseconds of processor time that the daemon of each host uses during `work` and the pause
+/// [`SETTLING`] after it.
 fn processor(
     swarm: &Swarm,
     hosts: [Host; 3],

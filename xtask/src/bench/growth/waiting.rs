@@ -1,4 +1,4 @@
-//! Changes beside more and more tasks that no node can run.
+//! Measures changes in a cluster with more and more tasks that no node can run.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -23,7 +23,8 @@ pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
     Ok(points)
 }
 
-/// Creates a service with this number of tasks, and waits until each says why it does not run.
+/// Creates a service with this number of tasks, and waits until each has the status "no suitable
+/// node".
 fn add_tasks(client: &Client, tasks: u32) -> Result<()> {
     let name = format!("waiting{tasks}");
     let mut spec = service(&name);
