@@ -179,7 +179,7 @@ fn path_mtu_of_the_hosts_route_limits_packets_to_outside() {
 }
 
 #[test]
-fn packet_too_big_for_outside_leaves_in_fragments_if_it_may_be_fragmented() {
+fn outbound_packet_above_the_mtu_of_its_route_is_fragmented_if_it_allows_that() {
     let at = Addresses::V4;
     let mut world = World::new();
     world.limit(OUTSIDE, 24, 1300);

@@ -65,7 +65,7 @@ impl Terminal<'_> {
     }
 
     /// Waits until the shop has accepted [`ORDERS`] more orders. Each order that it has ever
-    /// accepted must be in its database.
+    /// accepted must be in its database. `claim` names this check in the test's output.
     fn sells(&self, claim: &str) -> Result<()> {
         let orders = |line: &str| -> Result<BTreeSet<String>> {
             let said = self.reader.shell("n1", line)?.ok()?;

@@ -55,7 +55,7 @@ pub fn serves(machines: &Machines, first: &str) -> Result<()> {
     ensure!(stored.trim() == "OK", "the answer is {stored}");
     let fetch = format!("redis-cli -h {first} -p 6380 get big | wc -c");
     expect_big(&run(machines, "n1", &fetch)?)?;
-    // The line about the implementation comes before that about the only tunnel.
+    // The line before that about the only tunnel says whether the kernel or a program encrypts.
     let doctor = "orchctl doctor | grep -B 1 '^encrypted tunnel to .* packets of up to'";
     for place in ["n1", "n2"] {
         let report = until(machines, place, doctor)?;

@@ -58,7 +58,7 @@ fn keep_up(
                 return;
             }
             // Each connection has its own thread, so that a slow answer does not delay the next
-            // one.
+            // connection.
             scope.spawn(move || {
                 let outcome = once(target, limit);
                 let after = began.elapsed().as_secs_f64();

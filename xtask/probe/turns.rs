@@ -94,7 +94,7 @@ pub fn compare(what: What, seconds: u32, baseline: &Route, measured: &Route) -> 
         for route in order {
             turns[route].push(clients[route].take_turn(what.turn())?);
         }
-        // The routes take turns in going first, so that neither has an advantage.
+        // Baseline and measured route take turns in going first, so that neither has an advantage.
         order.reverse();
     }
     let [baseline, measured] = &turns;

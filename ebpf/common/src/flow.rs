@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn conversations_and_their_replies_are_spread_over_the_slots_of_a_table() {
+    fn cache_indices_of_conversations_are_spread_out_and_mostly_differ_for_replies() {
         const PLACES: u32 = 256;
         let place = |client: u32, port: u16, answers: bool| {
             let client = Address::from_v4(Be32::new(client));

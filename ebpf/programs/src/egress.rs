@@ -160,8 +160,9 @@ pub fn keeps_way(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>) ->
         vni: Vni::HOST,
         address: flow.source,
     };
-    // The destination may have become a host of the cluster after the conversation began. Tasks
-    // must not send anything to the tunnel of a cluster host.
+    // During a conversation, this host may lose the source address, or the destination may become
+    // a host of the cluster, to whose tunnel tasks must not send. An established conversation is
+    // checked for that about once a second.
     if maps::local_address(&source).is_none() || is_for_tunnel(packet) {
         return false;
     }

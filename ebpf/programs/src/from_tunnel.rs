@@ -39,9 +39,9 @@ pub fn ingress(skb: Skb) -> Outcome {
     receive(&mut packet)
 }
 
-/// Writes what the VXLAN device has found in a packet's tunnel headers to `room().arrival`. `false`
-/// if the packet had none. Exported, so that the functions that are called afterwards can use the
-/// same stack.
+/// Saves the content of a packet's tunnel headers, as the VXLAN device reports it, in this
+/// processor's working memory (`room().arrival`). `false` if the packet had none. Exported and not
+/// inlined, so that its stack space is free again for later calls.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {

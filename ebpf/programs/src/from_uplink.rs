@@ -154,7 +154,7 @@ fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
 
 /// Whether a packet that matches the flow for a task's replies is really a reply to a process of
 /// this host. That happens if a socket of the process later gets the port that stands for the task,
-/// and connects to the same server.
+/// and connects to the same server. A UDP socket on that port counts even if it is not connected.
 #[inline(always)]
 fn is_for_host_socket(packet: &Packet, scratch: &mut Scratch) -> bool {
     flow::find(&scratch.key).is_some()

@@ -78,7 +78,8 @@ impl Socket {
     /// the host addresses a published port of this host, the address becomes [`Address::MESH_V6`],
     /// a fixed address that the host routes into the data plane. An IPv4 address in its mapped form
     /// becomes [`Address::MESH`] instead. In a container, the address and port of Docker's resolver
-    /// become the gateway of the container's network and [`dns::LED_PORT`].
+    /// become the gateway of the container's network and [`dns::LED_PORT`], the port for such
+    /// redirected queries.
     #[inline(always)]
     pub fn translate6(&self) {
         let address = self.address6();

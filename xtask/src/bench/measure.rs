@@ -19,7 +19,7 @@ use crate::workspace;
 /// place.
 pub const PORTS: [u16; 2] = [11_111, 11_112];
 
-/// Result of one comparison.
+/// Result of one comparison of a measured route with its baseline.
 #[derive(Debug, Clone, Serialize)]
 pub struct Round {
     /// The machine's load average just before the comparison.

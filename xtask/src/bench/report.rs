@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn report_has_machine_commit_and_load() {
+    fn report_names_the_machine_the_commit_and_the_load_average() {
         let page = report().markdown();
         for wanted in [
             "# Data path",

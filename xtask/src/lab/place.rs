@@ -44,7 +44,8 @@ impl Place {
         }))
     }
 
-    /// The path under which this machine finds the network namespace of this place.
+    /// The file of the network namespace of this host, container or plain namespace, as a path that
+    /// the machine outside of the lab can open.
     pub fn network(&self) -> Result<PathBuf> {
         match self {
             Self::Namespace(name) => Ok(netns_path(name).into()),

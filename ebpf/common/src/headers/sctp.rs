@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_sctp_data_gets_an_abort_with_its_own_tag_but_closing_chunks_get_none() {
+    fn sctp_abort_repeats_the_tag_of_the_refused_data_and_closing_chunks_get_none() {
         let with = |chunk| SctpHeader {
             chunk,
             tag: Be32::new(5),
