@@ -252,7 +252,7 @@ fn content_that_a_crash_left_behind_is_removed_by_the_next_save() {
 fn with_network(version: u64, encryption: Encryption) -> Assignment {
     let overlay = OverlayNetwork {
         id: NetworkId::from_random(1),
-        name: "back".to_owned(),
+        name: format!("back{version}"),
         subnets: Vec::new(),
         internal: false,
         encryption,
