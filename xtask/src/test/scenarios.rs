@@ -19,8 +19,9 @@ use crate::lab;
 use crate::vm;
 use crate::wait::secs;
 
-/// Number of scenarios that run at the same time, each with its own lab.
-const AT_ONCE: usize = 4;
+/// Number of scenarios that run at the same time, each with its own lab. Three keep two processors
+/// busy. More would only slow each other down, until Docker's own time limits are exceeded.
+const AT_ONCE: usize = 3;
 
 /// The scenarios that take the most time. They are started first, so that none of them still runs
 /// when all others have ended.
@@ -30,6 +31,7 @@ const LONG: &[&str] = &[
     "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
     "engines::demo_except_for_its_last_two_steps_works_with_every_engine_release",
+    "shells::tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
     "survival::acknowledged_writes_survive_kill_isolation_wrong_clock_and_full_disk_of_a_host",
     "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
