@@ -8,7 +8,7 @@ mod report;
 mod services;
 mod waiting;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use serde_json::json;
 
@@ -72,6 +72,11 @@ struct Measured {
 /// Measures Docker Swarm and orchd with up to `largest` services or waiting tasks. With `only`,
 /// measures one of them: `docker` or `orchd`.
 pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
+    let is_known = matches!(only, None | Some("docker" | "orchd"));
+    ensure!(
+        is_known,
+        "--only must be \"docker\" or \"orchd\" for growth"
+    );
     let machine = Machine::look(&["dockerd"])?;
     let measure = |kind, name| match only {
         Some(only) if only != name => Ok(Measured::default()),
