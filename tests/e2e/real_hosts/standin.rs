@@ -18,7 +18,7 @@ use crate::harness::in_unwatched_lab;
 /// start at all.
 const RESTART: Duration = secs(60);
 /// Time limit for a `docker` command that does not need orchd's driver. If the engine waited for
-/// the driver, its pauses of 1, 2, 4 and 8 s alone would reach this limit. Beside three other labs,
+/// the driver, its pauses of 1, 2, 4 and 8 s alone would reach this limit. Beside other labs,
 /// `docker run` alone has taken 11 s.
 const COMMAND: Duration = secs(15);
 /// Starts six containers. `box0` to `box3` are on cluster networks, and two of them publish a port
