@@ -141,7 +141,8 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
                     stage.says("the doctor names the cause as well", &refusal, &[cause])?;
                     let errors = "journalctl --boot --unit orchd --priority err --output cat";
                     let errors = script(host, errors)?.stdout;
-                    stage.says("the journal has it as an error", &errors, &[cause])
+                    stage.says("the journal has it as an error", &errors, &[cause])?;
+                    stopped_engine_stays_stopped(stage, host)
                 }
                 _ => {
                     for trouble in [MASKED, NO_PROGRAM, DAMAGED_STATE] {
@@ -201,8 +202,26 @@ fn passes(
 }
 
 fn restart(host: Host) -> Result<()> {
+    // Docker's unit allows only three starts in a minute, and a fast machine gets to more.
+    script(host, "systemctl reset-failed docker")?;
     script(host, "systemctl restart docker")?;
     host.answers(Daemon::Engine)
+}
+
+/// Stops the engine of a host whose orchd fails at each start, and checks that systemd's next
+/// attempts to start orchd do not start the engine.
+fn stopped_engine_stays_stopped(stage: &Stage, host: Host) -> Result<()> {
+    let attempts = || -> Result<u32> {
+        let shown = script(host, "systemctl show --property NRestarts --value orchd")?;
+        Ok(shown.stdout.trim().parse()?)
+    };
+    script(host, "systemctl stop docker.socket docker.service")?;
+    let before = attempts()?;
+    wait::until("two more starts of orchd", secs(30), || {
+        stage::ensure(attempts()? >= before + 2, "systemd has not tried yet")
+    })?;
+    let state = script(host, "systemctl show --property ActiveState docker")?.stdout;
+    stage.says("a stopped engine stays stopped", &state, &["=inactive"])
 }
 
 /// Checks that the engine runs the container that needs no orchd, and answers quickly.
