@@ -17,6 +17,8 @@ use super::{LifecycleError, Membership};
 
 /// The oldest version of the engine's API that has everything orchd uses (Docker Engine 20.10).
 const ENGINE_API: (u32, u32) = (1, 41);
+/// Name of the check of the engine.
+const ENGINE: &str = "container engine";
 
 /// A smaller difference between clocks causes no trouble.
 const CLOSE: Duration = Duration::from_secs(1);
@@ -76,31 +78,30 @@ pub(super) async fn check(options: &Options, role: Role) -> Result<(), Lifecycle
 
 async fn engine(options: &Options) -> Check {
     let socket = &options.engine_socket;
-    let name = "container engine";
     match Engine::new(socket).version().await {
-        Ok((version, _)) if crashes(&version) => Check::new(
-            name,
-            Err(format!(
-                "version {version} crashes when a container on a network of the swarm stops"
-            )),
-            "install Docker Engine 29.0.3 or newer",
-        ),
-        Ok((version, api)) if is_known(&api) => {
-            Check::new(name, Ok(format!("version {version}, API {api}")), "")
-        }
-        Ok((version, api)) => Check::new(
-            name,
-            Err(format!("version {version} with API {api} is too old")),
-            "install Docker Engine 20.10 or newer",
-        ),
+        Ok((version, api)) => engine_version(&version, &api),
         Err(error) => Check::new(
-            name,
+            ENGINE,
             Err(error.to_string()),
             &format!(
                 "start Docker Engine, or name its socket with --engine (now unix://{})",
                 socket.display()
             ),
         ),
+    }
+}
+
+/// Whether orchd works with an engine of this version, which speaks this version of the API.
+fn engine_version(version: &str, api: &str) -> Check {
+    if crashes(version) {
+        let found =
+            format!("version {version} crashes when a container on a network of the swarm stops");
+        Check::new(ENGINE, Err(found), "install Docker Engine 29.0.3 or newer")
+    } else if is_known(api) {
+        Check::new(ENGINE, Ok(format!("version {version}, API {api}")), "")
+    } else {
+        let found = format!("version {version} with API {api} is too old");
+        Check::new(ENGINE, Err(found), "install Docker Engine 20.10 or newer")
     }
 }
 
@@ -288,9 +289,10 @@ mod tests {
     }
 
     #[test]
-    fn engine_versions_with_a_known_crash_are_recognised() {
+    fn engine_versions_with_a_known_crash_are_refused() {
         for version in ["29.0.0", "29.0.2", "29.0.1-1"] {
-            assert!(crashes(version), "{version}");
+            let check = engine_version(version, "1.52");
+            assert!(check.failed() && check.fix.contains("29.0.3"), "{check}");
         }
         for version in [
             "28.5.2",
@@ -300,8 +302,18 @@ mod tests {
             "20.10.24+dfsg1",
             "",
         ] {
-            assert!(!crashes(version), "{version}");
+            assert!(!engine_version(version, "1.52").failed(), "{version}");
         }
+    }
+
+    #[test]
+    fn host_without_its_tunnel_address_is_advised_to_set_one_and_not_to_open_a_port() {
+        let own = "192.0.2.1".parse().unwrap();
+        let check = tunnel("tunnel to n2".to_owned(), Reached::NoAddress(own), 4789);
+        assert!(check.failed(), "{check}");
+        assert!(check.detail.contains("192.0.2.1"), "{check}");
+        assert!(check.fix.contains("swarm set-address"), "{check}");
+        assert!(!check.fix.contains("4789"), "{check}");
     }
 
     #[test]
