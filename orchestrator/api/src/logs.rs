@@ -22,6 +22,8 @@ use super::version::ClientVersion;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const ERROR: u8 = 3;
+/// Bytes before each line of a multiplexed answer.
+const HEADER: usize = 8;
 
 /// `GET /services/{id}/logs`.
 pub async fn of_service(
@@ -152,20 +154,20 @@ impl Shown {
         ];
         let context = context.map(|(noun, id)| format!("com.docker.swarm.{noun}.id={id}"));
         let alone = context.join(",");
-        let mut out = Vec::new();
+        let size = |line: &LogText| HEADER + line.time.len() + alone.len() + line.text.len() + 2;
+        let mut out = Vec::with_capacity(lines.lines.iter().map(size).sum());
         for line in &lines.lines {
             let details = match line.details.is_empty() {
                 true => Cow::Borrowed(&alone),
                 false => Cow::Owned(with_others(&context, line)),
             };
-            let mut parts: Vec<&[u8]> = Vec::with_capacity(5);
+            let mut parts: [&[u8]; 5] = [b"", b"", b"", b"", &line.text];
             if self.timestamps {
-                parts.extend([line.time.as_bytes(), b" "]);
+                [parts[0], parts[1]] = [line.time.as_bytes(), b" "];
             }
             if self.details {
-                parts.extend([details.as_bytes(), b" "]);
+                [parts[2], parts[3]] = [details.as_bytes(), b" "];
             }
-            parts.push(&line.text);
             self.write(&mut out, if line.stderr { STDERR } else { STDOUT }, &parts);
         }
         out

@@ -20,8 +20,10 @@ const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 /// Bytes of lines that go into one message.
 const BLOCK: usize = 64 << 10;
-/// Time that a line waits for others, to be sent in one message with them.
-const GATHERING: Duration = Duration::from_millis(5);
+/// Time that a line waits for others, to be sent in one message with them. Each message wakes
+/// several threads of the leader, so busy logs must come in few messages. A person who follows a
+/// log does not notice this delay, and the end of a log is sent at once.
+const GATHERING: Duration = Duration::from_millis(50);
 
 /// Answers requests for as long as the agent runs.
 pub(super) async fn serve(
