@@ -20,6 +20,7 @@ mod lock;
 pub mod place;
 pub mod power;
 pub mod probe;
+pub mod processors;
 pub mod proxies;
 mod sweep;
 mod thin;

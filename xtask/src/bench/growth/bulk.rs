@@ -12,6 +12,7 @@ use super::{Metric, Point, metric};
 use crate::bench::swarm::{Kind, Swarm};
 use crate::lab::Daemon;
 use crate::lab::http::Api;
+use crate::lab::processors::Processors;
 
 pub const ENGINE_LOG: Metric = metric("log of 200,000 lines, from the task's engine", "s");
 pub const LEADER_LOG: Metric = metric("log of its service, from the leader", "s");
@@ -24,6 +25,8 @@ pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 
 
 const LINES: usize = 200_000;
 const READERS: usize = 10;
+/// How often the changes are measured beside each kind of readers.
+const TURNS: usize = 3;
 const CONFIGS: u32 = 80;
 /// Length of a config's data in Base64. A config must be smaller than 1,000 KiB. Base64 has four
 /// letters for three bytes.
@@ -33,12 +36,13 @@ pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
     let client = Client::prepare(swarm)?;
     let mut point = Point::at(1);
     point.add(START, client.starts()?);
-    logs(swarm, &client, &mut point)?;
     // The aim for large configs compares orchd only with itself.
     if kind == Kind::Orchd {
         add_configs(&client)?;
         point.add(BESIDE_CONFIGS, client.starts()?);
     }
+    // This comes last, because afterwards each host has only half of the processors.
+    logs(swarm, &client, &mut point)?;
     Ok(point)
 }
 
@@ -90,29 +94,57 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
         log.check()?;
         point.add(metric, median((0..3).map(|_| log.read()))?);
     }
-    point.add(BESIDE_ENGINE, beside_readers(client, &at_engine)?);
-    point.add(BESIDE_READERS, beside_readers(client, &at_leader)?);
+    // Otherwise the worker's engine would take the managers' processors, as no other machine can.
+    let halves @ [of_managers, of_worker] = Processors::halves()?;
+    for host in swarm.hosts() {
+        let half = if host == worker {
+            of_worker
+        } else {
+            of_managers
+        };
+        half.bind(*host)?;
+    }
+    // The two kinds of readers take turns, because the machine's speed varies.
+    let mut times = [Vec::new(), Vec::new()];
+    for _ in 0..TURNS {
+        for (times, log) in times.iter_mut().zip([&at_engine, &at_leader]) {
+            times.extend(beside_readers(client, log, halves)?);
+        }
+    }
+    for (metric, times) in [BESIDE_ENGINE, BESIDE_READERS].into_iter().zip(times) {
+        point.add(metric, median(times.into_iter().map(Ok))?);
+    }
     Ok(())
 }
 
-/// Median milliseconds to create a service while many clients read a log again and again.
-fn beside_readers(client: &Client, log: &Log) -> Result<f64> {
+/// Milliseconds of each creation of a service while many clients read a log again and again. The
+/// readers run on the worker's processors.
+fn beside_readers(
+    client: &Client,
+    log: &Log,
+    [of_managers, of_worker]: [Processors; 2],
+) -> Result<Vec<f64>> {
     let is_over = AtomicBool::new(false);
     let read = || -> Result<()> {
+        of_worker.bind_this_thread()?;
         while !is_over.load(Ordering::Relaxed) {
             log.read()?;
         }
         Ok(())
     };
+    let create = || -> Result<Vec<f64>> {
+        of_managers.bind_this_thread()?;
+        let rounds = (0..ROUNDS).map(|round| client.round(&format!("beside{round}")));
+        rounds.map(|round| Ok(round?[0])).collect()
+    };
     thread::scope(|scope| {
         let readers: Vec<_> = (0..READERS).map(|_| scope.spawn(read)).collect();
-        let rounds = (0..ROUNDS).map(|round| client.round(&format!("beside{round}")));
-        let created = median(rounds.map(|round| Ok(round?[0])));
+        let created = scope.spawn(create).join();
         is_over.store(true, Ordering::Relaxed);
         for reader in readers {
             reader.join().map_err(|_| anyhow!("a reader panicked"))??;
         }
-        created
+        created.map_err(|_| anyhow!("the creation of services panicked"))?
     })
 }
 

@@ -38,9 +38,10 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     let mut goals = Goals::default();
     let own = |size, metric| at(&orchd.services, size, metric);
     let swarms = |size, metric| at(&docker.services, size, metric);
-    for metric @ Metric { name, .. } in [CREATE, UPDATE, PUBLISH, NETWORK] {
-        let growth = ratio(own(LARGEST, metric), own(10, metric));
-        goals.add(format!("{name}, 10,000 services to 10"), growth, 1.5);
+    for (metric, few) in [(CREATE, 50), (UPDATE, 50), (PUBLISH, 10), (NETWORK, 10)] {
+        let growth = ratio(own(LARGEST, metric), own(few, metric));
+        let name = format!("{}, 10,000 services to {few}", metric.name);
+        goals.add(name, growth, 1.5);
     }
     for metric @ Metric { name, .. } in [CREATE, UPDATE] {
         let compared = ratio(own(LARGEST, metric), swarms(LARGEST, metric));

@@ -121,14 +121,14 @@ fn table(of: &str, docker: &[Point], orchd: &[Point]) -> Result<String> {
 mod tests {
     use super::*;
 
-    /// Times to create and to list beside 10 and 10,000 services.
+    /// Times to create and to list beside 50 and 10,000 services.
     fn measured(figures: [(f64, f64); 2]) -> Measured {
         let point = |(size, (created, listed))| Point {
             size,
             figures: vec![(CREATE, created), (LIST, listed)],
         };
         Measured {
-            services: [10, 10_000].into_iter().zip(figures).map(point).collect(),
+            services: [50, 10_000].into_iter().zip(figures).map(point).collect(),
             ..Measured::default()
         }
     }
@@ -140,15 +140,15 @@ mod tests {
         assert_eq!(
             headline(&docker, &orchd).unwrap(),
             "beside 10000 services, creating one takes 3.5 ms (Docker Swarm: 4.0 ms), 1.75 times \
-             as long as beside 10; listing them takes 9 ms (Docker Swarm: 200 ms)"
+             as long as beside 50; listing them takes 9 ms (Docker Swarm: 200 ms)"
         );
         let page = markdown(&Machine::example(), (&docker, &orchd), "").unwrap();
         for row in [
-            "| services | unit | 10 | 10000 |\n|---|---|---|---|\n",
+            "| services | unit | 50 | 10000 |\n|---|---|---|---|\n",
             "| create a service | ms | 1.00 / 2.00 | 4.00 / 3.50 |",
-            "| create a service, 10,000 services to 10 | 1.75 | ≤ 1.5 | **miss** |",
+            "| create a service, 10,000 services to 50 | 1.75 | ≤ 1.5 | **miss** |",
             "| create a service beside 10,000, to Docker Swarm | 0.88 | ≤ 1 | hit |",
-            "| list 10 services, ms more than Docker Swarm | 0.20 | ≤ 0.3 | hit |",
+            "| list 50 services, ms more than Docker Swarm | 0.20 | ≤ 0.3 | hit |",
         ] {
             assert!(page.contains(row), "{row} is not in {page}");
         }

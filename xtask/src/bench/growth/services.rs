@@ -32,7 +32,7 @@ const WORKER_RESTART: Metric = metric("restart of the worker, until a new task r
 const ELECTION: Metric = metric("the leader is killed, until a write is accepted", "s");
 
 /// Numbers of services at which everything is measured.
-const SIZES: [u32; 4] = [10, 100, 1_000, super::LARGEST];
+const SIZES: [u32; 5] = [10, 50, 100, 1_000, super::LARGEST];
 /// This number of services shares one network, one secret and one config. Two of these services
 /// publish a port.
 const GROUP: u32 = 10;
