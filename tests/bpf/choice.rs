@@ -80,9 +80,9 @@ fn maglev_table_leads_a_connection_whose_flow_was_lost_to_the_same_backend() {
         world.delete::<_, Flow>("OPENING", to_node(6, from));
         let frame = segment(FROM_OUTSIDE, from, NODE_SIDE, b"more");
         assert_eq!(led_to(&mut world, from, &frame), before);
-        let anew = world.flow(&to_node(6, from)).unwrap();
+        let reopened = world.flow(&to_node(6, from)).unwrap();
         assert_eq!(
-            anew.source_port, flow.source_port,
+            reopened.source_port, flow.source_port,
             "the client's port is kept"
         );
     }

@@ -216,7 +216,7 @@ fn both_table_entries_of_a_tcp_connection_change_their_phase_together() {
 }
 
 #[test]
-fn reconnect_from_the_same_port_after_a_fin_chooses_a_backend_anew() {
+fn reconnect_from_the_same_port_after_a_fin_chooses_a_backend_again() {
     let mut world = World::new();
     world.serve(vip(), 1, &[(LOCAL, None), (CLIENT, None)]);
     let mut chosen = BTreeSet::new();

@@ -9,7 +9,7 @@ use orch_ebpf_common::{
 use crate::decision::{DROPPED, Outcome, REFUSED, TOO_BIG, verdict};
 use crate::nat::rewrite;
 use crate::packet::{Headers, Packet};
-use crate::scratch::{Arrival, anew, room};
+use crate::scratch::{Arrival, reread, room};
 use crate::{cut, encrypted, family, lost, maps, mss, mtu, recent, wrap};
 
 /// Rewrites a packet as its flow says, and delivers it. Returns a [`verdict`], or a decision that
@@ -105,7 +105,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     }
     mss::clamp(packet, flow, is_remote);
     rewritten(packet, flow)?;
-    let delivery = anew(&flow.delivery);
+    let delivery = reread(&flow.delivery);
     match endpoint {
         Some(endpoint) => {
             let port = match flow.flags & Flow::DIRECT_RETURN {
@@ -118,7 +118,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
         None => {}
     }
     if delivery == UPLINK {
-        return match anew(&most) {
+        return match reread(&most) {
             0 => Ok(packet.skb.to_next_hop(flow.ifindex)),
             mtu => cut::to_fit(mtu),
         };

@@ -14,7 +14,7 @@ use orch_ebpf_common::{Address, Be16, Be32, Config, DropReason, EncryptedPath, N
 
 use crate::decision::{Outcome, REFUSED, verdict};
 use crate::packet::{Headers, Packet};
-use crate::scratch::{anew, room};
+use crate::scratch::{reread, room};
 use crate::skb::Skb;
 use crate::{maps, wrap};
 
@@ -63,7 +63,7 @@ extern "C" fn has_path(node: *const Address) -> bool {
 fn path_to(node: &Address) -> Option<&'static EncryptedPath> {
     // Before Linux 6.2, the verifier accepts a map's key only if it lies on the stack, in a packet
     // or in a map. So the address is copied to the stack.
-    maps::encrypted_path(&anew(node))
+    maps::encrypted_path(&reread(node))
 }
 
 /// Sends a packet through the encrypted tunnel to the host `node`. Returns a [`verdict`].

@@ -130,7 +130,7 @@ impl Place {
 /// call. It may then mistake several paths for one, and remove the code of the paths that it did
 /// not check.
 #[inline(always)]
-pub fn anew<T: Copy>(value: &T) -> T {
+pub fn reread<T: Copy>(value: &T) -> T {
     // SAFETY: `value` is a reference, so it is aligned and valid for the volatile read. `T` is
     // `Copy`, so the value may be duplicated.
     unsafe { core::ptr::read_volatile(value) }

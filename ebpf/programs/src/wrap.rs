@@ -16,7 +16,7 @@ use orch_ebpf_common::{Address, Be16, Be32, Config, DropReason, MacAddress};
 use crate::clock::tick;
 use crate::decision::{DROPPED, verdict};
 use crate::packet::{Headers, Kind, L3, Packet};
-use crate::scratch::{anew, room};
+use crate::scratch::{reread, room};
 use crate::skb::{AF_INET, Skb, TUNNEL_TTL, to_neighbour};
 use crate::{congestion, maps, mtu};
 
@@ -140,7 +140,7 @@ fn try_find(skb: Skb, config: &Config, node: &Address) -> Result<bool, DropReaso
     const FOUND: i64 = BPF_FIB_LKUP_RET_SUCCESS as i64;
     // Before Linux 6.2, the verifier accepts a map's key only if it lies on the stack, in a packet
     // or in a map. So the address is copied to the stack.
-    let Some(ifindex) = maps::tunnel(&anew(node)) else {
+    let Some(ifindex) = maps::tunnel(&reread(node)) else {
         return Ok(false);
     };
     let lookup = &mut room()?.lookup;

@@ -37,7 +37,7 @@ pub struct EncryptionConfig {
 }
 
 /// Numbers of entries in the tables that the programs fill. Their memory is allocated at the start;
-/// a full table drops the entry that was used longest ago. A changed size makes the tables anew.
+/// a full table drops the entry that was used longest ago. A changed size replaces the tables.
 /// Hosts with many processors have larger tables: at least 256 entries for each processor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSizes {

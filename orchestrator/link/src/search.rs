@@ -61,7 +61,7 @@ impl Search {
     }
 
     /// A session has ended, so the search starts again.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn start_over(&mut self) {
         self.ask_local = true;
         self.pause = MIN_PAUSE;
     }

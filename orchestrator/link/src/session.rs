@@ -184,7 +184,7 @@ where
             };
             self.connection.send_replace(None);
             if opened {
-                search.begin_anew();
+                search.start_over();
             }
             // Warns once per outage, because further attempts fail for the same reason.
             if opened || std::mem::take(&mut first) {

@@ -14,7 +14,7 @@ use super::{Violation, ensure};
 /// Most moves of a service in one rebalancing. A service has up to five tasks, and faults may crowd
 /// them on few nodes again meanwhile.
 const MOST_MOVES: u64 = 20;
-/// A schedule begins anew if the clock goes back by more than this.
+/// A schedule begins again if the clock goes back by more than this.
 const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 
 /// The scheduled runs and the moves of tasks in the raft log so far.

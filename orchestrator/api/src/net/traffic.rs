@@ -174,7 +174,7 @@ impl Reporter {
 }
 
 fn rates(before: &ServiceCounters, now: &ServiceCounters, time: Duration) -> Rates {
-    // A counter begins again when its service is made anew.
+    // A counter begins again when its service is created again.
     let rate = |before: u64, now: u64| now.saturating_sub(before) as f64 / time.as_secs_f64();
     Rates {
         connections: rate(before.flows, now.flows),

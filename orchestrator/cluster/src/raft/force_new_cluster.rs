@@ -71,6 +71,6 @@ pub fn force_new_cluster(
     let term = restored.hard_state.term + 1;
     let data = record::encode_state(&state)?;
     let position = Position { index, term };
-    log.begin_anew(member, &record::sole_snapshot(member, position, data))?;
+    log.start_over(member, &record::sole_snapshot(member, position, data))?;
     Ok(())
 }

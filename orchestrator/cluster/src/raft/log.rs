@@ -90,14 +90,14 @@ impl Log {
             seal: seal.clone(),
             ends: Arc::default(),
         };
-        log.begin_anew(id, &snapshot)?;
+        log.start_over(id, &snapshot)?;
         orchd_trust::durable::sync_dir(dir).map_err(|e| LogFileError::io(dir, e))?;
         Ok(log)
     }
 
     /// Replaces the content in one step: the log then belongs to the member `id` and begins with
     /// `snapshot`.
-    pub fn begin_anew(&self, id: u64, snapshot: &SnapshotRecord) -> Result<(), LogFileError> {
+    pub fn start_over(&self, id: u64, snapshot: &SnapshotRecord) -> Result<(), LogFileError> {
         let hard_state = HardStateRecord {
             term: snapshot.position.term,
             vote: 0,

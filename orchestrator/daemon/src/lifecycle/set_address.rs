@@ -55,7 +55,7 @@ impl Owner {
                     self.publish_member();
                 }
             }
-            Ok(_) => self.start_anew().await,
+            Ok(_) => self.start_again().await,
             Err(error) => self.restart_later(error.to_string()).await,
         }
     }
@@ -115,7 +115,7 @@ impl Owner {
     }
 
     /// Stops the member and starts it again. Containers and the data plane stay as they are.
-    async fn start_anew(&mut self) {
+    async fn start_again(&mut self) {
         self.publish(Membership::Pending);
         if let Some((running, _)) = self.running.take() {
             running.stop().await;
@@ -147,7 +147,7 @@ impl Owner {
             stored.move_to(found);
         }
         self.dir.save(&stored).map_err(failed)?;
-        self.start_anew().await;
+        self.start_again().await;
         if let Some((running, _)) = &self.running {
             running.managed()?;
             if running.joined(JOIN_PATIENCE).await {

@@ -130,7 +130,7 @@ impl Pins {
             if !usable {
                 tracing::info!(
                     map = name,
-                    "a pinned map has another layout; creating it anew"
+                    "a pinned map has another layout; creating it again"
                 );
                 return self.set_aside();
             }

@@ -187,7 +187,7 @@ fn log_batch_is_written_completely_or_not_at_all_at_a_power_cut() {
     let mut disk = Disk::default();
     let mut log = log_on(&disk, &seal);
     let state = record::encode(&orch_core::store::State::default()).unwrap();
-    log.begin_anew(1, &record::founding_snapshot(1, state))
+    log.start_over(1, &record::founding_snapshot(1, state))
         .unwrap();
     let mut held = Held::of(&log);
     let (mut kept, mut lost) = (0, 0);
@@ -228,7 +228,7 @@ fn member_starts_after_a_power_cut_during_a_compaction() {
     let state = record::encode(&orch_core::store::State::default()).unwrap();
     let full = Disk::default();
     let log = log_on(&full, &seal);
-    log.begin_anew(1, &record::founding_snapshot(1, state))
+    log.start_over(1, &record::founding_snapshot(1, state))
         .unwrap();
     let entries = (2..=LAST).map(|index| Entry {
         index,

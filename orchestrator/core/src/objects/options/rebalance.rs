@@ -2,7 +2,7 @@
 
 use super::{Labels, OptionError};
 
-/// Whether tasks are spread anew after hosts have come or returned.
+/// Whether tasks are spread again after hosts have come or returned.
 pub const REBALANCE: &str = "orch.rebalance";
 
 /// The option in a service's labels.

@@ -175,7 +175,7 @@ impl Deployment<'_> {
     /// twice does its work twice.
     async fn remove(&mut self, name: &str, id: &str) -> Result<()> {
         output::line(&format!(
-            "Service {name} gets another mode, and is made anew"
+            "Service {name} gets another mode, and is created again"
         ))?;
         remove_one(self.client, ("service", "/services"), name, id).await?;
         let is_its = |task: &Task| task.service_id == id;
