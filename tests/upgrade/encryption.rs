@@ -13,7 +13,8 @@ use crate::capture::Capture;
 use crate::talkers::{self, icmp_count};
 
 const NETWORK: &str = "private";
-/// Number of pings that the old host's task sends after the refusal, which takes a few seconds.
+/// Number of pings that the task on the host with the old orchd must send after the manager has
+/// refused that host's session. Sending them takes a few seconds.
 const PINGS: u64 = 150;
 
 #[test]

@@ -55,7 +55,8 @@ pub fn serves(machines: &Machines, first: &str) -> Result<()> {
     ensure!(stored.trim() == "OK", "the answer is {stored}");
     let fetch = format!("redis-cli -h {first} -p 6380 get big | wc -c");
     expect_big(&run(machines, "n1", &fetch)?)?;
-    // The line before that about the only tunnel says whether the kernel or a program encrypts.
+    // The doctor prints a line about the encrypted tunnel to the other host. The line above it says
+    // whether the kernel or a program encrypts.
     let doctor = "orchctl doctor | grep -B 1 '^encrypted tunnel to .* packets of up to'";
     for place in ["n1", "n2"] {
         let report = until(machines, place, doctor)?;
@@ -73,7 +74,8 @@ fn transfers_between_tasks(machines: &Machines) -> Result<()> {
     expect_big(&run(machines, "n1", &fetch)?)
 }
 
-/// Checks the output of `wc -c` for the value of [`BIG`], to which `redis-cli` adds a line end.
+/// Checks that `wc -c` has counted the 1 MB that [`BIG`] stores, plus the line end that `redis-cli`
+/// adds.
 fn expect_big(bytes: &str) -> Result<()> {
     ensure!(bytes.trim() == "1000001", "{bytes} bytes have come back");
     Ok(())

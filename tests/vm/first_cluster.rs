@@ -12,7 +12,7 @@ use crate::{JOINS_LATER, install, step};
 /// Commands of the page that contain one of these texts are repeated first after the reboot. They
 /// show whether the service works again with all its tasks.
 const QUESTIONS: [&str; 4] = ["redis-cli", "docker run", " ps ", " why "];
-/// Commands that contain one of these texts are run only once, because all except `logs` change
+/// Commands that contain one of these texts are not retried, because all except `logs` change
 /// something. Other commands are repeated until they give the expected answer.
 const CHANGES: [&str; 8] = [
     " init ",

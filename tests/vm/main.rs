@@ -45,8 +45,8 @@ fn until(machines: &Machines, place: &str, line: &str) -> Result<String> {
     })
 }
 
-/// Installs orchd as the guide describes, with the longer tick that the guide recommends for slow
-/// machines.
+/// Installs orchd on all machines as the guide describes, with a tick of 1 s because they are slow.
+/// Then waits until `orchctl doctor` finds no problem on any of them.
 fn install(machines: &Machines) -> Result<()> {
     const INSTALL: &str = "apt-get install --yes /luggage/orchd.deb && \
          echo 'ORCHD_OPTS=\"--tick 1s\"' >/etc/default/orchd && systemctl restart orchd";

@@ -9,8 +9,8 @@ use xtask::vm::machine::Machines;
 
 use crate::{JOINS_LATER, encryption, install, run, step, until};
 
-/// The start of a command that pipes 1 MB into `redis-cli`, which takes many packets of full size.
-/// The caller appends the server's address and the Redis command.
+/// The start of a command that pipes 1 MB into `redis-cli`, so that many packets of full size are
+/// sent. The caller appends the server's address and the Redis command.
 pub const BIG: &str = "head -c 1000000 /dev/zero | tr '\\0' x | redis-cli -h";
 
 #[test]
@@ -91,8 +91,8 @@ pub fn form_cluster(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
     .map(drop)
 }
 
-/// Creates a cluster with these addresses, uses a service on n2 from both hosts and another one on
-/// an encrypted network, and removes the cluster.
+/// Creates a cluster with these addresses, and uses a service on n2 from both hosts. Then uses a
+/// second service, on an encrypted network, and removes the cluster.
 fn serves(machines: &Machines, addresses: [&str; 2]) -> Result<()> {
     let [first, second] = addresses;
     form_cluster(machines, addresses)?;

@@ -24,7 +24,7 @@ static OVER: AtomicBool = AtomicBool::new(false);
 enum Kept {
     /// A TCP connection with one exchange after the other.
     Connection(Box<Connection>),
-    /// A thousand datagrams a second, each of which must be answered.
+    /// At most a thousand datagrams a second, each of which must be answered.
     Datagrams(SocketAddr),
     /// At most a thousand echo requests a second: each waits for the reply to the one before.
     Echoes(IpAddr),

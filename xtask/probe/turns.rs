@@ -1,5 +1,6 @@
-//! `probe compare`: compares two routes that are used alternately for a few milliseconds each, so
-//! that other load on the machine affects both alike.
+//! `probe compare`: compares two routes by using them in turns, so that other load on the machine
+//! affects both alike. A turn lasts 5 ms for round trips, and 50 ms for a stream or for
+//! connections.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -28,7 +29,7 @@ const BLOCK: usize = 1 << 17;
 pub enum What {
     /// Round trips of 64 bytes between two threads, in µs
     RoundTrips,
-    /// Round trips with one thread at both ends, so that no thread has to be woken, in µs
+    /// Round trips with the same thread at both ends, so that no thread has to be woken, in µs
     Path,
     /// Throughput of one stream in Gbit/s, as received
     Stream,

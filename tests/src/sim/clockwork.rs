@@ -11,8 +11,8 @@ use orch_core::time::Timestamp;
 use super::user::options::PERIOD;
 use super::{Violation, ensure};
 
-/// Most moves of a service in one rebalancing. A service has up to five tasks, and faults may crowd
-/// them on few nodes again meanwhile.
+/// Largest allowed number of moves of a service's tasks in one rebalancing. A service has up to
+/// five tasks, and faults may crowd them on few nodes again meanwhile.
 const MOST_MOVES: u64 = 20;
 /// A schedule begins again if the clock goes back by more than this.
 const CORRECTION: Duration = Duration::from_secs(3 * 3600);
@@ -20,10 +20,10 @@ const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 /// The scheduled runs and the moves of tasks in the raft log so far.
 #[derive(Debug, Default)]
 pub(super) struct Clockwork {
-    /// For each job, the last scheduled time that must get no further run, as a multiple of
-    /// [`PERIOD`].
+    /// For each job, the time of its last run or of its creation, divided by [`PERIOD`]. The next
+    /// run must be later.
     runs: BTreeMap<ServiceId, u128>,
-    /// The number of moves of each service that is being rebalanced.
+    /// The number of moves so far of each service that is being rebalanced at a user's request.
     moves: BTreeMap<ServiceId, u64>,
 }
 
@@ -45,7 +45,8 @@ impl Clockwork {
         Ok(())
     }
 
-    /// Checks that each run is for a later time than the run before, or than the job's creation.
+    /// Checks that each run of a scheduled job is for a later time than the run before, or than the
+    /// job's creation. If the clock goes back by more than `CORRECTION`, times may repeat.
     fn run_starts_once(&mut self, old: Option<&Service>, new: &Service) -> Result<(), Violation> {
         let Some(runs) = &new.runs else {
             return Ok(());
@@ -65,7 +66,8 @@ impl Clockwork {
         Ok(())
     }
 
-    /// Checks that the number of moves is bounded. `finally` checks that the last one ends.
+    /// Checks that a rebalancing that a user asked for makes at most `MOST_MOVES` moves of a
+    /// service's tasks. The module `finally` checks that the last move ends.
     fn rebalancing_ends(&mut self, old: Option<&Service>, new: &Service) -> Result<(), Violation> {
         if !new.balance.as_ref().is_some_and(|balance| balance.is_asked) {
             self.moves.remove(&new.id);

@@ -249,8 +249,8 @@ impl Host {
         mounts.find(|mount| !told.files.iter().any(|file| file.id == mount.file))
     }
 
-    /// Ends a container's process, as if the process ended by itself. Returns `false` if it did not
-    /// run.
+    /// Ends a container's process, as if the process ended by itself. Returns `false` if the
+    /// process was not running.
     pub(super) fn exit(&mut self, id: &TaskId, code: i64) -> bool {
         let Some(container) = self.containers.get_mut(id) else {
             return false;

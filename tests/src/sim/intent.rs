@@ -176,7 +176,8 @@ fn activate_all(tx: &mut Tx<'_>, group: &Group) -> Result<(), ControlError> {
         spec.availability = Availability::Active;
         control::update_node(tx, &id, version, spec, group)?;
     }
-    // Faults have crowded the tasks on few nodes, and no later fault ends this rebalancing early.
+    // Faults may have crowded the tasks on few nodes, and no later fault ends this rebalancing
+    // early.
     if user::options::are_used(tx) {
         control::rebalance(tx, &[])?;
     }

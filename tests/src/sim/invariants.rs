@@ -182,7 +182,8 @@ fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that no task of a job runs in a slot that has already completed.
+/// Checks that a job's slot that has already completed has no wanted task that is still to
+/// complete.
 fn what_is_done_does_not_run(state: &State) -> Result<(), Violation> {
     for task in state.tasks().filter(|t| t.is_wanted() && !t.is_done()) {
         let service = task.service().and_then(|id| state.service(id));
@@ -252,8 +253,8 @@ fn ports_are_unique(state: &State) -> Result<(), Violation> {
 
 /// Checks the network configuration that a node gets. The backends of a service's virtual address
 /// must be exactly the service's tasks that run on live nodes and are not to be stopped. Each
-/// backend must be a known endpoint, and the DNS name `tasks.NAME` must resolve to the same
-/// addresses.
+/// backend must be a known endpoint, and the DNS name `tasks.NAME` must resolve to the addresses of
+/// these tasks.
 fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
     let desired = network::desired(state, &node.id);
     for service in state.services() {

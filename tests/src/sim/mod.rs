@@ -6,9 +6,9 @@
 //! managers' disks, restarts of daemons, the users and time itself are simulated.
 //!
 //! A run has three phases. In the first, faults and requests of users are random. In the second,
-//! there are none, except that one worker may stay cut off for a while: the cluster has to reach
-//! the state that its specs ask for. In the third, all services are removed, and none of their
-//! tasks may be left. Invariants are checked after every entry of the log.
+//! there are none, except that one worker may be cut off for a while: the cluster has to reach the
+//! state that its specs ask for. In the third, all services are removed, and none of their tasks
+//! may be left. Invariants are checked after every entry of the log.
 
 mod clockwork;
 mod dice;

@@ -36,7 +36,7 @@ const GROUP: usize = 8;
 /// Largest number of steps that a process may take without waiting. A process that takes more would
 /// never come to rest.
 const MAX_STEPS: u32 = 10_000;
-/// Ticks after which a read is requested again.
+/// Number of ticks after which a read that no leader has confirmed is requested again.
 const READ_TICKS: u64 = 5;
 
 /// An entry that is proposed and not committed yet.

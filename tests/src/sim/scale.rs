@@ -2,8 +2,8 @@
 //! and measures what it costs to send them.
 //!
 //! The leader, the assignments and the agents are the real code. Engines finish every action at
-//! once. The only faults are those that a chapter is about, such as the loss of hosts;
-//! [`run`](super::run) covers other faults.
+//! once. A run has several parts, called chapters. The only faults are those that a chapter is
+//! about, such as the loss of hosts; [`run`](super::run) covers other faults.
 
 mod chapters;
 pub mod growth;
@@ -47,7 +47,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// The size of the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
-    /// Hosts.
+    /// Number of hosts.
     pub hosts: usize,
     /// Number of tasks, at least 100. Each service has 100 tasks, and a remainder is left out.
     pub tasks: u64,
@@ -112,7 +112,8 @@ struct Crowd {
     chapter: Chapter,
 }
 
-/// Plays all chapters.
+/// Runs a cluster of this size through all chapters, from the joining of the hosts to a change of
+/// the leader. Returns the measurements of each chapter.
 pub fn play(size: Size, seed: u64) -> Result<Vec<Chapter>, Violation> {
     let mut crowd = Crowd::found(seed)?;
     let mut chapters = Vec::new();
@@ -239,8 +240,8 @@ impl Crowd {
         Ok(())
     }
 
-    /// Runs until every wanted task runs, and until the manager's state shows exactly the tasks
-    /// that run on the hosts.
+    /// Advances virtual time until every wanted task runs, and the manager's state shows exactly
+    /// the tasks that run on the hosts. Fails if this takes longer than `LIMIT`.
     fn rest(&mut self) -> Result<(), Violation> {
         let limit = self.now + LIMIT;
         loop {
@@ -304,7 +305,7 @@ impl Crowd {
         Ok(())
     }
 
-    /// Commits the reports of many nodes as one entry.
+    /// Commits the waiting task reports of up to `GROUP` nodes as one entry.
     fn take_reports(&mut self) -> Result<(), Violation> {
         let mut taken = Vec::new();
         while taken.len() < GROUP
@@ -322,7 +323,7 @@ impl Crowd {
         })
     }
 
-    /// Sends each host the changes of its assignment.
+    /// Sends each reachable host the changes of its assignment.
     fn tell(&mut self) -> Result<(), Violation> {
         let began = Instant::now();
         let concerned = self.publication.follow(&self.state).map_err(wrong)?;

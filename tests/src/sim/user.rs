@@ -326,7 +326,8 @@ fn drain_options(node: &Node) -> Labels {
     labels.collect()
 }
 
-/// Promotes or demotes a node. There are at most seven managers, as more bring no benefit.
+/// Promotes a random node if it is a worker, and otherwise demotes it. Promotes no node while there
+/// are seven or more managers, as more bring no benefit.
 fn set_role(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
     const MOST: usize = 7;
     let nodes: Vec<Node> = tx.nodes().map(|n| Node::clone(n)).collect();

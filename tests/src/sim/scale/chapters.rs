@@ -1,4 +1,4 @@
-//! The events with which the chapters begin.
+//! The events with which the chapters (parts) of the simulation of a large cluster begin.
 
 use orch_core::control;
 use orch_core::dispatch::Publication;

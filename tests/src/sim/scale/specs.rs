@@ -29,7 +29,8 @@ pub(super) fn network() -> NetworkSpec {
     }
 }
 
-/// A service with this number of tasks on that network. An update replaces all its tasks at once.
+/// A service with `replicas` tasks on `network`, and with `number` in its name. An update replaces
+/// all its tasks at once.
 pub(super) fn service(number: u64, replicas: u64, network: NetworkId) -> ServiceSpec {
     ServiceSpec {
         name: format!("service{number}"),

@@ -14,13 +14,14 @@ use crate::sim::dice::Dice;
 pub(in crate::sim) const PERIOD: Duration = Duration::from_secs(20);
 
 /// Whether users make requests about schedules, rebalancing and retired addresses. They do in a
-/// quarter of the clusters, chosen by the cluster's id, once it has the current level.
+/// quarter of the clusters, chosen by the cluster's id, once the cluster has the current level.
 pub(in crate::sim) fn are_used(state: &State) -> bool {
     let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
     state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 0)
 }
 
-/// Gives most jobs a schedule, and some services the labels for rebalancing and for a proxy.
+/// Gives most jobs a schedule, and some services the labels for rebalancing and for a proxy. Does
+/// nothing unless `are_used` is true for the cluster.
 pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     if !are_used(state) {
         return;

@@ -72,8 +72,9 @@ impl World<'_> {
         }
     }
 
-    /// Installs another release of orchd on a random host, mostly a newer one. Users, too, upgrade
-    /// their hosts in any order, and sometimes go back.
+    /// Installs a release of orchd on a random host: mostly the current release, otherwise the
+    /// oldest of this run. Real users, too, upgrade their hosts in any order, and sometimes go
+    /// back.
     pub(super) fn install_somewhere(&mut self) -> Result<(), Violation> {
         if self.quiet {
             return Ok(());
@@ -198,8 +199,8 @@ impl World<'_> {
         self.submit(remove, index);
     }
 
-    /// Ends all faults, and repairs what they broke. One worker may stay cut off for now, and is
-    /// returned: the cluster has to work without it.
+    /// Ends all faults, and repairs what they broke. Then sometimes cuts off one random worker, and
+    /// returns its index: the cluster has to work without this worker.
     pub(super) fn calm(&mut self) -> Result<Option<usize>, Violation> {
         self.quiet = true;
         self.cuts.clear();

@@ -59,7 +59,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The options of an ordinary run, which keeps no trace.
+    /// The options of an ordinary run, which prints no events with a violation.
     pub fn of_seed(seed: u64) -> Self {
         Self { seed, trace: 0 }
     }
@@ -96,7 +96,7 @@ enum Event {
     Reconnect(usize, usize),
     /// A host's daemon starts again.
     Start(usize),
-    /// A random host gets another release of orchd.
+    /// A random host gets the current release of orchd, or the oldest release of this run.
     Install,
     /// A raft message arrives at a manager, even if the manager's process has restarted since it
     /// was sent.
@@ -144,7 +144,7 @@ enum ForManager {
     /// The connection of this node's session with this number broke.
     Broken(NodeId, u64),
     /// The leader asked a node whether it is alive. The flag says whether the node answered in
-    /// time.
+    /// time; a node without a known address counts as answering.
     Asked(NodeId, bool),
 }
 

@@ -19,7 +19,8 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// Creates a trace that keeps this number of events. With 0, events are not even formatted.
+    /// Creates an empty record that keeps the last `kept` events. With 0, events are not even
+    /// formatted.
     pub(super) fn new(kept: usize) -> Self {
         Self {
             kept,

@@ -141,8 +141,8 @@ impl World<'_> {
         around
     }
 
-    /// A majority of the managers in which every manager can talk to every other one, if there is
-    /// such a majority.
+    /// Looks for managers that can all talk to each other and include a majority of `voters`. The
+    /// search is greedy, so it may miss such a group.
     fn enough_together(&self, voters: &BTreeSet<u64>) -> Option<Unled> {
         let together = |first: usize| {
             let mut chosen: Vec<(usize, u64)> = Vec::new();

@@ -74,7 +74,7 @@ impl World<'_> {
 
     /// Sends reports of a host's tasks to the manager of its session. Reports may overtake each
     /// other. They are lost if the manager cannot be reached, or ends before they arrive. When the
-    /// host registers again, it sends them again.
+    /// host registers again, it reports the latest status of each of its tasks.
     pub(super) fn send_reports(&mut self, index: usize, reports: Vec<TaskReport>) {
         let host = &self.hosts[index];
         let Some((leader, life)) = host.connected.filter(|_| !reports.is_empty()) else {
@@ -231,8 +231,9 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Starts a read at a random running manager, and notes that the answer must contain every
-    /// write acknowledged so far. During faults, also schedules the next read.
+    /// Starts a read at a random running manager, unless that one is paused, and notes that the
+    /// answer must contain every write acknowledged so far. During faults, also schedules the next
+    /// read.
     pub(super) fn read(&mut self) {
         let running: Vec<usize> = (0..self.managers.len())
             .filter(|index| self.managers[*index].process.is_some())
