@@ -44,7 +44,7 @@ use scene::Scene;
 /// Smallest number of rounds for which results are saved. With fewer rounds, they are only printed.
 const LEAST_PAIRS: u32 = 5;
 
-/// What can be measured.
+/// The benchmarks that `cargo xtask bench` can run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Subject {
     /// Routes of the data path, compared with plain networks and with Docker's
@@ -96,7 +96,8 @@ impl Options {
     }
 }
 
-/// Runs a benchmark and prints its results. Saves them if the run was complete.
+/// Runs a benchmark and prints its results. Also saves them, unless an option asks for a shorter
+/// run than the default: fewer rounds, fewer services, or `--only`.
 pub fn run(options: &Options) -> Result<()> {
     if options.saves() {
         machine::require_commit()?;

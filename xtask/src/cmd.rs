@@ -51,7 +51,8 @@ impl Output {
         self.code == Some(0)
     }
 
-    /// Standard output followed by standard error, trimmed, as a user would see them.
+    /// Standard output, then standard error on a new line, each without the whitespace at its end.
+    /// Line breaks at the start and the end of the result are removed; spaces at its start stay.
     pub fn shown(&self) -> String {
         let both = format!("{}\n{}", self.stdout.trim_end(), self.stderr.trim_end());
         both.trim_matches('\n').to_owned()
@@ -86,7 +87,7 @@ impl Cmd {
         args.into_iter().fold(self, Self::arg)
     }
 
-    /// Splits `line` at spaces and adds each word as an argument. Quotes have no special meaning.
+    /// Splits `line` at whitespace and adds each word as an argument. Quotes mean nothing special.
     pub fn words(self, line: &str) -> Self {
         self.args(line.split_whitespace())
     }
@@ -429,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn background_command_ends_when_its_input_is_closed() {
+    fn finishing_a_background_command_closes_its_input_and_returns_its_unread_lines() {
         let mut cat = Cmd::new("sh")
             .args(["-c", "echo begun; cat; echo over"])
             .background()

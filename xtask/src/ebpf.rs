@@ -112,9 +112,9 @@ pub fn lint() -> Result<()> {
         .context("clippy objects to the BPF programs")
 }
 
-/// Replaces the id of a crate in a symbol's name by 0, because the id depends on the folder of the
-/// sources. The id is written as `Cs`, up to eleven digits, and `_` (Rust RFC 2603). Returns `None`
-/// for a name without such an id.
+/// Replaces the first id of a crate in a symbol's name by 0, because the id depends on the folder
+/// of the sources. The id is written as `Cs`, up to eleven letters or digits, and `_` (Rust
+/// RFC 2603). Returns `None` for a name without such an id.
 fn without_crate_id(symbol: &str) -> Option<String> {
     const DIGITS_MAX: usize = 11;
     let (before, id) = symbol.strip_prefix("_R").and(symbol.split_once("Cs"))?;
@@ -168,7 +168,7 @@ fn put(object: &[u8], to: &Path, digest: &str) -> Result<()> {
 }
 
 /// Builds the object file and returns its content. If `llvm-objcopy` is installed, also removes the
-/// debug information and everything that depends on the folder of the sources.
+/// debug information, and the crates' ids in symbols, which depend on the folder of the sources.
 fn compile() -> Result<Vec<u8>> {
     cargo("build")
         .args(["--release", "--quiet"])

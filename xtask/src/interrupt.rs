@@ -18,7 +18,7 @@ static FLAG: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// Installs handlers for SIGINT, SIGTERM and SIGHUP that only set a flag, so these signals do not
 /// end the process. Waits that check the flag then fail. Cleaning up continues, even if further
-/// signals arrive; it takes a second or two.
+/// signals arrive.
 pub fn install() -> Result<()> {
     let flag = Arc::clone(FLAG.get_or_init(Arc::default));
     for signal in [SIGINT, SIGTERM, SIGHUP] {

@@ -45,8 +45,8 @@ pub fn lab_folder(name: &str) -> PathBuf {
 /// [`arrange`] does the rest.
 pub fn enter(name: &str, command: &[String]) -> Result<Infallible> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    // A run that was killed has left its cgroups, and no process can join one that has passed its
-    // controllers on.
+    // Removes the cgroups that a killed run with this name may have left. They cannot be used
+    // again, because no process can join a cgroup that has passed its controllers on to children.
     clean(name)?;
     let hierarchies = Hierarchy::all()?;
     for hierarchy in &hierarchies {

@@ -40,7 +40,7 @@ const fn metric(name: &'static str, unit: &'static str, aim: Option<f64>) -> Met
     Metric { name, unit, aim }
 }
 
-/// In the order of measurement.
+/// All figures that are measured, in the order of the rows in the table of results.
 const METRICS: [Metric; 10] = [
     metric("`docker swarm init`", "s", Some(0.7)),
     metric("60 tasks run, from their service's creation", "s", None),
@@ -136,7 +136,8 @@ fn headline(lines: &[Line]) -> Result<String> {
     ))
 }
 
-/// The table as Markdown.
+/// The page of results in Markdown: the machine, an explanation, and a table with a row for each
+/// metric.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Managers\n\n{}\n", machine.markdown());
     text += "Three managers and a worker, of each kind on the same machine, one after the other. \
@@ -217,7 +218,8 @@ impl Swarm {
         Ok(f64::from(count) / began.elapsed().as_secs_f64())
     }
 
-    /// Seconds until a disconnected host is no longer ready, and until its task runs elsewhere.
+    /// Disconnects `worker`. Returns the seconds from then until the leader no longer lists it as
+    /// ready, and until its task runs on another host. Connects `worker` again before it returns.
     fn lose(&self, leader: Host, worker: Host) -> Result<(f64, f64)> {
         let node = |nodes: &Value| {
             let mut nodes = nodes.as_array().into_iter().flatten();

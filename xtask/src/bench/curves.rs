@@ -106,7 +106,7 @@ const SMALLEST: f64 = 1e-3;
 
 impl Axis {
     /// An axis for these values. It begins at the smallest value, rounded down to a power of ten,
-    /// and ends at the largest value, rounded up to one.
+    /// and ends at the largest, rounded up to a power of ten. It spans at least a factor of ten.
     fn of(values: impl Iterator<Item = f64>, start: f64, end: f64) -> Self {
         let logs: Vec<f64> = values.map(|value| value.max(SMALLEST).log10()).collect();
         let from = logs.iter().copied().fold(f64::INFINITY, f64::min).floor();

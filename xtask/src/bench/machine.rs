@@ -16,7 +16,7 @@ use crate::workspace;
 pub struct Machine {
     /// The processor's model name.
     pub processor: String,
-    /// Number of processors.
+    /// Number of processors that this process may use.
     pub processors: usize,
     /// Memory in GiB.
     pub memory_gib: f64,
@@ -80,8 +80,8 @@ impl Machine {
     }
 }
 
-/// Fails if the tree has uncommitted changes: results are worth saving only if the same code can be
-/// measured again.
+/// Fails if the git checkout has uncommitted changes outside of docs/benchmarks and README.md.
+/// Results are worth saving only if the same code can be measured again.
 pub fn require_commit() -> Result<()> {
     require_none(&changes()?)
 }
@@ -135,8 +135,8 @@ fn commit() -> Result<String> {
     Ok(format!("{}{changed}", commit.trim()))
 }
 
-/// Uncommitted changes, one on each line. Leaves out the results that earlier benchmarks have
-/// written, because these do not change what is measured.
+/// The files with uncommitted changes, one on each line. Leaves out README.md and docs/benchmarks,
+/// where earlier benchmarks have written their results, because these do not affect a measurement.
 fn changes() -> Result<String> {
     git("status --porcelain -- :!docs/benchmarks :!README.md")
 }

@@ -28,7 +28,7 @@ const FIRST_SERVICE: u32 = u32::from_be_bytes([10, 64, 1, 0]);
 /// one.
 const FIRST_NUMBER: u8 = MAX_NODES + 10;
 
-/// What translates the services' addresses.
+/// The software that translates the services' addresses: orchd's data plane (`Ours`) or nft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Whose {
     Ours,

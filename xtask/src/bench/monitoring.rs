@@ -85,7 +85,8 @@ fn idle(swarm: &Swarm, host: Host, serves: bool) -> Result<Usage> {
         format!("--metrics-addr={METRICS}"),
         format!("--page-addr={PAGE}"),
     ];
-    // Otherwise the allocator keeps up to 20 MB that the start has freed, for a time that varies.
+    // Without this variable, orchd's allocator keeps up to 20 MB that were freed during the start,
+    // for a time that varies.
     let frees_at_once = ["MIMALLOC_PURGE_DELAY=0".to_owned()];
     lab::start_with_variables(host, &frees_at_once, if serves { &options } else { &[] })?;
     swarm.running(host, "running", TASKS, None)?;

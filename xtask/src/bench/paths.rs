@@ -247,7 +247,8 @@ const fn against_wireguard(measured: Route, by: Implementation) -> Pair {
     pair(measured, Route::WireGuard(by), PLAIN, AS_WIREGUARD)
 }
 
-/// The route between tasks of an encrypted network, compared with another one without an aim.
+/// Compares the route between tasks of an encrypted network with the route `baseline`. This
+/// comparison has no aim.
 const fn encrypted_against(by: Implementation, baseline: Route) -> Pair {
     pair(Route::EncryptedTask(by), baseline, PLAIN, &[])
 }

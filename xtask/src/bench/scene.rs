@@ -84,7 +84,7 @@ impl Probe {
     }
 }
 
-/// A lab in which every route can be measured. The lab ends when this value is dropped.
+/// The lab in which the routes are measured. The lab ends when this value is dropped.
 #[derive(Debug)]
 pub struct Scene {
     lab: Lab,
@@ -126,7 +126,8 @@ impl Scene {
         create_overlay(docker, "")?;
         let docker_encrypted = match lack_of_esp {
             Some(reason) => Err(reason),
-            // Docker also needs modules of the firewall, which differ between its releases.
+            // Docker's encrypted overlay can fail even if the kernel has ESP. It also needs kernel
+            // modules of the firewall, and which ones depends on Docker's release.
             None => create_encrypted_overlay(further)
                 .map_err(|error| format!("Docker's encrypted overlay does not work: {error:#}")),
         };

@@ -19,7 +19,7 @@ use crate::wait;
 const STARTING: Duration = Duration::from_secs(5);
 /// Command of the containers.
 pub const SLEEP: [&str; 2] = ["sleep", "1000000"];
-/// Time limit of a step. All steps normally take much less time.
+/// Time limit of each wait for the swarm, such as for tasks to run. Waits are normally far shorter.
 pub const LONG: Duration = Duration::from_secs(300);
 
 /// Kind of the managers.
@@ -40,8 +40,8 @@ pub(super) struct Swarm {
 }
 
 impl Swarm {
-    /// Starts a lab with this number of hosts and makes a swarm of them. Three hosts are managers,
-    /// the others workers.
+    /// Starts a lab with this number of hosts and makes a swarm of them. The first three hosts are
+    /// managers, any others are workers.
     pub(super) fn up(kind: Kind, hosts: u8) -> Result<Self> {
         let (engines_only, daemon) = match kind {
             Kind::Orchd => (false, Daemon::Orchd),
@@ -61,12 +61,12 @@ impl Swarm {
         self.lab.down()
     }
 
-    /// Its hosts, the leader first.
+    /// The swarm's hosts. The first one has made the swarm, so it is the leader at the beginning.
     pub(super) fn hosts(&self) -> &[Host] {
         self.lab.hosts()
     }
 
-    /// The API of a host's daemon.
+    /// The API of the host's orchd, or of its dockerd in a Docker swarm.
     pub(super) fn api(&self, host: Host) -> Api {
         host.api(self.daemon)
     }
@@ -83,12 +83,12 @@ impl Swarm {
         Ok(())
     }
 
-    /// Kills the daemon of a host.
+    /// Kills the host's orchd, or its dockerd in a Docker swarm.
     pub(super) fn kill(&self, host: Host) -> Result<()> {
         host.kill(self.daemon)
     }
 
-    /// Starts the killed daemon of a host again.
+    /// Starts the host's killed orchd again, or its killed dockerd in a Docker swarm.
     pub(super) fn start(&self, host: Host) -> Result<()> {
         lab::start(host, self.daemon)
     }
@@ -135,6 +135,7 @@ impl Swarm {
     }
 
     /// Replaces all tasks of a service by new ones, one after the other, and waits until they run.
+    /// A second call for the same service replaces nothing, because `ForceUpdate` is always 1.
     pub(super) fn update(&self, host: Host, name: &str, replicas: u64) -> Result<()> {
         let api = self.api(host);
         let service = api.want(&format!("/services/{name}"))?;
@@ -197,7 +198,7 @@ impl Swarm {
         )?)
     }
 
-    /// Processor time that the daemon of a host has used, in seconds.
+    /// Seconds of processor time that the host's orchd has used, or its dockerd in a Docker swarm.
     pub(super) fn used(&self, host: Host) -> Result<f64> {
         let pid = host.pid(self.daemon).context("the daemon runs")?;
         let clock = ClockId::pid_cpu_clock_id(outer_pid(host, pid)?)?;

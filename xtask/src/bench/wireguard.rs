@@ -23,7 +23,7 @@ use crate::{setup, workspace};
 const PROGRAM: &str = "orchd-wireguard";
 const DEVICE: &str = "wg0";
 const PORT: u16 = 51_820;
-/// Largest packet in the tunnel. Over IPv4, WireGuard adds 60 bytes.
+/// Size in bytes of the largest packet in the WireGuard tunnel. Over IPv4, WireGuard adds 60 bytes.
 const MTU: u16 = DEFAULT_MTU - 60;
 
 /// Shell script that runs a program with the file `$0` as its input, until the script's own input
@@ -33,16 +33,17 @@ const MTU: u16 = DEFAULT_MTU - 60;
 /// processors equally between sessions (sched(7), "The autogroup feature").
 const RUN_PROGRAM: &str = r#"setsid setpriv --pdeathsig KILL "$@" <"$0" & exec >&-; read -r line"#;
 
-/// One end of the tunnel.
+/// One end of the WireGuard tunnel between two plain namespaces.
 #[derive(Debug)]
 pub struct End {
-    /// Name of its network namespace.
+    /// Name of this end's network namespace.
     pub namespace: &'static str,
-    /// Its address in the tunnel.
+    /// This end's IP address inside the WireGuard tunnel.
     pub address: &'static str,
-    /// Its number on the lab's switch.
+    /// This end's number on the lab's switch.
     number: u8,
-    /// Its keys, as hexadecimal digits. They are the examples of RFC 7748, section 6.1.
+    /// This end's private key, as hexadecimal digits. It and `public_key` are examples from
+    /// RFC 7748, section 6.1.
     private_key: &'static str,
     public_key: &'static str,
 }
@@ -70,7 +71,8 @@ impl End {
         format!("{}:{PORT}", lab::address(self.number))
     }
 
-    /// The path of one of its files, which are removed with the lab.
+    /// The path of the file `NAMESPACE.EXTENSION` for this end of the WireGuard tunnel. The file is
+    /// in the lab's folder `RUN`, so it is removed with the lab.
     fn file(&self, extension: &str) -> PathBuf {
         Path::new(lab::RUN).join(format!("{}.{extension}", self.namespace))
     }

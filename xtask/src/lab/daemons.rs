@@ -14,7 +14,7 @@ use crate::workspace;
 /// Length of orchd's tick. On slow machines, [`wait::patient`] makes it longer.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Starts a daemon of a host and waits until the daemon answers requests.
+/// Starts a daemon of a thin host and waits until the daemon answers requests.
 pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     match daemon {
         Daemon::Engine => start_engine(host),
@@ -23,7 +23,7 @@ pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     host.answers(daemon)
 }
 
-/// Starts orchd with additional options, and waits until it answers requests.
+/// Starts orchd on a thin host with additional options, and waits until it answers requests.
 pub fn start_with(host: Host, options: &[String]) -> Result<()> {
     start_orchd(host, &[], options)?;
     host.answers(Daemon::Orchd)

@@ -23,7 +23,7 @@ pub struct Environment {
     /// Also connect the hosts and the machine `client` by a VPN, through a tun device
     #[arg(long)]
     pub vpn: bool,
-    /// Run a firewall on each host that allows only ssh and the ports that orchd's guide names
+    /// Run a firewall on each host that opens the ports for ssh, TCP 2377 and UDP 4789
     #[arg(long, value_enum)]
     pub firewall: Option<Firewall>,
     /// Run a DNS resolver on each host, which forwards queries to the resolver of the hosts'

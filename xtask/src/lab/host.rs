@@ -52,7 +52,7 @@ echo 0 >"/proc/$0/root/sys/fs/cgroup/init.scope/cgroup.procs" &&
 exec nsenter -t "$0" -n -m -p -u -i -C -r -w -- "$@""#;
 
 impl Host {
-    /// Host n`index`, counted from 1.
+    /// The host with the number `index`. Numbers begin at 1, for the host `n1`.
     pub fn new(index: u8, kind: Kind) -> Self {
         Self { index, kind }
     }
@@ -272,8 +272,8 @@ impl Host {
     }
 }
 
-/// A command on a machine of the lab's network. The name is that of a host, `client`, or `net` for
-/// the switch.
+/// A command on a machine of the lab's network. `name` is a host's name such as `n1`, or `client`
+/// for the client outside of the cluster, or `net` for the switch.
 pub fn cmd_on(name: &str, program: &str) -> Result<Cmd> {
     if name == CLIENT || name == SWITCH {
         return Ok(cmd_in(name, program));
