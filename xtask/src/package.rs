@@ -1,10 +1,10 @@
 //! `cargo xtask package`: builds what users install, as a package for Debian and Ubuntu and as a
 //! tarball.
 //!
-//! The folder `packaging` has the files that are not built, except for the licence. In it, `files`
-//! has files at the places where they are installed, `systemd` has the units, and `debian` has the
-//! scripts and documents that Debian asks for. [`contents`] collects the files for both the package
-//! and the tarball.
+//! Files that are not built come from the folder `packaging`; only `LICENSE` comes from the
+//! workspace's root. In `packaging`, `files` has files at the places where they are installed,
+//! `systemd` has the units, and `debian` has the scripts and documents that Debian asks for.
+//! [`contents`] collects the files for both the package and the tarball.
 
 mod contents;
 mod deb;
@@ -91,8 +91,8 @@ pub enum Size {
     Any,
 }
 
-/// Builds the package and the tarball, and prints their paths. With `--debug`, leaves out the
-/// tarball.
+/// Builds the package and the tarball, and prints their paths. With `--debug`, makes only an
+/// uncompressed package of debug builds.
 pub fn run(options: &Options) -> Result<()> {
     setup::build()?;
     ebpf::object()?;

@@ -88,7 +88,7 @@ impl Release {
     }
 
     /// Builds this release in the folder `source`. The files to install are then in its subfolder
-    /// `installed`, and the package is beside `source`.
+    /// `installed`, and the package, if the release has one, is beside `source`.
     fn build(&self, source: &Path) -> Result<()> {
         let unpack = format!("git archive {} | tar -x -C \"$0\"", self.commit);
         let git = Cmd::new("sh").args(["-c", &unpack]).arg(source);

@@ -1,7 +1,7 @@
 //! `cargo xtask setup`: installs the programs that xtask needs.
 //!
-//! This works on Debian and Ubuntu. On other systems, it only prints what is missing. It is quick
-//! if nothing is missing.
+//! This works on Debian and Ubuntu. On other systems, it fails with the names of the missing
+//! packages. It is quick if nothing is missing.
 
 mod apt;
 mod tools;
@@ -164,8 +164,8 @@ pub fn run() -> Result<()> {
     Engine::all().iter().try_for_each(|engine| engine.bring())
 }
 
-/// Installs the programs that a lab needs, and those that build its programs. Leaves out programs
-/// that only tests need.
+/// Installs the programs that a lab needs, the chosen release of Docker Engine, and the C compiler
+/// for building the workspace. Leaves out programs that only tests need.
 pub fn lab() -> Result<()> {
     bring(LAB.iter().chain(COMPILERS))?;
     Engine::chosen()?.bring()

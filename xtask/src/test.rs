@@ -215,7 +215,7 @@ fn run_part(
 
 /// A command that runs its arguments only while no other process needs the processor. The kernel
 /// shares time between sessions first (sched(7), "The autogroup feature"), so the program gets a
-/// session with the lowest weight. It still ends when the command is killed.
+/// session with the lowest weight. The program still ends when the command is killed.
 fn with_lowest_priority() -> Cmd {
     const SCRIPT: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@""#;
     let session = Cmd::new("setsid").words("--wait setpriv --pdeathsig KILL");

@@ -26,8 +26,8 @@ pub fn patient(limit: Duration) -> Duration {
 }
 
 /// Repeats `attempt` until it succeeds, and returns its value. After `limit`, scaled by
-/// [`patient`], returns the error of the last attempt together with the text `what`. Fails before
-/// the next attempt after Ctrl-C.
+/// [`patient`], returns the error of the last attempt together with the text `what`. After Ctrl-C,
+/// fails instead of making another attempt.
 pub fn until<T>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     until_always(what, limit, || {
         if interrupt::raised() {

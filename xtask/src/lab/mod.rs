@@ -83,7 +83,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Options for thin hosts that run both daemons, but do not form a swarm yet.
+    /// Options for thin hosts that run Docker Engine and orchd, but do not form a swarm yet.
     pub fn daemons(nodes: u8) -> Self {
         Self {
             kind: Kind::Thin,

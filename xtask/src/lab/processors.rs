@@ -11,7 +11,7 @@ use super::host::Host;
 use super::layout::netns;
 use super::sweep;
 
-/// In the kernel's calls, the number 0 means the calling thread.
+/// For `sched_getaffinity` and `sched_setaffinity`, the number 0 means the calling thread.
 const THIS_THREAD: Pid = Pid::from_raw(0);
 
 /// A set of this machine's processors.
@@ -37,8 +37,8 @@ impl Processors {
         sched_setaffinity(THIS_THREAD, &self.0).context("cannot choose a thread's processors")
     }
 
-    /// Runs all threads of a host's daemons only on these processors from now on. New threads
-    /// inherit that.
+    /// Runs the threads of all processes in a host's network namespace, such as its daemons, only
+    /// on these processors from now on. New threads inherit that.
     pub fn bind(self, host: Host) -> Result<()> {
         for process in sweep::processes_in(&[netns(&host.name())])? {
             // A process or a thread may end at any time, and then needs no processor.

@@ -177,8 +177,8 @@ fn remove_cgroups() -> Result<()> {
     Ok(())
 }
 
-/// Removes an empty cgroup and the cgroups in it, the innermost first. Only folders are deleted.
-/// The kernel removes the files in them by itself.
+/// Removes a cgroup and the cgroups in it, the innermost first. Fails if one still has a process.
+/// Only folders are deleted. The kernel removes the files in them by itself.
 pub fn remove_cgroup(cgroup: &Path) -> Result<()> {
     for entry in fs::read_dir(cgroup)? {
         let entry = entry?;

@@ -1,8 +1,8 @@
-//! Keeps the verdict of the kernel's BPF verifier on orchd's programs for later labs.
+//! Keeps for later labs the BPF verifier's answer to whether it accepts orchd's programs.
 //!
 //! orchd asks the verifier only once after each boot and remembers its answer in a file. In the
 //! lab, the answer is always the same, because all hosts have the kernel of this machine. So the
-//! file of the first thin host is kept, and the thin hosts of the next lab begin with it. Without
+//! file of a lab's first host is kept, and the thin hosts of the next lab begin with it. Without
 //! this, asking the verifier would take a tenth of the processor time of all scenarios.
 
 use std::path::PathBuf;
@@ -47,8 +47,8 @@ pub fn keep(host: Host) -> Result<()> {
     if fs::read(KEPT).is_ok_and(|kept| kept == answer) {
         return Ok(());
     }
-    // The time makes the name of the temporary file unique. A process number would not: each lab
-    // has its own PID namespace, so processes of two labs can have the same number.
+    // The time makes the name of the temporary file unique. A process number would not: each
+    // scenario has its own PID namespace, so processes of two labs can have the same number.
     let new = format!("{KEPT}.{}", UNIX_EPOCH.elapsed()?.as_nanos());
     fs::write(&new, answer)?;
     Ok(fs::rename(new, KEPT)?)

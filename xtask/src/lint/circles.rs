@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-/// Folders whose subfolders are crates.
+/// Folders in which crates are looked for. Each subfolder that contains `src` counts as a crate.
 const CRATES: [&str; 3] = ["orchestrator", "ebpf", "."];
 
 /// The name of each module, with the names of the modules that it imports.
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn imports_of_other_modules_are_found_in_every_form_except_in_tests() {
+    fn imports_of_top_modules_by_crate_or_super_are_found_except_in_tests_and_comments() {
         let text = "use crate::one;\nuse crate::{\n    two::{A, B},\n    three,\n};\n\
                     use super::super::four::C;\nuse super::near;\n// crate::comment\n\
                     fn f() { crate::five::g() }\n#[cfg(test)]\nmod tests {\n    use crate::six;\n}";

@@ -1,5 +1,5 @@
 //! House rules that neither rustfmt nor clippy checks: the length of files, functions and lines,
-//! and that every module has documentation.
+//! and that every file begins with module documentation.
 //!
 //! The end of a function is found in the text: rustfmt gives its last brace the same indent as its
 //! first line.

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn changelog_begins_with_this_version() {
+    fn changelog_begins_with_the_version_of_the_workspace() {
         let changelog = include_str!("../../../packaging/debian/changelog");
         let first = format!("orchd ({VERSION}) ");
         assert!(changelog.starts_with(&first), "{changelog}");

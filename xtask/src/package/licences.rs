@@ -15,7 +15,7 @@ use crate::workspace;
 const FILES: [&str; 4] = ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"];
 
 /// The first lines of [`text`], which say where the libraries' sources are. The Mozilla Public
-/// License requires them (section 3.2).
+/// License requires such a notice (section 3.2).
 const SOURCES: &str = "The source code of each library is at https://crates.io/crates/NAME/VERSION.\n\
     The text of MPL-2.0 is in /usr/share/common-licenses and at https://mozilla.org/MPL/2.0/.\n\n";
 

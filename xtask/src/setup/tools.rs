@@ -24,7 +24,7 @@ pub fn debian_rustc() -> Option<&'static Path> {
 }
 
 /// Finds a program in the folders of the variable `PATH`, in the folder for programs that cargo
-/// installs, or in the folders for programs of root.
+/// installs, or in `/usr/sbin` and `/sbin`.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)

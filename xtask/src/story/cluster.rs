@@ -13,9 +13,10 @@ use crate::lab::{Daemon, Host};
 pub struct Task {
     /// The task's id.
     pub id: String,
-    /// The task's name, as users see it: `SERVICE.SLOT`.
+    /// The task's name, as `SERVICE.SLOT`. Users see the same name, except for global services.
     pub name: String,
     /// The task's slot in its service. If the task is replaced, the new task gets the same slot.
+    /// It is 0 if the API names no slot, as for tasks of global services.
     pub slot: u64,
     /// The task's current state, such as `running` or `failed`.
     pub state: String,

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_in_nslookup_output_do_not_include_the_name_servers() {
+    fn addresses_read_from_nslookup_output_leave_out_that_of_the_dns_server() {
         let answer = "Server:\t\t127.0.0.11\nAddress:\t127.0.0.11:53\n\nNon-authoritative answer:\n\
                       Name:\ttasks.web\nAddress: 10.0.10.3\nName:\ttasks.web\nAddress: 10.0.10.4\n";
         let expected = ["10.0.10.3", "10.0.10.4"].map(str::to_owned);

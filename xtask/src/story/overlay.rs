@@ -10,7 +10,7 @@ use super::stage::{Stage, ensure};
 use crate::cmd::Output;
 use crate::lab::{self, Daemon};
 
-/// Step 4: two services on different hosts reach each other by name.
+/// Step 4: a task of one service reaches another service, which runs on another host, by name.
 pub fn meet(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
     let create = "network create --driver overlay --subnet 10.0.10.0/24 --attachable sandbox";

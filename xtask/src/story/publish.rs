@@ -60,7 +60,8 @@ pub fn create(stage: &Stage) -> Result<()> {
 }
 
 /// Step 3: publishes a port of a service. The port must answer at the IPv4 address of every host,
-/// and on each host also at 127.0.0.1 and ::1. The server must see the client's own address.
+/// and on each host also at 127.0.0.1 and ::1. The server must see the client's own address if the
+/// client connects to the address of another machine.
 pub fn publish(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
     let shown = stage.orchctl(n1, "service update redis --publish-add 6379:6379")?;

@@ -30,8 +30,8 @@ pub fn scale(stage: &Stage) -> Result<()> {
         .map(drop)
 }
 
-/// Checks that 60 connections to a service reach all three of its tasks. Each task is a Redis
-/// server with its own `run_id`, which shows the task that has answered.
+/// Opens rounds of 60 connections to the service `redis2`, until one round is answered completely
+/// and by all three tasks. Each task is a Redis server, and its `run_id` shows which has answered.
 fn spread(stage: &Stage, from: &Task) -> Result<()> {
     let script = "for i in $(seq 60); do redis-cli -h redis2 info server | grep run_id; done";
     let seen = wait::until("60 connections to spread over three tasks", SOON, || {

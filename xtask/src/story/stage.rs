@@ -14,7 +14,7 @@ use crate::wait;
 pub const SOON: Duration = Duration::from_secs(60);
 /// Only this number of lines at the beginning of a command's output are printed.
 const SHOWN_LINES: usize = 40;
-/// An error message repeats the output of a command only if the output has at most this number of
+/// The error of `contains` repeats the searched text only if that text has at most this number of
 /// lines.
 const SHORT_LINES: usize = 3;
 

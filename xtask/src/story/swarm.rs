@@ -129,8 +129,8 @@ fn token_in(text: &str) -> Result<String> {
 pub fn dissolve(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
     for host in [n1, n2, n3] {
-        // At this time, BPF objects must be pinned in the folder. Otherwise, an empty folder at the
-        // end would prove nothing, because it could be the wrong folder.
+        // Before anything is removed, the host's BPF folder must contain pinned objects. Otherwise,
+        // an empty folder at the end would prove nothing, because it could be the wrong folder.
         let pins = files_under(&host.path(&host.bpf_dir())?)?.len();
         let claim = format!("{pins} BPF maps and links are pinned on {}", host.name());
         stage.holds(&claim, ensure(pins > 0, "there are none"))?;

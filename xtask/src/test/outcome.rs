@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_lines_have_the_output_of_failed_tests() {
+    fn summary_of_a_test_run_has_the_output_of_failed_tests() {
         let text = "failures:\n\n---- a::b stdout ----\n\nError: no way\n\n\
             ---- c stdout ----\nleft: 1\n\nfailures:\n    a::b\n    c\n\n\
             test result: FAILED. 1 passed; 2 failed; 0 ignored";

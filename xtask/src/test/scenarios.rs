@@ -53,10 +53,11 @@ const ALONE: &[&str] = &[
     "hosts_go_from_the_second_release_to_today_and_back_under_load",
 ];
 
-/// Beginning of the names of all scenarios with full hosts, which boot Debian with systemd.
+/// Scenarios whose names begin with this text use full hosts, which boot Debian with systemd. So
+/// Debian's file tree is made before they run.
 const REAL_HOSTS: &str = "real_hosts::";
 
-/// Time limit of scenarios that run in turn, some of them on emulated machines.
+/// Time limit of each scenario that `play_in_turn` runs: those with proxies or emulated machines.
 const IN_TURN: Duration = secs(3600);
 
 /// The output of a scenario that has ended, and whether the scenario passed.
@@ -66,7 +67,8 @@ struct Played {
 }
 
 /// Runs the scenarios whose names contain the filter, or all without a filter. When a scenario has
-/// ended, passes its output to `on_line`, line by line. Returns whether all scenarios passed.
+/// ended, passes its output to `on_line`, line by line; of a passed scenario, only the line with
+/// its name and time. Returns whether all scenarios passed.
 pub fn play(
     program: &Program,
     filter: Option<&str>,

@@ -22,11 +22,11 @@ use crate::workspace;
 const INIT: &str = include_str!("init.sh");
 const PROGRAMS: &str = include_str!("programs.sh");
 const DISK: &str = include_str!("disk.sh");
-/// Programs of this machine that tests call. The archive contains them in addition to those of
-/// busybox.
+/// Programs of this machine that tests call. An archive with test programs contains them in
+/// addition to the commands of busybox.
 const CALLED: [&str; 3] = ["ip", "nsenter", "ping"];
-/// Kernel modules that orchd's data plane and its tests use. The archive gets their files and those
-/// of the modules that they need, unless they are built into the kernel.
+/// Kernel modules that orchd's data plane and its tests use. An archive with test programs gets
+/// their files and those of the modules that they need, unless they are built into the kernel.
 const MODULES: &[&str] = &[
     "bridge",
     "cls_bpf",
