@@ -44,13 +44,13 @@ impl Address {
     pub const HOST_LINK: Self = Self::new_v4(169, 254, 42, 1);
     /// The address at which the host's own processes reach its published ports.
     pub const MESH: Self = Self::new_v4(169, 254, 42, 2);
-    /// The source address of tasks when they reach services of their own host.
+    /// The source address of tasks in packets to their own host's network stack.
     pub const TASKS: Self = Self::new_v4(169, 254, 42, 3);
     /// The daemon's name server, which has a network namespace of its own.
     pub const NAME_SERVER: Self = Self::new_v4(169, 254, 42, 4);
-    /// Prefix length of the range of the four link addresses above.
+    /// Prefix length of the host link's IPv4 range, 169.254.42.0/24.
     pub const HOST_LINK_PREFIX: u8 = 24;
-    /// [`Self::HOST_LINK`] of IPv6. The range is a unique local prefix, followed by "orchd".
+    /// [`Self::HOST_LINK`] of IPv6. It begins with 0xfd (unique local) and "orchd" in ASCII.
     pub const HOST_LINK_V6: Self = Self::new_link_v6(1);
     /// [`Self::MESH`] of IPv6.
     pub const MESH_V6: Self = Self::new_link_v6(2);
@@ -58,7 +58,7 @@ impl Address {
     pub const TASKS_V6: Self = Self::new_link_v6(3);
     /// [`Self::NAME_SERVER`] of IPv6.
     pub const NAME_SERVER_V6: Self = Self::new_link_v6(4);
-    /// Prefix length of the range of the four IPv6 addresses above.
+    /// Prefix length of the host link's IPv6 range, `fd6f:7263:6864::/64`.
     pub const HOST_LINK_PREFIX_V6: u8 = 64;
 
     /// Bits of an address in the key of a trie.
@@ -151,7 +151,7 @@ impl Address {
         [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p]
     }
 
-    /// Whether it is an IPv4 address.
+    /// Whether the address is an IPv4 address.
     #[inline(always)]
     pub fn is_v4(&self) -> bool {
         // A single condition, because the verifier follows each branch.
@@ -168,7 +168,7 @@ impl Address {
         first | last == 0
     }
 
-    /// Whether the address is a multicast address, or the broadcast address of a link.
+    /// Whether the address is a multicast address, or the broadcast address 255.255.255.255.
     #[inline(always)]
     pub fn is_to_many(&self) -> bool {
         if self.is_v4() {
@@ -178,7 +178,7 @@ impl Address {
         }
     }
 
-    /// Whether the address is valid only on its link (RFC 4291 section 2.5.6).
+    /// Whether the address is an IPv6 link-local address (RFC 4291 section 2.5.6).
     #[inline(always)]
     pub const fn is_link_local_v6(&self) -> bool {
         self.0[0].get() >> 22 == 0xfe80 >> 6

@@ -48,7 +48,7 @@ pub const fn difference(from: &Address, to: &Address) -> u32 {
     ((sum & 0xffff) + (sum >> 16)) as u32
 }
 
-/// The same for two IPv4 addresses that change together.
+/// The amount to add to a sum if two IPv4 addresses in it change from `from` to `to`.
 #[inline(always)]
 pub const fn difference_v4(from: [Be32; 2], to: [Be32; 2]) -> u32 {
     let gone = wide(!from[0].raw()) + wide(!from[1].raw());

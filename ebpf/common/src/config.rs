@@ -14,7 +14,8 @@ pub struct Config {
     /// The host's IPv4 address with which tasks reach published ports and the outside; the route to
     /// the outside may have another one. Unspecified if the host has none.
     pub outside_v4: Address,
-    /// The same for IPv6.
+    /// The host's IPv6 address with which tasks reach published ports and the outside; the route to
+    /// the outside may have another one. Unspecified if the host has none.
     pub outside_v6: Address,
     /// The VXLAN device. It takes network and host from the metadata of each packet.
     pub vxlan_ifindex: u32,
@@ -27,7 +28,8 @@ pub struct Config {
     pub uplink_ifindex: u32,
     /// Largest IP packet of a task, in bytes, that fits the tunnel without outer fragments.
     pub overlay_mtu: u32,
-    /// The same for packets of encrypted networks.
+    /// Largest IP packet of a task, in bytes, that fits the encrypted tunnel without outer
+    /// fragments.
     pub encrypted_mtu: u32,
     /// One end of the splitter; 0 if there is none. The splitter is a veth pair without offloads:
     /// the kernel splits merged packets before they arrive at the other end. Packets on their way
@@ -43,7 +45,7 @@ pub struct Config {
     pub tunnel_port: u16,
     /// The first port of the host's ephemeral range: sockets that ask for no port get one of these.
     pub ephemeral_first: u16,
-    /// The last port of that range.
+    /// The last port of the host's ephemeral range.
     pub ephemeral_last: u16,
     /// UDP port of the main WireGuard device; 0 if there is none.
     pub encryption_port: u16,
@@ -56,7 +58,8 @@ impl Config {
     pub const EVENTS: u32 = 1;
     /// The kernel can remove IPv4 tunnel headers from IPv6 packets (since Linux 6.3).
     pub const CHANGES_FAMILY: u32 = 2;
-    /// A network may be encrypted. Without this flag, the programs do not look that up.
+    /// Flag: encrypted networks may exist. Without it, the programs treat every network as plain,
+    /// and save the look-up.
     pub const ENCRYPTS: u32 = 4;
 
     /// The first port that processes without privileges may use.
@@ -71,7 +74,8 @@ impl Config {
         self.ephemeral_first <= port && port <= self.ephemeral_last
     }
 
-    /// Whether a port of the host may be the source port of a task's conversation with the outside.
+    /// Whether a port of the host is a usual source port for tasks' conversations with the outside:
+    /// it is not ephemeral, or there are too few ports beside the ephemeral ones.
     #[inline(always)]
     pub const fn may_stand_for_task(&self, port: u16) -> bool {
         !self.is_ephemeral(port) || self.shares_ports()
@@ -144,7 +148,8 @@ mod tests {
         }
     }
 
-    /// The lowest and the highest port that tasks get, and the number of such ports.
+    /// The lowest and the highest port that `port_for_task` returns, and the number of different
+    /// ports that it returns.
     fn ports(config: &Config) -> (u16, u16, usize) {
         let mut seen = [false; 1 << 16];
         for random in 0..1 << 16 {
@@ -161,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn source_ports_for_tasks_are_outside_of_the_hosts_ephemeral_range() {
+    fn port_for_task_returns_no_ephemeral_port_if_there_are_enough_others() {
         for (range, expected) in [
             ((32768, 60999), (1024, 32767, 31744)),
             ((10000, 20000), (20001, 65535, 45535)),
@@ -185,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_get_odd_source_ports_if_the_hosts_ephemeral_range_covers_all_ports() {
+    fn port_for_task_returns_odd_ports_if_the_ephemeral_range_is_1024_to_65535() {
         let config = config(1024, 65535);
         assert_eq!(ports(&config), (1025, 65533, 32255));
         assert!((0..1000).all(|random| config.port_for_task(random << 20) % 2 == 1));

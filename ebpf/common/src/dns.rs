@@ -161,7 +161,8 @@ impl AddressRecord {
         ]
     }
 
-    /// Number of records that fit after a question of this length, its type and class included.
+    /// Number of address records that fit into a response of `MESSAGE_MAX` bytes. `question_len` is
+    /// the length of the question, with its type and class.
     #[inline(always)]
     pub const fn fit(is_v4: bool, question_len: usize) -> usize {
         let room = MESSAGE_MAX

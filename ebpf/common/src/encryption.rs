@@ -12,7 +12,7 @@ use crate::bytes::Be32;
 #[repr(u8)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// The device that listens on the host's port.
+    /// The device that listens on the host's UDP port of the encrypted tunnel.
     Main = 0,
     /// A second device, which carries the host's packets while the main one gets a new key.
     Detour = 1,
@@ -47,7 +47,7 @@ pub struct EncryptedPath {
 #[repr(C)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InnerHost {
-    /// Its underlay address.
+    /// The host's underlay address.
     pub node: Address,
     /// The WireGuard device with this address if the host is this one; otherwise 0.
     pub ifindex: u32,

@@ -59,8 +59,8 @@ impl FlowKey {
     }
 }
 
-/// The slot of a conversation's packets, in a table with `places` slots. Replies mostly have
-/// another slot.
+/// The index for one direction of a conversation in a cache with `places` entries. The other
+/// direction mostly has another index.
 #[inline(always)]
 pub const fn place(
     source: &Address,
@@ -93,7 +93,7 @@ pub enum Delivery {
 #[repr(u8)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Origin {
-    /// It is for the replies of a conversation.
+    /// The flow is for the replies of a conversation.
     #[default]
     Reply = 0,
     /// The key's destination is a service's virtual address.
@@ -197,15 +197,15 @@ impl Flow {
     /// An established TCP or SCTP conversation expires after this many idle seconds. Its entries
     /// may then be replaced.
     pub const TCP_IDLE_SECONDS: u32 = 6 * 3600;
-    /// The same if one side has ended the connection. The other side may still send (RFC 5382,
-    /// REQ-5).
+    /// A connection that only one side has ended expires after this many idle seconds. The other
+    /// side may still send (RFC 5382, REQ-5).
     pub const CLOSING_IDLE_SECONDS: u32 = 240;
-    /// The same for conversations that were never answered or that both sides have ended, and for
-    /// other protocols.
+    /// A conversation expires after this many idle seconds if it was never answered, was aborted or
+    /// ended by both sides, or is neither TCP nor SCTP.
     pub const OTHER_IDLE_SECONDS: u32 = 60;
-    /// The same for conversations that are over, if ports are short. After this time, none of their
-    /// packets is on its way any more, and a name server has answered all queries that a resolver
-    /// sent at once.
+    /// A closed connection or an answered DNS query may be removed after this many idle seconds, if
+    /// ports or table entries are short. By then, none of its packets is on its way any more, and a
+    /// name server has answered all queries that a resolver sent at once.
     pub const OVER_IDLE_SECONDS: u32 = 5;
 
     /// The port is published on a single address of the host, not on all.
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn established_tcp_and_sctp_flows_are_kept_for_hours_and_others_for_minutes() {
+    fn only_established_tcp_and_sctp_flows_outlast_an_idle_hour() {
         let established = flow(Phase::Established);
         assert!(!established.is_stale(6, 10 + 3600));
         assert!(!established.is_stale(132, 10 + 3600));

@@ -1,7 +1,7 @@
 //! Everything that the BPF programs and their loader must agree on: map layouts, packet headers and
 //! checksums.
 //!
-//! # Who writes which map
+//! # The maps and their writers
 //!
 //! | Map | Type | Key → value | Written by, when |
 //! |---|---|---|---|
@@ -61,11 +61,13 @@
 //! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `NAMES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
+//! | `INNER_ADDRESSES` | 8192 | as for `BACKENDS` |
 //! | all other hashes and tries | 4096 | as for `BACKENDS` |
 //!
 //! If the entries of a conversation are evicted, its next packet decides what happens: a connection
 //! to a virtual address is refused with a reset, one to a published port gets the same backend
-//! again, and all others get a new decision. Conversations between two tasks need no entry.
+//! again, and all others get a new decision. A conversation from a task to another task's own
+//! address needs no entry.
 //!
 //! Maps that evict entries allocate all their memory at the start: `FLOWS` 50 MB, `OPENING` 13,
 //! `AFFINITY` 8, `ORIGINAL_DESTINATIONS` 5, `FRAGMENTS` 1. The loader can be configured to use
@@ -119,7 +121,7 @@ pub const LAYOUT_VERSION: u32 = 4;
 mod tests {
     use super::*;
 
-    /// There must be no padding, because the kernel compares and hashes all bytes.
+    /// There must be no padding, because the kernel compares and hashes all bytes of a key.
     #[test]
     fn map_keys_and_values_have_no_padding_bytes() {
         assert_eq!(size_of::<Config>(), 8 + 3 * 16 + 8 * 4 + 6 + 5 * 2);

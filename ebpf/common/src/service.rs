@@ -84,14 +84,14 @@ impl FrontendKey {
 pub struct Frontend {
     /// Generation of the set, which is part of its keys in `BACKENDS`.
     pub generation: u32,
-    /// Number of slots.
+    /// Number of the set's entries in `BACKENDS`.
     pub count: u32,
     /// A combination of the constants below.
     pub flags: u32,
     /// Index into `SERVICES`; frontends of one service share it.
     pub service: u32,
     /// Seconds after its last new conversation for which a client gets the same backend again; 0 if
-    /// it need not.
+    /// the frontend has no session affinity.
     pub affinity: u32,
 }
 

@@ -1,9 +1,10 @@
 //! Divides the connection table among its users, so that none of them can fill it.
 //!
 //! Each new conversation counts for the address that begins it. If it comes from outside the
-//! cluster, it also counts for its service. An address may have as many conversations as there is
-//! room left in the table, and a service four times as many. So owners with few conversations
-//! always find room, and no established conversation is evicted.
+//! cluster, it also counts for its service. Such an address or service is an *owner*. An address
+//! may have as many conversations as there is room left in the table, and a service four times as
+//! many. So owners with few conversations always find room, and no established conversation is
+//! evicted.
 //!
 //! The programs count new conversations, second by second. The daemon counts the existing ones.
 //! When room gets short, it removes those that are over. While no daemon runs, there are no shares,
@@ -46,22 +47,23 @@ impl Sharing {
     /// A service may have this many times the conversations of a single client.
     const OF_SERVICE: u32 = 4;
 
-    /// Whether a client may begin another conversation. `held` is its number at the last count,
-    /// `opened` the number of those that it began in this second.
+    /// Whether a client may begin another conversation. `held` is the number of its conversations
+    /// at the last count, `opened` the number of those that it began in this second.
     #[inline(always)]
     pub const fn has_room(&self, held: u32, opened: u32) -> bool {
         held.saturating_add(opened.saturating_mul(Self::WEIGHT_OF_OPENED)) < self.free
     }
 
-    /// The same for a service.
+    /// Whether a service may get another conversation. `held` is the number of its conversations at
+    /// the last count, `opened` the number of those that began in this second.
     #[inline(always)]
     pub const fn has_room_for_service(&self, held: u32, opened: u32) -> bool {
         self.has_room(held / Self::OF_SERVICE, opened / Self::OF_SERVICE)
     }
 
-    /// The place of the address that begins a conversation with this key. For IPv6 clients outside
-    /// the cluster, only the first half of the address counts, because one client may have all
-    /// addresses with that half.
+    /// The index in `OPENED` and `HELD` of the address that begins a conversation with this key.
+    /// For IPv6 clients outside the cluster, only the first half of the address counts, because one
+    /// client may have all addresses with that half.
     #[inline(always)]
     pub fn place_of_client(&self, key: &FlowKey, origin: u8) -> u32 {
         let is_outside = key.vni == Vni::HOST || origin == Origin::Ingress as u8;
@@ -74,7 +76,7 @@ impl Sharing {
         self.place(first << 32 | second, host, key.vni.get())
     }
 
-    /// The place of a service.
+    /// The index of a service in `OPENED` and `HELD`.
     #[inline(always)]
     pub fn place_of_service(&self, service: u32) -> u32 {
         self.place(0, 0, u32::MAX - service)
@@ -95,8 +97,8 @@ pub const fn counts_for_service(key: &FlowKey, flow: &Flow) -> bool {
 }
 
 /// One of the two ports that differ only in the bit of value 2. The choice depends on the client's
-/// number. So a client can use only half of the ports, and if it takes all of them, half of those
-/// of another client are still free.
+/// number. So a client can use only half of the ports, and if it takes all of them, about half of
+/// those of another client are still free.
 #[inline(always)]
 pub const fn port_of_client(port: u16, client: u32) -> u16 {
     const BIT: u16 = 2;
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn client_can_use_half_of_the_ports_and_other_clients_have_other_halves() {
+    fn client_can_use_half_of_the_ports_and_shares_about_half_of_these_with_another_client() {
         let may_have = |client: u32, port: u16| port_of_client(port, client) == port;
         let all = || 1024..=u16::MAX;
         for client in [1, 2] {

@@ -27,9 +27,9 @@ pub struct Network {
 }
 
 impl Network {
-    /// Tasks on it must not reach the outside.
+    /// Tasks on the network must not reach the outside.
     pub const INTERNAL: u32 = 1;
-    /// Its packets travel between hosts in the encrypted tunnel only.
+    /// The network's packets travel between hosts in the encrypted tunnel only.
     pub const ENCRYPTED: u32 = 2;
 }
 
@@ -143,7 +143,8 @@ pub struct Attachment {
     /// The IPv4 source address that is allowed on this veth; unspecified if there is none. Another
     /// one is accepted if another attachment of the container has it, see `SANDBOX_ADDRESSES`.
     pub v4: Address,
-    /// The same for IPv6. Link-local addresses are allowed for neighbour discovery only.
+    /// The IPv6 source address that is allowed on this veth, as `v4` is for IPv4; unspecified if
+    /// there is none. Link-local addresses are allowed for neighbour discovery only.
     pub v6: Address,
     /// Zero.
     pub reserved: u32,
@@ -164,7 +165,7 @@ impl Attachment {
 pub struct SandboxAddressKey {
     /// The container, as in [`Attachment::sandbox`].
     pub sandbox: u64,
-    /// An address of one of its attachments.
+    /// An address of one of the container's attachments.
     pub address: Address,
 }
 

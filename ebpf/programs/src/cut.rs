@@ -142,8 +142,9 @@ fn complete_checksum(
 }
 
 /// Keeps the kernel and the device from computing the UDP checksum again. To that end, removes the
-/// IP and UDP headers and puts them back unchanged: the kernel forgets that a checksum is still to
-/// be completed when the checksum's position is removed (`skb_postpull_rcsum`).
+/// IP and UDP headers and the next 8 bytes, and puts them back unchanged: the kernel forgets that a
+/// checksum is still to be completed when the checksum's position is removed
+/// (`skb_postpull_rcsum`).
 #[inline(always)]
 fn keep_checksum(skb: Skb, scratch: &mut Scratch) -> Result<(), DropReason> {
     const FRONT: usize = Ipv4Header::LEN + 2 * UdpHeader::LEN;

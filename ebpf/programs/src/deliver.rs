@@ -151,8 +151,8 @@ pub fn again(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
 }
 
 /// The part of [`again`] for a task without a device on this host: sends the packet unchanged
-/// through the tunnel, or decides to refuse it as too big. Exported, so that the verifier checks it
-/// only once.
+/// through the tunnel, unless the packet is too big or a key is missing, see `refuse`. Exported, so
+/// that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn deliver_again(

@@ -21,8 +21,8 @@ use crate::{frontend, maps};
 
 const AF_INET6: u8 = 10;
 
-/// Whether a network is internal. Tasks must not reach anything outside of an internal network. An
-/// error if this host does not know the network.
+/// Whether a network is internal. The tasks of such a network must not reach anything outside of
+/// it. An error if this host does not know the network.
 #[inline(always)]
 pub fn is_internal(vni: Vni) -> Result<bool, DropReason> {
     let network = maps::network(&vni).ok_or(DropReason::UnknownNetwork)?;
@@ -49,8 +49,8 @@ pub fn source_of(config: &Config, is_v4: bool) -> Result<Address, DropReason> {
 
 /// Decides what happens to a task's packet whose destination is outside of the task's network.
 /// Returns [`PUBLISHED`] for a published port of this host, [`OPEN`] for other destinations, or
-/// [`NO_ROUTE`]. Drops packets from internal networks, packets to a host's tunnel, and all that are
-/// not TCP, UDP, SCTP or a ping.
+/// [`NO_ROUTE`]. Drops packets from internal networks, datagrams to the tunnel's UDP port on a
+/// cluster host, and all that are not TCP, UDP, SCTP or a ping.
 #[inline(never)]
 pub fn leave(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_leave(packet, scratch))
@@ -145,10 +145,10 @@ fn no_route(reason: DropReason) -> i32 {
 /// The host's routes and addresses may have changed since the conversation began.
 ///
 /// No conversation can continue if the host has lost the source address of the flow, or if the
-/// destination has become the tunnel of a cluster host. Otherwise, a TCP or SCTP connection
-/// continues by the device that the current route names. If there is no route, it keeps the old
-/// device. For other protocols, the result is `false` if the route names another device, or if
-/// there is no route.
+/// conversation goes to the tunnel's UDP port on a machine that has become a cluster host.
+/// Otherwise, a TCP or SCTP connection continues by the device that the current route names. If
+/// there is no route, it keeps the old device. For other protocols, the result is `false` if the
+/// route names another device, or if there is no route.
 ///
 /// This function writes a connection's new device to the flow. Until other CPUs see that, their
 /// packets leave by the old device.
@@ -161,8 +161,8 @@ pub fn keeps_way(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>) ->
         address: flow.source,
     };
     // During a conversation, this host may lose the source address, or the destination may become
-    // a host of the cluster, to whose tunnel tasks must not send. An established conversation is
-    // checked for that about once a second.
+    // a host of the cluster, and tasks must not send to the tunnel's UDP port there. An established
+    // conversation is checked for that about once a second.
     if maps::local_address(&source).is_none() || is_for_tunnel(packet) {
         return false;
     }

@@ -20,7 +20,7 @@ pub struct IcmpHeader {
     pub sequence: Be16,
 }
 
-/// The purpose of a message, independent of the version.
+/// The purpose of an ICMP or ICMPv6 message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IcmpMessage {
     /// An echo request.
@@ -36,7 +36,7 @@ pub enum IcmpMessage {
     Other,
 }
 
-/// The missing part in a "destination unreachable" message.
+/// The reason that a "destination unreachable" message gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unreachable {
     /// There is no route to the network.
@@ -125,8 +125,9 @@ impl IcmpHeader {
         }
     }
 
-    /// The same error in the other version, without its checksum (RFC 7915 sections 4.2 and 5.2).
-    /// `None` for errors that are not translated.
+    /// Translates this error from ICMP to ICMPv6 if `is_v4`, otherwise from ICMPv6 to ICMP (RFC
+    /// 7915 sections 4.2 and 5.2). The result has no checksum yet. `None` for errors that are not
+    /// translated.
     #[inline(always)]
     pub fn in_other_family(&self, is_v4: bool) -> Option<Self> {
         if is_v4 { self.in_v6() } else { self.in_v4() }

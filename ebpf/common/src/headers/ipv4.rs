@@ -149,7 +149,7 @@ mod tests {
     };
 
     #[test]
-    fn ipv4_header_has_a_valid_checksum_when_built_and_when_forwarded() {
+    fn ipv4_header_has_a_valid_checksum_when_built_and_after_tos_and_ttl_are_set() {
         assert_eq!(checksum::finish(HEADER.sum()), Be16::ZERO);
         let made = Ipv4Header::new(HEADER.source, HEADER.destination, ICMP, 8);
         assert_eq!(checksum::finish(made.sum()), Be16::ZERO);
@@ -176,7 +176,7 @@ mod tests {
             assert_eq!(fragment.fragment.get(), field);
             assert_eq!(checksum::finish(fragment.sum()), Be16::ZERO);
         }
-        // What was cut before stays a part of a larger datagram.
+        // If a first fragment is cut again, its last piece keeps the flag "more fragments".
         let [_, rest] = first.cut_after(640);
         assert_eq!(rest.fragment.get(), 0x2000 | 80);
     }

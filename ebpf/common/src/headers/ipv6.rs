@@ -33,7 +33,7 @@ impl Ipv6Header {
     /// Hop limit of messages that no router has forwarded (RFC 4861 section 3.1).
     pub const FROM_LINK: u8 = 255;
 
-    /// Bits of the flow label, which follows the traffic class.
+    /// Number of bits of the flow label, which follows the traffic class.
     const CLASS_SHIFT: u32 = 20;
 
     /// Length of header and payload. `None` if the header is not IPv6, or if the length exceeds
@@ -100,7 +100,7 @@ impl ExtensionHeader {
     /// 4.1, a packet should have at most five of the kinds that are skipped.
     pub const MAX: usize = 6;
 
-    /// Whether this is the number of such a header.
+    /// Whether `next` is the number of a hop-by-hop, routing or destination options header.
     #[inline(always)]
     pub const fn is_known(next: u8) -> bool {
         const HOP_BY_HOP: u8 = 0;
@@ -133,7 +133,7 @@ pub struct FragmentHeader {
 impl FragmentHeader {
     /// Length in bytes.
     pub const LEN: usize = size_of::<Self>();
-    /// The header's number.
+    /// The value of a `next` field that announces a fragment header.
     pub const NUMBER: u8 = 44;
 
     const MORE_FRAGMENTS: u16 = 1;

@@ -50,15 +50,15 @@ impl SctpHeader {
         self.chunk == Self::INIT
     }
 
-    /// Whether the packet ends an association.
+    /// Whether the packet's first chunk ends an association.
     #[inline(always)]
     pub const fn closes(&self) -> bool {
         matches!(self.chunk, Self::ABORT | Self::SHUTDOWN_COMPLETE)
     }
 
     /// The answer of a host without such an association (RFC 9260 section 8.4), with its checksum.
-    /// `None` for packets that are never answered. `initiate_tag` is the first field of an INIT
-    /// chunk.
+    /// `None` for an ABORT or SHUTDOWN COMPLETE, which is never answered. `initiate_tag` is the
+    /// first field of an INIT chunk.
     #[inline(always)]
     pub fn abort(&self, initiate_tag: Be32) -> Option<Self> {
         if self.closes() {
@@ -121,8 +121,8 @@ type Product = [[u32; 16]; NIBBLES];
 /// Multiplication by x⁴, for the lowest half byte. A CRC is multiplied by x⁴ for each half byte
 /// that follows.
 ///
-/// A constant, as the next one: the name of a `static` in the BPF object depends on the folder in
-/// which it is built.
+/// This table and `BYTES` are constants, because the name of a `static` in the BPF object depends
+/// on the folder in which it is built.
 const HALF_BYTE: &[u32; 16] = &product(1 << (31 - 4))[0];
 /// Multiplication by x to the power of 8 · 2ⁿ, which is the effect of 2ⁿ bytes that follow. There
 /// are 16 tables, because lengths have 16 bits.
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn sctp_abort_repeats_the_tag_of_the_refused_data_and_closing_chunks_get_none() {
+    fn sctp_data_is_refused_by_an_abort_with_the_same_tag_and_closing_chunks_are_not_answered() {
         let with = |chunk| SctpHeader {
             chunk,
             tag: Be32::new(5),

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn tcp_reset_for_a_segment_with_ack_has_its_acknowledgement_number_as_sequence() {
+    fn tcp_reset_takes_its_sequence_number_from_the_acknowledgement_in_the_refused_segment() {
         let segment = TcpHeader {
             flags: TcpHeader::ACK,
             acknowledgement: Be32::new(77),

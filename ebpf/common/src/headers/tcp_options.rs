@@ -13,9 +13,9 @@ const MAXIMUM_SEGMENT_SIZE_LEN: usize = 4;
 pub enum Step {
     /// Offset of the next option.
     Next(usize),
-    /// Offset of the maximum segment size.
+    /// Offset of the value of the maximum segment size, after the option's kind and length.
     SegmentSize(usize),
-    /// The end of the options, or an invalid one.
+    /// The options end, an option is invalid, or too few bytes are left for a maximum segment size.
     End,
 }
 

@@ -36,7 +36,8 @@ impl VxlanHeader {
         }
     }
 
-    /// The network. `None` if the header has flags that only the VXLAN device understands.
+    /// The network. `None` if the header lacks the flag `HAS_NETWORK`, or has flags that only the
+    /// VXLAN device understands.
     #[inline(always)]
     pub const fn vni(&self) -> Option<Vni> {
         const KNOWN: u32 = VxlanHeader::HAS_POLICY | 0xffff;
