@@ -72,7 +72,7 @@ fn no_disk_tells(stage: &Stage, hosts: &[Host]) -> Result<()> {
     stage.holds("no disk has a secret in plain text", Ok(()))
 }
 
-/// Reads the file with the keys that encrypt the other secrets on a host's disk.
+/// Reads a host's file `seal.key`. It holds the keys that encrypt the other secrets on that disk.
 fn keys(host: Host) -> Result<Value> {
     let text = fs::read(host.state().join("orchd/seal.key"))?;
     Ok(serde_json::from_slice(&text)?)

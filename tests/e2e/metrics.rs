@@ -20,8 +20,8 @@ use crate::harness::in_swarm;
 use access::{API_PORT, Access, METRICS_PORT};
 use prometheus::Prometheus;
 
-/// All checks of monitoring are one scenario, because the time in which Prometheus finds the hosts
-/// is enough for the other checks.
+/// These checks are one scenario to save time: the others run while Prometheus is still finding the
+/// hosts.
 #[test]
 fn prometheus_monitors_a_cluster_with_the_packaged_files_and_two_tokens() -> Result<()> {
     in_swarm(2, |stage| {
@@ -83,7 +83,8 @@ fn log_is_json(host: Host, start: usize) -> Result<()> {
     Ok(())
 }
 
-/// Starts a second orchd with folders of its own, whose options lack TLS, the token, or both.
+/// Checks that orchd refuses to start with metrics on all addresses if its options lack TLS, the
+/// token, or both. Each attempt is a second orchd on `host`, with folders of its own.
 fn unprotected_metrics_are_refused(stage: &Stage, access: &Access, host: Host) -> Result<()> {
     let (tls, token) = (access.tls_options(), [access.metrics_token_option()]);
     let cases: [(&[String], &[&str]); 3] = [

@@ -41,8 +41,8 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         host.end(Daemon::Orchd, "TERM")?;
         serve(page)?;
         create_services(stage, host)?;
-        // Chromium cancels requests when its host gets a new network device. So it starts after
-        // the host's task.
+        // Chromium cancels requests when its host gets a new network device. A task adds one, so
+        // Chromium starts only after the task on its host runs.
         let browser = Browser::start(host)?;
         browser.screen(1440, 900, "light")?;
         let visit = Visit {
@@ -206,7 +206,7 @@ impl Visit<'_> {
         let token = login.json()?["token"].as_str().map(str::to_owned);
         let token = format!("Authorization: Bearer {}", token.context("no token")?);
         let view = || self.page.send("GET /view", &[token.as_str()], "");
-        // The browser has the first view.
+        // The browser's tab already counts as one of the `VIEWS` allowed views.
         let open = (1..VIEWS).map(|_| view()).collect::<Result<Vec<_>>>()?;
         let statuses: Vec<u16> = open.iter().map(|view| view.status).collect();
         let all = stage::ensure(statuses == [200; VIEWS - 1], format!("{statuses:?}"));
@@ -222,7 +222,8 @@ impl Visit<'_> {
         Ok(link.context("orchctl has printed no link")?.to_owned())
     }
 
-    /// Posts the key of a link, as a script of `site` would.
+    /// Logs in with the key of a link, and with the header `Origin` that a script of `site` would
+    /// send.
     fn post_key(&self, link: &str, site: &str) -> Result<Answer> {
         let (_, key) = link.split_once('#').context("the link has no key")?;
         let origin = format!("Origin: http://{site}");

@@ -12,7 +12,8 @@ use xtask::wait;
 
 use crate::harness::in_swarm;
 
-/// The registry's address. Docker Engine accepts a registry without TLS only on its own host.
+/// The registry's address. By default, Docker Engine accepts a registry without TLS only at a
+/// loopback address.
 const ADDRESS: &str = "127.0.0.1:5000";
 const IMAGE: &str = "127.0.0.1:5000/private:1";
 /// The registry's only user, `pull`, with the password `letmein` as a bcrypt hash.

@@ -14,12 +14,13 @@ use crate::group::{await_managers, leader, three_managers};
 use crate::guide::{OF_SCHEDULES, play, reader::Reader};
 use crate::harness::in_lab;
 
-/// Seconds between two runs, and a schedule with them.
+/// Seconds between two runs of a job with the schedule `OFTEN`.
 const PERIOD: u64 = 3;
 const OFTEN: &str = "*/3 * * * * *";
 const JOB: &str = "clock_tick";
 const CREATE: &str = "service create --no-resolve-image";
-/// A job that is not due during the test. Each of its containers writes down its task.
+/// A stack with a job that is due only on 29 February. Each container of the job appends its task's
+/// id to a file of the host.
 const STACK: &str = r#"
 services:
   tick:
@@ -35,7 +36,7 @@ services:
 "#;
 
 #[test]
-fn scheduled_jobs_start_once_and_rebalancing_loses_no_request() -> Result<()> {
+fn scheduled_jobs_run_at_most_once_per_due_time_and_rebalancing_loses_no_request() -> Result<()> {
     in_lab(three_managers(), |stage| {
         let (n1, hosts) = (stage.host(1)?, stage.cluster.hosts());
         await_managers(stage, n1, hosts)?;
@@ -54,7 +55,8 @@ fn scheduled_jobs_start_once_and_rebalancing_loses_no_request() -> Result<()> {
     })
 }
 
-/// Deploys [`JOB`] for `host`, and starts its first run by hand.
+/// Deploys [`JOB`] for `host`, and starts its first run by hand. Also checks that only jobs can
+/// have a schedule, and that `service run` fails if its run fails.
 fn deploy_and_run(stage: &Stage, host: Host) -> Result<()> {
     let folder = host.path("/run/starts")?;
     fs::create_dir(&folder)?;
@@ -97,7 +99,8 @@ fn deploy_and_run(stage: &Stage, host: Host) -> Result<()> {
     stage.says("the exit code is listed", &listed, &["(exit code 1)"])
 }
 
-/// Lets [`JOB`] run often, and kills the leader in a second in which a run is due.
+/// Schedules [`JOB`] for every third second, and kills the leader's orchd in a second in which a
+/// run is due. Starts that orchd again, and waits for another run.
 fn kill_the_leader(stage: &Stage, led: Host, other: Host) -> Result<()> {
     let update = lab::orchctl(other).words("service update --schedule");
     update.args([OFTEN, JOB]).ok()?;
@@ -121,7 +124,8 @@ fn task_ids(stage: &Stage, service: &str) -> Result<BTreeSet<String>> {
     Ok(tasks.into_iter().map(|task| task.id).collect())
 }
 
-/// Waits until `count` tasks of a service are complete that do not exist yet.
+/// Waits until `count` new tasks of a service are complete. Tasks that exist at the time of the
+/// call do not count.
 fn await_runs(stage: &Stage, service: &str, count: usize) -> Result<()> {
     let before = task_ids(stage, service)?;
     let ran = wait::until("them", SOON, || {
@@ -183,7 +187,8 @@ fn count_runs(stage: &Stage, host: Host) -> Result<()> {
     Ok(())
 }
 
-/// Spreads a service again that was started while n3 was drained.
+/// Starts a service while n3 is drained, activates n3, and rebalances the service while a client
+/// connects. One task must move, as planned, and no request may fail.
 fn rebalance(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
     stage.orchctl(n1, "node update --availability drain n3")?;

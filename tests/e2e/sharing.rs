@@ -128,7 +128,7 @@ impl Drop for Flood {
 }
 
 #[test]
-fn dns_flood_of_a_container_with_a_silent_name_server_does_not_delay_others() -> Result<()> {
+fn dns_flood_of_a_container_with_a_silent_name_server_does_not_block_others() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
         fs::write(n1.path("/etc/resolv.conf")?, "nameserver 127.0.0.1\n")?;

@@ -19,7 +19,7 @@ use crate::group::{await_managers, leader};
 use crate::harness::in_lab;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/shells");
-/// The two command lines, which must behave alike.
+/// The two command-line clients, which must behave alike.
 const CLIENTS: [&str; 2] = ["orchctl", "docker"];
 
 /// The hosts by their roles, and the tasks on the worker.
@@ -69,7 +69,8 @@ fn tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine() 
     })
 }
 
-/// A task as users of this client name it.
+/// The argument by which `client` names a task: the task's name for `orchctl`, its container's id
+/// for `docker`.
 fn name_for<'a>(client: &str, task: &'a Task) -> &'a str {
     match client {
         "orchctl" => &task.name,
@@ -91,7 +92,8 @@ impl<'a> Scene<'a> {
             ("ticker", worker, 2, TICK),
             ("near", n1, 1, "exec sleep 1000000"),
         ] {
-            // By the API, because no flag opens the input of a service.
+            // The services are created by the API, because no flag of `service create` keeps a
+            // task's standard input open.
             let is_console = name == "console";
             let spec = json!({
                 "Name": name,
@@ -137,7 +139,7 @@ impl<'a> Scene<'a> {
         Ok(scene)
     }
 
-    /// A shell script in which both clients talk to the asked manager.
+    /// A command that runs a shell script in which `orchctl` and `docker` use the manager `asked`.
     fn shell(&self, script: &str) -> Cmd {
         lab::shell(self.asked, script)
     }

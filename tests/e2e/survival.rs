@@ -46,8 +46,8 @@ pub fn set_clock(host: Host, offset: &str) -> Result<()> {
     fs::write(&clock, offset).with_context(|| format!("{}", clock.display()))
 }
 
-/// Kills every manager, the leader first. Starts each again with a small disk, and with a clock
-/// that the test can set.
+/// Kills the managers one at a time, the leader first. Starts each again with a small disk, and
+/// with a clock that the test can set.
 fn kill_each(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
     let first = leader(stage, all[0])?;
     let rest = all.iter().copied().filter(|host| *host != first);
@@ -179,7 +179,7 @@ fn keep_busy() -> Result<Vec<Background>> {
     (0..2 * processors).map(|_| busy()).collect()
 }
 
-/// Number of elections and of changes of nodes' health in the managers' logs.
+/// Number of messages in the managers' logs about raft's leadership or a change of a node's health.
 fn alarms(all: &[Host]) -> Result<usize> {
     let words = ["raft leadership", "the health of a node changed"];
     let mut count = 0;
@@ -260,7 +260,7 @@ fn managers_keep_their_leader_while_clients_read_long_lists() -> Result<()> {
 }
 
 /// Restarts a manager's orchd, whose first list of tasks must be complete. Until orchd has read its
-/// log again, it must refuse such requests.
+/// raft log again, it must refuse requests for the list.
 fn answers_completely_after_a_restart(stage: &Stage, manager: Host) -> Result<()> {
     let list = || manager.api(Daemon::Orchd).request("GET", "/tasks", "");
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);

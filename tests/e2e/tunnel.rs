@@ -24,7 +24,7 @@ const CHANGES: usize = 10;
 /// Number of TCP segments that have to arrive between two changes of the path.
 const SEGMENTS: u64 = 1000;
 
-/// One of the kernel's TCP counters, such as `RetransSegs`, for the network of a container.
+/// One of the kernel's TCP counters, such as `RetransSegs`, in a container's network namespace.
 fn count(place: &Place, name: &str) -> Result<u64> {
     let text = place
         .cmd("cat")?
@@ -121,7 +121,7 @@ fn tcp_stream_loses_nothing_when_its_path_between_hosts_changes() -> Result<()> 
         let (receiver, receiving) = create(stage, "receiver", n2, RECEIVE, "")?;
         let (sender, sending) = create(stage, "sender", n1, SEND, "")?;
         more(&receiver)?;
-        // Binds each program to a single processor. Packets that a program sends from two
+        // Binds both `nc` processes to the first processor. Packets that a process sends from two
         // processors can overtake each other, also without a tunnel.
         for task in [&receiving, &sending] {
             let pinned = stage.script(task, "taskset -p 1 $(pidof nc)")?;

@@ -11,11 +11,11 @@ use xtask::wait::secs;
 
 use crate::harness::in_swarm;
 
-/// Connections per second to each of the three targets: 200 in all.
+/// Connections per second to each of the three targets: about 200 in all.
 const PACE: u32 = 67;
-/// Time for which services are updated repeatedly.
+/// Least time for which one call of `update_under_load` repeats its updates.
 const LOADED: Duration = secs(18);
-/// The test fails if the clients make fewer connections than this while services are updated.
+/// The least number of connections that the clients must make in one call of `update_under_load`.
 const ASKED: u64 = 3_500;
 /// A server with a health check. Without one, a task counts as running before its server listens.
 const SERVER: [&str; 4] = [

@@ -1,4 +1,4 @@
-//! Requests through both proxies, while the services behind them change and a host is lost.
+//! Requests through Traefik and HAProxy, while the services behind them change and a host is lost.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -31,8 +31,8 @@ const SERVICES: [(&str, u16, &str, &str); 4] = [
     ),
     ("shop", HAPROXY, "--endpoint-mode dnsrr", KEEPING),
 ];
-/// The number of requests in 25 s. In this time, Traefik asks for the tasks again, and the
-/// redirection of old addresses ends.
+/// The number of requests to all services in 25 s. In this time, Traefik asks for the tasks again,
+/// and the redirection of old addresses ends.
 const AFTERWARDS: usize = 25 * RATE as usize * SERVICES.len();
 /// Requests that begin later than this after the loss of a host must not fail.
 const NOTICED: Duration = secs(2);
@@ -115,7 +115,8 @@ fn deploy(stage: &Stage) -> Result<Vec<Site>> {
     SERVICES.into_iter().map(site).collect()
 }
 
-/// Scales all services, drains both workers, and updates all services in both orders.
+/// Scales the services behind the proxies up and down, drains one worker after the other, and
+/// updates the services first with `start-first` and then with `stop-first`.
 fn change(stage: &Stage, began: Instant) -> Result<()> {
     let n1 = stage.host(1)?;
     let orchctl = |words: &str| {
@@ -147,8 +148,8 @@ fn change(stage: &Stage, began: Instant) -> Result<()> {
     Ok(())
 }
 
-/// Cuts off a host with one task of each service, and waits until the proxies use the replacements.
-/// Returns the time of the cut.
+/// Cuts off a host that has one task of each service. Waits until the replacements run, and then
+/// for `AFTERWARDS` more requests. Returns the time of the cut.
 fn lose(stage: &Stage, load: &Load, lost: Host) -> Result<Instant> {
     for (name, ..) in SERVICES {
         let mut tasks = stage.cluster.running(name)?;

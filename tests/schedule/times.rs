@@ -1,5 +1,5 @@
-//! Measures how many tasks per second the scheduler places on nodes, including the time to commit
-//! the result. `cargo xtask bench scheduler` runs this program.
+//! Measures how many tasks per second the scheduler places on nodes, including the time to apply
+//! the result to the state in memory. `cargo xtask bench scheduler` runs this program.
 
 #![expect(clippy::print_stdout, reason = "that is what it is for")]
 

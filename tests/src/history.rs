@@ -76,8 +76,8 @@ pub struct History {
 struct Line<'h> {
     writes: Vec<&'h Write>,
     /// Pairs of a time and a place (a number of writes): by that time, at least so many writes of
-    /// the name had taken effect. This is known because a write was acknowledged by then, or
-    /// because a read had returned its result.
+    /// the name had taken effect. This is known because the last of these writes was acknowledged
+    /// by then, or because a read had shown its effect.
     reached: Vec<(Duration, usize)>,
 }
 

@@ -1,5 +1,5 @@
-//! Tests every cell of the connectivity matrix with real packets, and then again while a connection
-//! on every path is open.
+//! Tests every cell of the connectivity matrix with real packets, and then again while one
+//! connection for each TCP cell is held open.
 
 mod cells;
 mod scene;

@@ -45,7 +45,8 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// Creates the services and the clients' containers, and starts all servers.
+    /// Creates the networks, the services and the clients' containers. Starts the servers in the
+    /// tasks and on the machine outside; the watch has started those on the hosts.
     pub fn build(stage: &Stage) -> Result<Self> {
         let hosts = [stage.host(1)?, stage.host(2)?];
         for options in [&format!("--ipv6 --attachable {NETWORK}"), NETWORK_V4] {

@@ -40,14 +40,16 @@ impl Access {
         make.dir(&folder).ok()?;
         for (name, token) in [("metrics-token", METRICS_TOKEN), ("read-token", READ_TOKEN)] {
             fs::write(folder.join(name), format!("{token}\n"))?;
-            // The daemons get the tokens as an editor on Windows saves them.
+            // The daemons get the tokens as an editor on Windows saves them: with a byte order mark
+            // and CRLF.
             let saved = format!("\u{feff}{token}\r\n");
             fs::write(folder.join(format!("{name}.txt")), saved)?;
         }
         Ok(Self { folder })
     }
 
-    /// The path of a file in the folder, which is the same on all machines of the lab.
+    /// The path of a file in the folder of the certificate and the tokens. The path is valid on all
+    /// machines of the lab.
     pub fn file(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
     }
@@ -98,8 +100,8 @@ fn metrics_url(host: Host) -> String {
     format!("https://{}:{METRICS_PORT}/metrics", host.address())
 }
 
-/// Tokens that must not be accepted in place of `right`: none, a shorter one, a longer one, and
-/// `other`, which is meant for something else.
+/// Tokens that must not be accepted in place of `right`: a missing one (`None`), a shorter one, a
+/// longer one, and `other`, which is meant for something else.
 pub fn wrong_tokens(right: &str, other: &str) -> [Option<String>; 4] {
     [
         None,

@@ -50,7 +50,7 @@ pub fn dashboard() -> Result<Value> {
 }
 
 #[test]
-fn every_alert_fires_and_is_silent_in_the_rule_tests() -> Result<()> {
+fn every_alert_has_a_rule_test_in_which_it_fires_and_one_in_which_it_is_silent() -> Result<()> {
     let files = RULE_TESTS.map(|name| workspace::root().join("tests/e2e/metrics").join(name));
     Cmd::new("promtool").words("test rules").args(&files).ok()?;
     let tests: Result<String, _> = files.iter().map(fs::read_to_string).collect();
@@ -69,7 +69,7 @@ fn guide_explains_every_alert() -> Result<()> {
 }
 
 #[test]
-fn dashboard_panels_have_unique_ids_descriptions_and_a_variable_as_data_source() -> Result<()> {
+fn dashboard_panels_have_a_unique_id_a_description_and_a_variable_as_data_source() -> Result<()> {
     let dashboard = dashboard()?;
     let (panels, variables) = (
         list(&dashboard, "panels"),

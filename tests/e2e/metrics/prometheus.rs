@@ -112,7 +112,8 @@ fn evaluates_rules() -> Result<()> {
     for rule in groups.flat_map(|group| list(group, "rules")) {
         ensure!(rule["health"] == "ok", "{rule}");
         let name = rule["name"].as_str().context("a rule has a name")?;
-        // The services `stuck` and `job` show that the rules match the labels of real series.
+        // The services `stuck` and `job` must make these three alerts pending or firing. That shows
+        // that the rules match the labels of real series.
         let is_due = ["OrchdServiceDown", "OrchdTasksMissing", "OrchdJobFailed"].contains(&name);
         ensure!(!is_due || rule["state"] != "inactive", "{rule}");
         evaluated.insert(name.to_owned());
@@ -134,7 +135,7 @@ fn answers_dashboard() -> Result<()> {
         let arguments = query.strip_prefix("label_values(");
         let arguments = arguments.and_then(|text| text.strip_suffix(')')?.rsplit_once(", "));
         let (series, label) = arguments.with_context(|| variable.to_string())?;
-        // This leaves out the series without that label.
+        // `unless` leaves out the series that lack `label`, so one with that label must exist.
         has_data(&format!("{series} unless on ({label}) vector(1)"))?;
     }
     Ok(())

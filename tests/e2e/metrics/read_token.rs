@@ -11,14 +11,15 @@ use super::access::{API_PORT, Access, Answer, METRICS_TOKEN, READ_TOKEN, wrong_t
 const PRIVATE: &str = "swordfish";
 /// [`PRIVATE`] as the API writes the contents of configs and secrets.
 const IN_BASE64: &str = "c3dvcmRmaXNo";
-/// A service with [`PRIVATE`] in each place where users put passwords. Its task only waits.
+/// A service with [`PRIVATE`] in each place where users put passwords. No node meets its
+/// constraint, so its task never starts.
 const SERVICE: &str = "service create --detach --name private \
     --constraint node.hostname==nowhere --secret key --config settings \
     --env PASSWORD=swordfish --entrypoint swordfish --health-cmd swordfish \
     --log-driver json-file --log-opt tag=swordfish \
     --mount type=volume,src=data,dst=/data,volume-driver=local,volume-opt=password=swordfish \
     busybox:1.35 swordfish";
-/// The lists that the token may read, and the field with the id of their objects.
+/// The lists that the read-only token may read, each with the field that has its objects' ids.
 const LISTS: [(&str, &str); 6] = [
     ("/nodes", "ID"),
     ("/services", "ID"),
@@ -27,7 +28,7 @@ const LISTS: [(&str, &str); 6] = [
     ("/secrets", "ID"),
     ("/configs", "ID"),
 ];
-/// Requests that the token does not allow. Words in capitals after the method stand for ids.
+/// Requests that the read-only token does not allow. Words in capitals in a path stand for ids.
 const FORBIDDEN: [&str; 32] = [
     "GET /swarm",
     "GET /v1.41/swarm",
@@ -68,7 +69,8 @@ fn url(stage: &Stage, path: &str) -> Result<String> {
     Ok(format!("https://{address}:{API_PORT}{path}"))
 }
 
-/// Reads a path with the token. Fails if that is refused, or if the answer has anything private.
+/// Reads a path with the read-only token. Fails if that is refused, or if the answer has anything
+/// private.
 fn read(stage: &Stage, access: &Access, path: &str) -> Result<String> {
     let Answer { status, body, .. } = access.request(&url(stage, path)?, Some(READ_TOKEN), &[])?;
     ensure!(status == 200, "{path} answers {status}: {body}");
@@ -84,7 +86,8 @@ pub fn shows_nothing_private(stage: &Stage, access: &Access) -> Result<()> {
     stage.orchctl(manager, &format!("secret create key {file}"))?;
     stage.orchctl(manager, &format!("config create settings {file}"))?;
     stage.orchctl(manager, SERVICE)?;
-    // A label gives the service a previous spec, and replaces no task while the tasks are read.
+    // An update gives the service a previous spec. This one only adds a label, so that no task is
+    // replaced while the test reads the tasks.
     stage.orchctl(manager, "service update --detach --label-add a=1 private")?;
     // Full access must show the private text, or its absence below would prove nothing.
     let previous = stage.cluster.service("private")?["PreviousSpec"].to_string();

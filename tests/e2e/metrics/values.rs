@@ -13,8 +13,8 @@ use super::access::Access;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// Values of the header `Accept`, and the type of the answer to each. An empty one is not sent, and
-/// the last one is that of Prometheus 2.
+/// Values of the header `Accept`, and the content type of the answer to each. With the empty value,
+/// the header is not sent. Prometheus 2 sends the last value.
 const FORMATS: [(&str, &str); 5] = [
     ("", TEXT),
     ("*/*", TEXT),
@@ -98,7 +98,8 @@ fn reached(stage: &Stage, access: &Access, host: Host, wanted: &[(&str, f64)]) -
     stage.holds(&format!("{} has {wanted:?}", host.name()), metrics)
 }
 
-/// Creates [`SERVICES`], which the later checks of the scenario use too.
+/// Creates [`SERVICES`], scales one of them, and checks that the metrics follow. The later checks
+/// of the scenario use these services too.
 pub fn follow_the_cluster(stage: &Stage, access: &Access) -> Result<()> {
     let (manager, worker) = (stage.host(1)?, stage.host(2)?);
     reached(stage, access, manager, &[("orchd_node_ready node=n2", 1.0)])?;

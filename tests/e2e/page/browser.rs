@@ -73,7 +73,7 @@ impl Browser {
         })
     }
 
-    /// Loads an address again, even if only its fragment differs from the present one.
+    /// Loads a URL as a new page, even if only its fragment differs from the present URL.
     pub fn open(&self, address: &str) -> Result<()> {
         self.ask("url", &json!({"url": "about:blank"}))?;
         self.ask("url", &json!({"url": address})).map(drop)

@@ -60,7 +60,7 @@ impl Server {
 
     fn connect(self) -> Result<TcpStream> {
         let network = File::open(Place::Host(self.host).network()?)?;
-        // In a thread of its own, because the thread stays in the host's namespace.
+        // Connects in a new thread, because `setns` leaves the thread in the host's namespace.
         let connecting = thread::spawn(move || -> Result<TcpStream> {
             setns(network, CloneFlags::CLONE_NEWNET)?;
             Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?)

@@ -20,7 +20,8 @@ pub fn begin(stage: &Stage) -> Result<Capture> {
     Ok(capture)
 }
 
-/// Restarts and stops orchd on n3 by systemd. `orchd-wireguard` must stay, and lose no ping.
+/// Restarts, stops and starts orchd on n3 by systemd. The process `orchd-wireguard` must keep
+/// running, and no ping may be lost.
 pub fn outlives_orchd(stage: &Stage, capture: &Capture) -> Result<()> {
     let host = stage.host(3)?;
     let talkers = talkers::are_answered(stage, NETWORK, 3)?;
@@ -40,10 +41,11 @@ pub fn outlives_orchd(stage: &Stage, capture: &Capture) -> Result<()> {
     capture.expect_encrypted(stage, "while orchd restarts")
 }
 
-/// Checks that the network works after a reboot of all hosts, and was never readable.
+/// Checks that the encrypted network works after a reboot of all hosts, and that `capture` has seen
+/// none of its traffic in plain text.
 pub fn is_back(stage: &Stage, capture: Capture) -> Result<()> {
     talkers::are_answered(stage, NETWORK, 3)?;
-    // The talkers do not use the tunnel between n2 and n3.
+    // The talkers do not use the encrypted tunnel between n2 and n3, so n3's doctor tests it.
     await_tunnels(stage, stage.host(3)?)?;
     capture.expect_encrypted(stage, "while the hosts reboot")
 }

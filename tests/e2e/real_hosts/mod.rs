@@ -1,5 +1,5 @@
 //! A user's first steps, on hosts as users have them: with systemd, udev, a firewall, a DNS
-//! resolver of their own, and a default route that does not use the cluster's network.
+//! resolver of their own, and a default route that does not use the underlay.
 //!
 //! One lab serves for all of this, because hosts take a while to boot.
 

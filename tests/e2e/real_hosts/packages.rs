@@ -31,7 +31,7 @@ const FILES: &str = "find /etc /run /usr /var -xdev -path /var/log -prune \
                      -o -name '*orchd*' -not -name '*lab-log*' -print";
 
 #[test]
-fn package_upgrade_keeps_connections_and_its_removal_leaves_nothing_on_the_host() -> Result<()> {
+fn package_upgrade_keeps_connections_and_a_purge_removes_orchds_devices_and_files() -> Result<()> {
     let options = Options {
         kind: Kind::Full,
         ..Options::swarm(1)

@@ -1,7 +1,7 @@
 //! Docker Engine on hosts whose orchd cannot start, hangs or is missing. The engine must not wait
 //! for orchd. Containers that need orchd must start when orchd is back.
 //!
-//! All hosts are tested at the same time, each with other faults.
+//! The three workers are tested at the same time, each with its own list of faults.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,8 @@ use crate::harness::in_unwatched_lab;
 /// start at all.
 const RESTART: Duration = secs(60);
 /// Time limit for a `docker` command that does not need orchd's driver. If the engine waited for
-/// the driver, its pauses of 1, 2, 4 and 8 s alone would reach this limit. Beside other labs,
-/// `docker run` alone has taken 11 s.
+/// the driver, its pauses of 1, 2, 4 and 8 s alone would reach this limit. While other labs run,
+/// `docker run` can take 11 s without any such pause.
 const COMMAND: Duration = secs(15);
 /// Starts six containers. `box0` to `box3` are on cluster networks, and two of them publish a port
 /// of the host. `stopped` is on a cluster network too, and is stopped at once. `alone` is on no
@@ -56,8 +56,8 @@ struct Trouble {
     begin: &'static str,
     /// The commands by which an administrator repairs the fault. Empty if the fault ends by itself.
     end: &'static str,
-    /// The cause of the fault: first as the engine's log shows it, then as `systemctl status orchd`
-    /// does.
+    /// Texts that must appear during the fault: the first in the engine's log, the second in
+    /// `systemctl status orchd`. The second is only `orchd` if no cause is expected there.
     cause: [&'static str; 2],
 }
 
@@ -159,8 +159,8 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
 }
 
 /// Causes a fault of a host's orchd, and calls `restart` for the engine or the whole host. The
-/// engine must come back in time and work, and its log and systemd must name the cause. After the
-/// repair, all containers from before must run again.
+/// engine must come back in time and work, and its log and systemd must show the texts in
+/// `trouble.cause`. After the repair, all containers that ran before must run again.
 fn passes(
     stage: &Stage,
     host: Host,
@@ -202,7 +202,8 @@ fn passes(
 }
 
 fn restart(host: Host) -> Result<()> {
-    // Docker's unit allows only three starts in a minute, and a fast machine gets to more.
+    // Resets systemd's count of starts. Docker's unit allows only three in a minute, and on a fast
+    // machine this test makes more.
     script(host, "systemctl reset-failed docker")?;
     script(host, "systemctl restart docker")?;
     host.answers(Daemon::Engine)

@@ -1,4 +1,4 @@
-//! The commands without a terminal, as `orchctl` and `docker` have them.
+//! `exec`, `cp`, `logs`, `top`, `stats` and `attach` of `orchctl` and `docker`, without a terminal.
 
 use std::fs;
 use std::time::Duration;
@@ -59,7 +59,8 @@ fn exec(scene: &Scene, client: &str, far: &str) -> Result<()> {
     Ok(())
 }
 
-/// Time limit of large transfers, which pass two debug builds beside other scenarios.
+/// Time limit of large transfers. It is long, because the data passes through two debug builds of
+/// orchd while other scenarios run.
 const TRANSFER: Duration = Duration::from_secs(240);
 
 fn large_data(scene: &Scene, client: &str, far: &str) -> Result<()> {
@@ -121,7 +122,8 @@ fn descriptions(scene: &Scene, client: &str, far: &str) -> Result<()> {
 }
 
 fn attach(scene: &Scene, client: &str, ticker: &str) -> Result<()> {
-    // The client prints its process number, which gets the signal once a line of the task has come.
+    // The shell prints its process id, and then becomes the client. When the task's first line has
+    // come, the script sends SIGUSR1 to that process.
     let script = format!(
         "{{ sh -c 'echo $$; exec {client} attach --no-stdin {ticker}'; echo code $?; }} |
          {{ read -r pid; read -r line; echo $line; kill -USR1 $pid; tail -n 1; }}"

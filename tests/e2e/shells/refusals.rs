@@ -50,7 +50,8 @@ pub fn streams_end_when_the_host_is_lost(scene: &Scene) -> Result<()> {
     })
 }
 
-/// Opens streams of each kind, and checks that `event` ends them with the message and a failure.
+/// Opens streams of `exec` and `logs --follow`. Checks that `event` ends each of these commands
+/// with `message` and the exit code 1.
 fn streams_end(scene: &Scene, message: &str, event: impl FnOnce() -> Result<()>) -> Result<()> {
     const WAITS: &str = "far.1 sh -c 'echo begun; exec sleep 1000000'";
     let limit = wait::patient(SOON).as_secs();
@@ -95,7 +96,7 @@ pub fn host_forbids_remote_shells(scene: &Scene) -> Result<()> {
         "attach --no-stdin console.1",
         "cp /etc/passwd far.1:/copy",
     ] {
-        // Limited, because an `attach` that is not refused never ends.
+        // The command has a short time limit, because an `attach` that is not refused never ends.
         let command = || Ok(lab::orchctl(asked).words(words).limit(SOON / 4));
         stage.until(&asked.name(), "the host refuses", command, |said| {
             ensure!(!said.success(), "the command works");
