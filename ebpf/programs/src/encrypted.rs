@@ -95,7 +95,8 @@ pub fn send_probe(packet: &Packet, source: Be32, destination: Be32) -> Outcome {
     Ok(send_by_path(skb, config, headers))
 }
 
-/// Copies the path to the host `node` to `room().path`. `false` if there is none.
+/// Looks up the encrypted tunnel's path to the host `node`, and copies it to `room().path`. `false`
+/// if there is no such path.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn choose_path(node: *const Address) -> bool {
@@ -108,7 +109,8 @@ extern "C" fn choose_path(node: *const Address) -> bool {
     true
 }
 
-/// Sends a packet by `room().path`, with the VXLAN header that is in [`room`] too.
+/// Sends a packet into the encrypted tunnel by the path `room().path`, with the VXLAN header
+/// `room().tunnel.vxlan`. Returns a verdict.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn send_by_path(
@@ -130,7 +132,8 @@ fn try_send(packet: &Packet) -> Outcome {
     wrap::begin_headers(packet, &mut room.tunnel);
     if !(wrap::can_take_headers(packet) && skb.make_room_for_tunnel(TunnelHeaders::LEN)) {
         if skb.gso_size() != 0 {
-            // Each part inherits the MAC addresses, so they carry the VXLAN header and destination.
+            // The splitter copies this merged packet's MAC addresses to each part. So the VXLAN
+            // header and the inner destination address are stored in place of the MAC addresses.
             skb.store(0, &{ room.tunnel.vxlan })?;
             skb.store(VxlanHeader::LEN, &room.path.destination)?;
             return Ok(skb.to_device(packet.config.splitter_ifindex));
@@ -150,7 +153,8 @@ fn make_room_in_tunnel_packet(skb: Skb) -> Result<(), DropReason> {
     if skb.ether_type() == ETHERTYPE_IPV4 {
         return skb.extend_front(TunnelHeaders::LEN);
     }
-    // The tunnel packet is IPv4. `change_family` marks it so, and removes the 20 extra bytes.
+    // The packet is IPv6, but its new outer header is IPv4. `change_family` marks the packet as
+    // IPv4 and removes 20 bytes, so 20 more bytes are added first.
     skb.extend_front(TunnelHeaders::LEN + Ipv6Header::LEN - Ipv4Header::LEN)?;
     skb.change_family(ETHERTYPE_IPV4)
 }

@@ -85,8 +85,9 @@ fn may_move(packet: &Packet) -> bool {
 /// same flow in the connection table, and keeps the state of the conversation up to date.
 ///
 /// For most packets of a connection, this needs no other data than the flow, because [`note`] is
-/// called only once a second. If `way` is given, another packet of the connection has passed this
-/// check in the same clock tick, so the clock need not be read.
+/// called only once a second, and for packets that may prove or end the conversation. If `way` is
+/// given, another packet of the connection has passed this check in the same clock tick, so the
+/// clock need not be read.
 #[inline(always)]
 pub fn goes_on(
     packet: &Packet,

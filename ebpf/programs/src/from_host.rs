@@ -1,6 +1,6 @@
 //! Handles packets that the host sends into the host link, a pair of virtual devices that leads to
 //! the programs. These are packets of the host's processes to published ports and to addresses in
-//! overlay networks, replies of the host to tasks, and the test packets of `orchctl doctor`.
+//! overlay networks, replies of the host to tasks, and probes, which test the tunnels.
 //!
 //! A process of the host may reach the tasks of a network, although the host's address is not in
 //! that network. So each such conversation has a flow, by which the replies find the host.
@@ -50,7 +50,8 @@ pub fn ingress(skb: Skb) -> Outcome {
 
 /// Decides what happens to a packet of the host that has no flow, and whose destination is in none
 /// of the overlay networks. A packet to the mesh address gets the decision [`PUBLISHED`], or is
-/// refused if its port is not published. Test packets go to [`probe`], and the rest is dropped.
+/// refused if its port is not published. A probe is sent on by [`probe`], or gets "host
+/// unreachable" if its destination is no host of the cluster. Other packets are dropped.
 #[inline(always)]
 fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if let Some(outcome) = probe::ask(packet) {
@@ -114,8 +115,8 @@ fn enter_network(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Out
 }
 
 /// Whether the packet's source is an address of this host. The host also forwards packets of
-/// others, which must not enter an overlay network. This check finds them, unless the host has
-/// replaced their source by its own address.
+/// containers and other machines, which must not enter an overlay network. The result is `false`
+/// for these packets, unless the host has replaced their source by its own address.
 #[inline(always)]
 fn is_local(packet: &Packet) -> bool {
     let source = packet.ip.source;

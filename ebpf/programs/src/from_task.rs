@@ -136,7 +136,8 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 
 /// Decides what happens to a packet whose destination is in the task's network, but belongs neither
 /// to a service nor to a task. The gateway answers pings, passes DNS queries to the daemon's name
-/// server, and refuses the rest. Broadcasts are dropped, and all other addresses are unreachable.
+/// server, and refuses the rest, including queries to port 53 in an internal network. Broadcasts
+/// are dropped, and all other addresses are unreachable.
 #[inline(always)]
 fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     let destination = packet.ip.destination;
@@ -144,8 +145,8 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
         return Err(DropReason::Multicast);
     }
     if destination != subnet.gateway {
-        // A packet of an established TCP or SCTP connection is refused with a reset, because such
-        // connections ignore ICMP "unreachable".
+        // A packet of an established TCP or SCTP connection is refused with a TCP reset or an SCTP
+        // ABORT, because such connections ignore ICMP "unreachable".
         let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
         return Ok(if within { REFUSED } else { HOST_UNREACHABLE });
     }

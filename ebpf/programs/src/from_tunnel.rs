@@ -58,7 +58,8 @@ extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {
     true
 }
 
-/// Handles a packet whose tunnel headers are removed, and noted in `room().arrival`.
+/// Handles a packet from the plain or the encrypted tunnel. Its tunnel headers are already removed,
+/// and their content is in `room().arrival`.
 #[inline(always)]
 pub fn receive(packet: &mut Packet) -> Outcome {
     let Arrival { vni, node, .. } = room()?.arrival;

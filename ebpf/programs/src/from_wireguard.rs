@@ -18,8 +18,9 @@ use crate::scratch::{Arrival, room, scratch};
 use crate::skb::Skb;
 use crate::{congestion, from_tunnel, maps, unwrap};
 
-/// Offsets in the frame of a tunnel packet: of the VXLAN header, and of the inner packet's type.
+/// The offset of the VXLAN header in the frame of a tunnel packet.
 const VXLAN: usize = L3 + Ipv4Header::LEN + UdpHeader::LEN;
+/// The offset of the inner packet's EtherType in the frame of a tunnel packet.
 const CARRIED_TYPE: usize = VXLAN + VxlanHeader::LEN + EthernetHeader::ETHER_TYPE;
 
 /// Handles one packet from a WireGuard device. It has no Ethernet header.
@@ -39,12 +40,14 @@ pub fn ingress(skb: Skb) -> Outcome {
             verdict => return Ok(verdict),
         }
     }
-    // Later packets of the flow pass the splitter too while this one waits, and cannot overtake it.
+    // This packet will wait in the splitter's queue, so its flow is recorded. Later packets of the
+    // flow then go through the splitter too, and cannot overtake this packet.
     scratch()?.queue.add(conversation);
     Ok(skb.to_device(config.splitter_peer_ifindex))
 }
 
-/// The underlay address of the host that sent a tunnel packet. An error for other packets.
+/// The underlay address of the host that sent a decrypted tunnel packet. An error if the packet is
+/// no tunnel packet, or if its source is not the inner address of another host.
 #[inline(always)]
 fn sender(packet: &Packet) -> Result<&'static Address, DropReason> {
     let ip = &packet.ip;

@@ -1,5 +1,5 @@
 //! Says which addresses belong to hosts of the cluster, and which datagrams are addressed to the
-//! tunnels of these hosts.
+//! tunnel's UDP port on these hosts.
 
 use orch_ebpf_common::{Address, EndpointKey, Vni};
 

@@ -33,8 +33,9 @@ struct Quote {
 }
 
 /// Delivers an ICMP error to the sender of the packet that it quotes. The quote is changed back to
-/// what that sender has sent. `None` if the quoted packet has no flow in the network of
-/// `scratch.key`, or if the error has implausible addresses, see [`may_speak`].
+/// what that sender has sent. `None` if the quote cannot be read, if the network of `scratch.key`
+/// has no flow for replies to the quoted packet, or if the error has implausible addresses, see
+/// [`may_speak`].
 #[inline(always)]
 pub fn follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     let mut quote = Quote {

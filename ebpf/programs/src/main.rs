@@ -109,8 +109,8 @@ use crate::socket::Socket;
 
 /// Converts the result of handling a packet to the tc verdict with which the program ends. If the
 /// packet is dropped for a `DropReason`, also counts it and sends an event. Packets that are
-/// answered with ICMP "no route" or "packet too big" count as dropped too, but are counted before,
-/// in [`egress`] and [`icmp`].
+/// answered with ICMP "no route" or "packet too big", or refused because an encryption key is
+/// missing, count as dropped too. They are counted before, in [`egress`], [`icmp`] and `encrypted`.
 #[inline(always)]
 fn end(skb: Skb, outcome: Outcome) -> i32 {
     let verdict = verdict(outcome);
@@ -155,7 +155,8 @@ fn split_in_ingress(ctx: TcContext) -> i32 {
     end(skb, from_wireguard::after_splitter(skb))
 }
 
-/// Sends packets into the encrypted tunnel that other programs have sent through the splitter.
+/// Handles the parts of merged packets that other programs have sent through the splitter: sends
+/// each part into the encrypted tunnel.
 #[classifier]
 fn split_out_ingress(ctx: TcContext) -> i32 {
     let skb = Skb::new(&ctx);
@@ -209,9 +210,9 @@ fn host_ingress(ctx: TcContext) -> i32 {
 /// Result of a socket hook that lets the system call proceed. The hook may have changed the address
 /// in the call.
 const PROCEED: i32 = 1;
-/// Result of a socket hook that makes the system call fail. This happens if a process addresses the
-/// tunnel of a cluster host, because that host would take the process's datagram for a tunnel
-/// packet of this host.
+/// Result of a socket hook that makes the system call fail. This happens if a process of this host
+/// addresses the tunnel's UDP port on a cluster host, because that host would take the process's
+/// datagram for a tunnel packet of this host.
 const REFUSE: i32 = 0;
 
 /// Runs before a process connects an IPv4 socket. Refuses the call if a process of the host

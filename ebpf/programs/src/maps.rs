@@ -161,7 +161,8 @@ lookups! {
     /// The networks in which a container's DNS queries are looked up. The key is the container's
     /// number, [`Attachment::sandbox`].
     sandbox(SANDBOXES: u64) -> Sandbox;
-    /// The current set of backends of a frontend.
+    /// The settings of a frontend, and the generation (version) and size of its current set of
+    /// backends.
     frontend(FRONTENDS: FrontendKey) -> Frontend;
     /// The backend at one position in one generation (version) of a frontend's set of backends.
     backend(BACKENDS: BackendKey) -> Backend;
@@ -194,8 +195,8 @@ pub fn fragment(key: &FragmentKey) -> Option<FragmentPorts> {
 }
 
 /// The address that a process of the host gave for a published port, before a socket hook replaced
-/// it by the mesh address. That is the fixed address by which such processes reach the BPF
-/// programs, [`Address::MESH`] or [`Address::MESH_V6`].
+/// it by the mesh address. The mesh address is the fixed address by which such processes reach the
+/// BPF programs, [`Address::MESH`] or [`Address::MESH_V6`].
 #[inline(always)]
 pub fn original_destination(key: &SocketKey) -> Option<OriginalDestination> {
     Shared::of_table(&ORIGINAL_DESTINATIONS, key).map(Shared::get)

@@ -20,8 +20,8 @@ const IPV6_MIN: u32 = 1280;
 /// many bytes, its Ethernet header included.
 pub const SMALL: u32 = 576;
 
-/// Whether a packet fits the tunnel. If the kernel has merged several packets into this one and
-/// will split it again, each of them must fit.
+/// Whether a packet fits the plain tunnel. If the kernel has merged several packets into this one
+/// and will split it again, each of them must fit.
 #[inline(always)]
 pub fn fits(packet: &Packet) -> bool {
     is_within(packet, packet.config.overlay_mtu)

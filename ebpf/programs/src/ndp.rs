@@ -9,8 +9,8 @@ use crate::decision::{Outcome, verdict};
 use crate::maps;
 use crate::packet::{L3, Packet, reflect_to_task};
 
-/// The IPv6 address that reaches all nodes on a link. An answer goes there if the node that asked
-/// has no address yet.
+/// The IPv6 multicast address that reaches all interfaces on a link. The answer to a neighbour
+/// solicitation goes there if the solicitation's sender has no address yet.
 const ALL_NODES: Address =
     Address::from_words([Be32::new(0xff02_0000), Be32::ZERO, Be32::ZERO, Be32::new(1)]);
 
@@ -50,8 +50,8 @@ fn try_answer(packet: &Packet, attachment: &Attachment) -> Outcome {
 
 #[inline(always)]
 fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
-    // A sender that has no address yet gets the answer at the address of all nodes (RFC 4861
-    // section 7.2.4).
+    // A sender that has no address yet gets the answer at the multicast address `ALL_NODES` (RFC
+    // 4861 section 7.2.4).
     let is_probe = packet.ip.source == Address::UNSPECIFIED;
     let to = if is_probe {
         ALL_NODES

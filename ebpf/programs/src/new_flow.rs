@@ -16,11 +16,12 @@ use crate::scratch::Scratch;
 use crate::shared::{Shared, field};
 use crate::{event, host_socket, numbers, recent, share};
 
-/// The number of source ports that are tried for a new conversation before it is refused.
+/// The number of source ports that are tried for a new conversation. If none of them is free, the
+/// packet is dropped.
 const PORT_ATTEMPTS: u32 = 16;
 /// After this many failed attempts to find a source port, free ports count as scarce. Then any port
-/// may be tried, also one that the host may give to a new socket. And a conversation that is over
-/// keeps its port only for [`Flow::OVER_IDLE_SECONDS`].
+/// from 1024 on may be tried, also one that the host may give to a new socket. And a conversation
+/// that is over keeps its port only for [`Flow::OVER_IDLE_SECONDS`].
 const CHOOSY_ATTEMPTS: u32 = 5;
 
 /// For a packet that goes directly from one task to another: whether the connection tables already
@@ -132,7 +133,7 @@ const fn flag(set: bool, flag: u8) -> u8 {
 ///
 /// The first attempt is the client's own port. The exception is a packet that leaves to the outside
 /// and has a source port from the host's ephemeral range. Then the first attempt is the result of
-/// [`port_before`], if it has one.
+/// [`port_before`], unless that result is zero.
 ///
 /// A port is free if no other conversation uses it with the same remote address and port. For
 /// packets that leave to the outside, the conversations of the host's own sockets count too.

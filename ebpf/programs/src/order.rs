@@ -1,15 +1,16 @@
-//! Keeps the packets of a flow in order while some of them wait in the queue of the VXLAN device.
+//! Keeps the packets of a flow in order while some of them wait in the queue of the VXLAN device,
+//! or in that of the splitter. One record serves for both queues.
 //!
-//! The kernel keeps packets for that device in a queue until it has handled all packets that the
-//! uplink received in the same batch. Meanwhile, the programs could deliver a later packet of the
-//! same flow directly, and that packet would overtake the waiting ones. So it has to go through the
-//! queue too.
+//! The kernel keeps packets for the VXLAN device in a queue until it has handled all packets that
+//! the uplink received in the same batch. Meanwhile, the programs could deliver a later packet of
+//! the same flow directly, and that packet would overtake the waiting ones. So it has to go through
+//! the queue too.
 
 use orch_ebpf_common::Be16;
 
 use crate::clock::tick;
 
-/// Records which flows have packets in the queue of the VXLAN device.
+/// Records which flows have packets in the queue of the VXLAN device or of the splitter.
 #[repr(C)]
 pub struct Queue {
     /// The tick of the kernel's clock (jiffy) in which the first packet was put into the queue; 0
@@ -19,8 +20,9 @@ pub struct Queue {
     /// lasts until the queue is empty again. The numbers go from 1 to 255 and then begin again with
     /// 1.
     turn: u8,
-    /// For each flow, the number of the last turn in which the VXLAN device's queue had packets of
-    /// that flow. A turn lasts from the first packet in the empty queue until it is empty again.
+    /// For each flow, the number of the last turn in which the queue of the VXLAN device or of the
+    /// splitter had packets of that flow. A turn lasts from the first packet in the empty queue
+    /// until it is empty again.
     ///
     /// The index is the source port of the tunnel packet modulo [`Self::TURNS`]. So several flows
     /// may share an entry. This does no harm: some packets then go through the queue without need.
@@ -40,8 +42,8 @@ impl Queue {
         self.is_fresh() && self.turns[place(port)] == self.turn
     }
 
-    /// Records that a tunnel packet with the UDP source port `port` goes to the VXLAN device, and
-    /// so into the queue. The port identifies the packet's flow.
+    /// Records that a tunnel packet with the UDP source port `port` goes to the VXLAN device or the
+    /// splitter, and so into a queue. The port identifies the packet's flow.
     #[inline(always)]
     pub fn add(&mut self, port: Be16) {
         if !self.is_fresh() {
@@ -51,9 +53,9 @@ impl Queue {
         self.turns[place(port)] = self.turn;
     }
 
-    /// Records that the queue is empty. This is called as soon as a first packet has left it. The
-    /// kernel takes out the others before it reads more packets from the uplink, if there are at
-    /// most 64 of them (`gro_cell_poll`). That is nearly always so.
+    /// Records that the queue is empty. This is called as soon as a first packet has left it. For
+    /// the VXLAN device, the kernel takes out the others before it reads more packets from the
+    /// uplink, if there are at most 64 of them (`gro_cell_poll`). That is nearly always so.
     #[inline(always)]
     pub fn clear(&mut self) {
         self.since = 0;

@@ -48,7 +48,7 @@ pub enum Kind {
 pub struct Headers {
     /// The fields of the IP header, and of the IPv6 extension headers after it.
     pub ip: Ip,
-    /// What the packet carries.
+    /// The packet's protocol, or its type of ICMP message, or that it is a later fragment.
     pub kind: Kind,
     /// Facts about the packet, one in each bit, such as [`Packet::OPENS`] and [`Packet::OF_TASK`].
     signs: u8,

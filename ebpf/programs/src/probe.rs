@@ -1,5 +1,5 @@
-//! Handles the test packets of `orchctl doctor`, which show whether the tunnel between two hosts
-//! works.
+//! Handles probes: the test packets with which orchd and `orchctl doctor` check whether the tunnel
+//! between two hosts works.
 //!
 //! A probe is a UDP datagram to the echo port (RFC 862) of another host. The answer comes from that
 //! port. Both travel through the tunnel with the network number 0, which no overlay network has.
@@ -44,9 +44,9 @@ fn is_own_inner(address: &Address) -> bool {
     address.is_v4() && maps::inner_host(&address.v4()).is_some_and(|host| host.ifindex != 0)
 }
 
-/// Sends a probe, or the answer to one, through the tunnel in the same way as packets of tasks.
-/// Returns the tc verdict. To drop the packet, returns [`crate::decision::DROPPED`] plus the number
-/// of the [`DropReason`].
+/// Sends a probe, or the answer to one, through the plain tunnel in the same way as packets of
+/// tasks. Returns the tc verdict. To drop the packet, returns [`crate::decision::DROPPED`] plus the
+/// number of the [`DropReason`].
 #[inline(always)]
 fn send(packet: &Packet, node: &Address) -> i32 {
     let (vni, port) = (Vni::HOST, Be16::ZERO);
@@ -56,16 +56,17 @@ fn send(packet: &Packet, node: &Address) -> i32 {
     }
 }
 
-/// Whether the packet is a probe that this host sends. `true` even if the destination is not a host
-/// of the cluster any more.
+/// Whether the packet is a probe that this host sends from its underlay address. `true` even if the
+/// destination is not a host of the cluster any more.
 #[inline(always)]
 pub fn is_question(packet: &Packet) -> bool {
     is_probe(packet) && packet.destination_port == ECHO && packet.ip.source == packet.config.node
 }
 
 /// Handles a probe, or the answer to one, that the host `node` sent through the tunnel. A probe is
-/// answered. An answer is passed on to the process that sent the probe. Any other packet is
-/// dropped.
+/// answered, except an encrypted one from `IN_USE_PORT` whose source is not the inner address that
+/// this host uses for `node`. An answer is passed on to the process that sent the probe. Any other
+/// packet is dropped.
 #[inline(always)]
 pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     let (skb, ip) = (packet.skb, &packet.ip);

@@ -5,8 +5,8 @@ use orch_ebpf_common::headers::{IcmpHeader, Ipv4Header, Ipv6Header};
 
 use crate::skb::Wire;
 
-/// The largest number of bytes that an ICMP error quotes. Every IPv4 header fits. Long extension
-/// headers of IPv6 are cut off.
+/// The largest number of bytes that the programs quote in an ICMP error of their own. Every IPv4
+/// header fits. Long extension headers of IPv6 are cut off.
 pub const QUOTED_MAX: usize = 128;
 
 /// The first 8 bytes after the quoted IP header: the two ports, and 4 more bytes.

@@ -123,12 +123,12 @@ pub fn remember_host(packet: &Packet) {
 }
 
 /// Writes a decision to this CPU's cache, in place of any other one with the same index. Skips SYN
-/// segments, fragments, other protocols than TCP, and packets from the VXLAN device. Not inlined,
-/// to save stack.
+/// segments, fragments, other protocols than TCP, and packets from the VXLAN device or the
+/// splitter. Not inlined, to save stack.
 #[inline(never)]
 fn note(packet: &Packet, named: Vni, course: Course, endpoint: &Endpoint) {
-    // Packets from the VXLAN device are never looked up in this cache, so nothing is remembered for
-    // them.
+    // Packets from the VXLAN device or the splitter are never looked up in this cache, so nothing
+    // is remembered for them.
     if !is_within_connection(packet) || packet.came_by_tunnel() {
         return;
     }

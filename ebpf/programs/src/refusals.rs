@@ -49,8 +49,8 @@ struct Limit {
     interval: u64,
 }
 
-/// The limit for ICMP errors about datagrams. It is the one that Linux has
-/// (`inet_peer_xrlim_allow`, `icmp_ratelimit`).
+/// The limit for ICMP errors about other packets than TCP and SCTP, except "packet too big". It is
+/// the one that Linux has (`inet_peer_xrlim_allow`, `icmp_ratelimit`).
 const ERRORS: Limit = Limit {
     burst: 6,
     interval: 1_000_000_000,

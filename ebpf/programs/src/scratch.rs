@@ -63,8 +63,8 @@ pub struct Scratch {
     pub name_len: u32,
     /// Number of address records that the DNS response has so far.
     pub answers: u32,
-    /// Records which flows have packets in the queue of the VXLAN device. Unlike the other fields,
-    /// it stays valid from one packet to the next.
+    /// Records which flows have packets in the queue of the VXLAN device or of the splitter. Unlike
+    /// the other fields, it stays valid from one packet to the next.
     pub queue: Queue,
     /// Buffer for a part of a packet that is read or written.
     pub packet: [u8; Self::PACKET],
@@ -136,8 +136,8 @@ pub fn reread<T: Copy>(value: &T) -> T {
     unsafe { core::ptr::read_volatile(value) }
 }
 
-/// Working memory for the functions that [`crate::deliver`] calls. They cannot use [`Scratch`],
-/// because it is already borrowed when they are called.
+/// More working memory, mainly for the functions that [`crate::deliver`] calls. These cannot use
+/// [`Scratch`], because it is already borrowed when they are called.
 #[repr(C)]
 pub struct Room {
     /// The offset in `bytes` of the TCP option that [`crate::mss`] looks at next, while it searches
@@ -172,7 +172,7 @@ pub struct Room {
 pub struct Arrival {
     /// The packet's network.
     pub vni: Vni,
-    /// The underlay address of the host that sent it.
+    /// The underlay address of the host that sent the packet through the tunnel.
     pub node: Address,
     /// The published port that the client addressed, for direct return; otherwise zero.
     pub published: Be16,

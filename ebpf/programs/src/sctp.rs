@@ -51,9 +51,9 @@ extern "C" fn sctp_checksum(checksum: u32, from: u32, to: u32, len: u32) -> u32 
     u32::from_le_bytes(sctp::replace_ports(checksum, from, to, len as u16))
 }
 
-/// Turns an SCTP packet into an ABORT for its sender, as a host answers on which nothing listens.
-/// Returns the tc verdict that sends the ABORT back. An ABORT or a SHUTDOWN COMPLETE gets no
-/// answer: the result then says to drop the packet.
+/// Turns an SCTP packet into an ABORT for its sender, which is a host's usual answer if nothing
+/// listens on the port. Returns the tc verdict that sends the ABORT back. An ABORT or a SHUTDOWN
+/// COMPLETE gets no answer: the result then says to drop the packet.
 #[inline(never)]
 pub fn refuse(packet: &Packet) -> i32 {
     verdict(try_refuse(packet))
