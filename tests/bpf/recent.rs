@@ -41,7 +41,7 @@ fn repeated_segments_to_a_port_of_the_host_all_pass() {
 /// this task. The task's answers look the same in both connections, but the programs have to
 /// translate every answer of the second one.
 #[test]
-fn services_answer_is_translated_right_after_a_direct_one_from_the_same_task() {
+fn answer_through_a_vip_is_translated_right_after_a_direct_one_from_the_same_task() {
     let mut world = World::new();
     world.set("TUNNELS", Address::from(OTHER_NODE), 1_u32);
     world.serve(vip(), 1, &[(REMOTE, None)]);

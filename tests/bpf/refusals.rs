@@ -10,7 +10,7 @@ use crate::frames::{FROM_CLIENT, syn};
 use crate::world::{CLIENT, REDIRECT, VIP, World, vip};
 
 #[test]
-fn sender_gets_at_most_seven_icmp_errors_at_once_and_then_one_per_second() {
+fn sender_gets_about_six_icmp_errors_at_once_and_then_at_most_one_per_second() {
     let mut world = World::new();
     let ask = |world: &mut World, at: &Addresses, host: &str| {
         let to = (host.parse::<IpAddr>().unwrap(), 53);
@@ -29,7 +29,7 @@ fn sender_gets_at_most_seven_icmp_errors_at_once_and_then_one_per_second() {
 }
 
 #[test]
-fn sender_gets_1000_resets_at_once_and_then_one_per_millisecond() {
+fn sender_gets_1000_resets_at_once_and_then_at_most_one_per_millisecond() {
     const SENT: usize = 5_000;
     let mut world = World::new();
     world.serve(vip(), 1, &[]);

@@ -40,8 +40,9 @@ const COLD: u16 = 2_000;
 /// affect all paths alike.
 const ROUNDS: u16 = 7;
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
-/// Two virtual addresses on this host, each of which is the other's backend. So the program can
-/// translate the same packet again and again. [`REMOTE_PAIR`] is such a pair on the other host.
+/// Two addresses of tasks on this host. Each is also a virtual address, whose backend is the other
+/// task. So the program can translate the same packet again and again. [`REMOTE_PAIR`] is such a
+/// pair on the other host.
 const LOCAL_PAIR: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 0, 10, 101), Ipv4Addr::new(10, 0, 10, 102)];
 const REMOTE_PAIR: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 0, 10, 103), Ipv4Addr::new(10, 0, 10, 104)];
 const LOCAL_PAIR_V6: [Ipv6Addr; 2] = [

@@ -63,15 +63,15 @@ fn tunnel_packets_are_accepted_only_from_devices_that_lead_to_their_sender() {
     let mut cut = packet.clone();
     cut[20] = 0x20;
     // `uplink_ingress` passes this fragment of a tunnel packet on unchanged in both cases: if it
-    // may unwrap packets of that host itself (`TUNNELS` names device 1, on which the frame
+    // may unwrap the sending host's packets itself (`TUNNELS` names device 1, on which the frame
     // arrives), and if it may not (device 77).
     for ifindex in [1, 77] {
         world.set("TUNNELS", Address::from(OTHER_NODE), ifindex);
         assert_eq!(world.run("uplink_ingress", &cut), (PASS, cut.clone()));
     }
     // Without an entry in `ENTRANCES`, the programs still accept a device by which a route of the
-    // host leads to the sender. Their route lookup uses `host_ifindex`. With a device that does not
-    // exist there, they find no route, and drop the packets.
+    // host leads to the sender. Their route lookup uses `host_ifindex`. If `host_ifindex` names no
+    // existing device, they find no route, and drop the packets.
     world.change_config(|config| config.host_ifindex = 1001);
     world.delete::<_, u32>("ENTRANCES", entrance(OTHER_NODE));
     for frame in [&packet, &cut] {
@@ -80,7 +80,7 @@ fn tunnel_packets_are_accepted_only_from_devices_that_lead_to_their_sender() {
 }
 
 #[test]
-fn tunnel_accepts_no_packets_at_other_addresses_of_its_host() {
+fn tunnel_packets_to_a_hosts_second_address_or_to_broadcast_or_multicast_are_dropped() {
     let mut world = World::new();
     let key = orch_ebpf_common::EndpointKey {
         address: SECOND.into(),

@@ -264,8 +264,8 @@ fn packets_do_not_overtake_earlier_ones_that_wait_for_the_tunnel_device() {
     let single = wrapped(&datagram(TUNNEL));
     // Sends 50 pairs of packets of one flow. The first of each pair is left to the tunnel's device.
     // Counts how often the second is left to that device too, so that it cannot overtake the first.
-    // Only more than half of the pairs must do so, because the programs forget a waiting packet
-    // after at most two ticks of the kernel's clock (jiffies, 1 to 10 ms each).
+    // The test requires this of more than half of the pairs, not of all, because the programs
+    // forget a waiting packet after at most two ticks of the kernel's clock (1 to 10 ms each).
     let behind = (0..50).filter(|_| {
         let merged = world.run_segmented("uplink_ingress", &single, 32);
         assert_eq!(merged, (PASS, single.clone()));

@@ -105,8 +105,8 @@ fn managers_stay_in_their_swarm_when_their_addresses_change() -> Result<()> {
         let kept = after.iter().all(|t| before.iter().any(|b| b.id == t.id));
         ensure!(kept, "tasks were replaced: {after:?}");
 
-        // If the user has set a fixed address, orchd does not replace it, but reports that it is
-        // wrong.
+        // If the user has set a fixed address and the host loses it, orchd does not choose another
+        // one, but reports that the address is wrong.
         let given = format!("swarm set-address --advertise-addr {}", address(33));
         stage.orchctl(n3, &given)?;
         links::renumber(&n3.name(), 33, 43)?;

@@ -33,7 +33,7 @@ const LATE: &str = "docker service create --detach=false --no-resolve-image \
     sh -c 'redis-cli -e -h queue ping && sleep 0.5'";
 /// Connections per second to the web server while it moves.
 const PACE: u32 = 50;
-/// Number of new orders that the shop must accept after each step.
+/// Number of new orders that the shop must accept each time the test checks that it still works.
 const ORDERS: usize = 3;
 const ACCEPTED: &str = "docker logs customer";
 const ROWS: &str = "docker exec $(docker ps -q -f name=shop_worker | head -n 1) \
@@ -132,6 +132,7 @@ fn shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back() 
         an_encrypted_network_stays_encrypted(&terminal)?;
         nothing_is_left_of_the_swarm(&terminal)?;
         // orchd's copy of the encrypted network has the subnet of a network that was just removed.
+        // orchd must not log the route to this subnet as one that it had to restore.
         let log = std::fs::read_to_string(stage.host(1)?.log(Daemon::Orchd))?;
         let is_clean = ensure(!log.contains("restored=\"route"), "a route was put back");
         stage.holds("the route of a new network is no repair", is_clean)?;

@@ -190,7 +190,7 @@ fn malformed_api_requests_are_refused() -> Result<()> {
 const BAD_SPECS: &str = include_str!("bad_specs.json");
 
 #[test]
-fn invalid_fields_of_a_spec_are_named_in_the_refusal_and_change_nothing() -> Result<()> {
+fn invalid_fields_of_a_spec_are_refused_with_the_reason_and_change_nothing() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(n1, "network create -d overlay front")?;
@@ -221,7 +221,7 @@ fn invalid_fields_of_a_spec_are_named_in_the_refusal_and_change_nothing() -> Res
 }
 
 /// Requests of clients that then send nothing more. One request is complete, but its answer never
-/// ends. The others are only the beginnings of requests.
+/// ends. One is empty, and two are only the beginnings of requests.
 const UNFINISHED: [&str; 4] = [
     "",
     "GET /info HTTP/1.1\r\nHost: ",
@@ -230,7 +230,7 @@ const UNFINISHED: [&str; 4] = [
 ];
 
 #[test]
-fn unfinished_requests_do_not_delay_other_clients() -> Result<()> {
+fn unfinished_requests_do_not_block_other_clients() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
         let mut clients = Vec::new();

@@ -1,5 +1,5 @@
-//! `orchctl` prints the same as the stock docker CLI about the same swarm, and the docker CLI
-//! prints the same about orchd as about Docker's own Swarm.
+//! `orchctl` prints the same as the stock docker CLI about the same swarm, or more. The docker CLI
+//! prints the same about orchd as about Docker's own Swarm, except for recorded differences.
 
 mod swarm;
 
@@ -71,7 +71,7 @@ const SAID_WITH_MORE: &[&str] = &[
     "node ls --filter label=none",
 ];
 
-/// Commands that orchd refuses. `docker` and `orchctl` must print the same message.
+/// Commands that must fail with exit status 1. `docker` and `orchctl` must print the same message.
 const REFUSED: &[&str] = &[
     "node ls --filter colour=red",
     "node ls --filter role=king",
@@ -101,7 +101,7 @@ const REFUSED: &[&str] = &[
 ];
 
 #[test]
-fn docker_and_orchctl_print_the_same_about_a_swarm() -> Result<()> {
+fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result<()> {
     in_swarm(2, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(

@@ -35,7 +35,8 @@ fn service_logs_has_all_60000_lines_for_a_reader_that_begins_late() -> Result<()
 
 #[test]
 fn first_list_after_a_restart_of_the_only_manager_has_its_last_change() -> Result<()> {
-    // Each change of the service replaces its 2,000 waiting tasks, which makes the raft log long.
+    // Creates and removes a service with 2,000 waiting tasks eight times, which makes the raft log
+    // long. Then creates the service `last`.
     const CHANGES: &str = "
         set -e
         for number in 1 2 3 4 5 6 7 8; do

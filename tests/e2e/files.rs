@@ -36,7 +36,7 @@ fn until_held(stage: &Stage, host: Host, count: usize) -> Result<()> {
 }
 
 #[test]
-fn secrets_and_configs_are_only_on_hosts_that_use_them() -> Result<()> {
+fn files_of_secrets_and_configs_are_only_on_hosts_whose_tasks_use_them() -> Result<()> {
     in_swarm(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         let docker = |words: &str| lab::docker(n1, Daemon::Orchd).words(words).ok();

@@ -28,7 +28,7 @@ use page::{Page, Step};
 use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
-/// of them.
+/// of these hosts.
 const PAGES: [&str; 20] = [
     "first-cluster.md",
     "installing.md",
@@ -155,7 +155,7 @@ fn type_in(reader: &Reader, step: &Step, command: &str) -> Result<String> {
 }
 
 #[test]
-fn every_guide_page_is_tested_with_all_commands_that_it_names() -> Result<()> {
+fn guide_pages_are_all_tested_and_some_page_runs_each_named_orchctl_command() -> Result<()> {
     let named = Regex::new(r"`(orchctl(?: [a-z][a-z-]*\b)+)")?;
     let played: BTreeSet<&str> = PAGES
         .into_iter()
@@ -189,7 +189,7 @@ fn every_guide_page_is_tested_with_all_commands_that_it_names() -> Result<()> {
     Ok(())
 }
 
-/// `cargo xtask test proxies` runs these files with the real proxies.
+/// The page must show exactly the files that `cargo xtask test proxies` runs with the real proxies.
 #[test]
 fn guide_page_about_proxies_shows_the_files_that_are_tested() -> Result<()> {
     let stack = include_str!("../../packaging/files/usr/share/orchd/traefik.yml");

@@ -45,7 +45,8 @@ pub fn in_watched_lab(
     })
 }
 
-/// Like [`in_lab`], but without a watch, for hosts that block the connections which a watch needs.
+/// Like [`in_lab`], but without a watch: for scenarios that drop packets, block connections or
+/// cause errors on purpose.
 pub fn in_unwatched_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     // An earlier scenario that panicked may have poisoned the lock. Its lab was removed all the
     // same.
@@ -76,8 +77,8 @@ fn tell_logs(hosts: &[Host]) {
     }
 }
 
-/// Runs an `orchctl` command that must be refused. The message must have all of `wanted`, and the
-/// cluster must stay as it is.
+/// Runs an `orchctl` command that must be refused. The message must have all of `wanted`, in upper
+/// or lower case, and the cluster must stay as it is.
 pub fn refused(stage: &Stage, host: Host, words: &str, wanted: &[&str]) -> Result<()> {
     let before = stage.cluster.memory()?;
     let message = stage.refused(host, words)?.to_lowercase();

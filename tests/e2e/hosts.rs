@@ -210,7 +210,7 @@ fn serves_alone(stage: &Stage, client: &Task, server: &Task, host: Host) -> Resu
 }
 
 #[test]
-fn unreachable_host_keeps_serving_and_drops_stale_tasks_on_return() -> Result<()> {
+fn cut_off_host_keeps_serving_local_clients_and_stops_stale_tasks_on_return() -> Result<()> {
     let options = Options {
         managers: 3,
         ..Options::swarm(4)
@@ -251,8 +251,8 @@ fn unreachable_host_keeps_serving_and_drops_stale_tasks_on_return() -> Result<()
             "they can be reached after a restart of orchd, too",
             serves(),
         )?;
-        // n4 is away while a service is removed and another manager becomes the leader. So the new
-        // leader has to find out which tasks n4 must stop.
+        // n4 is away while a service is removed, and while the leader is killed and started again.
+        // So the next leader has to find out which tasks n4 must stop.
         stage.orchctl(n1, "service rm dropped")?;
         let led = leader(stage, n1)?;
         led.kill(Daemon::Orchd)?;

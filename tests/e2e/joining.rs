@@ -53,7 +53,7 @@ fn damaged_and_foreign_join_tokens_are_refused() -> Result<()> {
 }
 
 #[test]
-fn member_of_a_swarm_cannot_join_or_found_another() -> Result<()> {
+fn member_of_a_swarm_refuses_swarm_join_and_swarm_init() -> Result<()> {
     in_swarm(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         let token = worker_token(stage, n1)?;
@@ -104,7 +104,7 @@ fn host_with_a_copied_state_folder_reports_that_and_the_original_keeps_working()
         // With short heartbeats, the managers soon notice that the original still runs.
         stage.orchctl(n1, "swarm update --dispatcher-heartbeat 1s")?;
         let token = worker_token(stage, n1)?;
-        // Copies n2 as a worker, then n2 as a manager, and then n1, which is the leader.
+        // Gives n3 the state of n2 as a worker, then of n2 as a manager, and then of the leader n1.
         for (original, role) in [(n2, "worker"), (n2, "manager"), (n1, "manager")] {
             if original == n2 && role == "manager" {
                 stage.orchctl(n1, "node promote n2")?;

@@ -1,4 +1,4 @@
-//! Addresses, devices and frontends that all tests use under these names.
+//! Addresses, devices and frontends that the tests of the BPF programs share.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;

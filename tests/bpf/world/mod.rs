@@ -1,4 +1,4 @@
-//! The BPF programs and maps of one host. Tests run the programs on single frames, without
+//! The BPF programs and maps of one host. Most tests run the programs on single frames, without
 //! attaching them to devices.
 
 use std::collections::BTreeMap;
@@ -92,7 +92,8 @@ fn load(name: &str, program: &mut Program) {
 }
 
 impl World {
-    /// A world whose maps have the tasks, hosts and addresses of the constants in `cast.rs`.
+    /// A world whose maps have the network, the tasks and the two hosts of `cast.rs`, but no
+    /// service and no encryption.
     pub fn new() -> Self {
         let mut world = Self::empty();
         world.fill();

@@ -51,7 +51,8 @@ fn ip(words: &str) {
 }
 
 impl Tunnel {
-    /// The next frame that the device has received. Does not wait, and panics if there is none.
+    /// The next frame that the programs have passed to the tunnel's device. Does not wait, and
+    /// panics if there is none.
     pub fn receive(&self) -> Vec<u8> {
         let mut frame = vec![0; 4096];
         let len = recv(self.0.as_raw_fd(), &mut frame, MsgFlags::empty()).unwrap();

@@ -4,8 +4,8 @@
 //! The differences are recorded in transcripts. A transcript has command lines for a shell. Below
 //! each command line are the output lines that only one side prints: `-` for Docker's Swarm, `+`
 //! for orchd. Most command lines have none. A line with `=` has the exit status of a command that
-//! fails on both sides. All command lines run one after the other in the same two swarms, so the
-//! effects of each one last.
+//! fails on both sides with the same status. All command lines run one after the other in the same
+//! two swarms, so the effects of each one last.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -145,7 +145,7 @@ fn lines(output: &Output, side: Side) -> Vec<String> {
     let text = replaced.fold(output.shown(), |text, (pattern, instead)| {
         pattern.replace_all(&text, *instead).into_owned()
     });
-    // Leaves out lines of JSON that have only brackets.
+    // Leaves out empty lines, and lines of JSON that have only brackets and commas.
     let says_something = |line: &&str| line.contains(|c: char| !" {}[],".contains(c));
     let lines = text.lines().filter(says_something);
     let mut lines: Vec<String> = lines
@@ -161,8 +161,8 @@ fn lines(output: &Output, side: Side) -> Vec<String> {
 /// replacements.
 static VARIABLE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let table = [
-        // Ids of objects and containers, long and short. Other words of twelve letters are
-        // replaced, too, which does no harm because it happens on both sides.
+        // Ids of objects and containers, long and short. Other words of twelve lower-case letters
+        // or digits are replaced, too, which does no harm because it happens on both sides.
         (r"\b([0-9a-f]{64}|[0-9a-z]{25}|[0-9a-z]{12})\b", "ID"),
         // Replaces the reason of a refusal by `WHY`, because orchd may use other words than Docker.
         (r"(Error response from daemon): .*", "$1: WHY"),
@@ -203,8 +203,8 @@ fn compared(swarms: &[String], ours: &[String]) -> Result<String> {
     Ok(text)
 }
 
-/// The lines of `some` that are not in `others`, in whatever order. Repeated lines count singly: a
-/// line that is three times in `some` and once in `others` is returned twice.
+/// The lines of `some` that are not in `others`, in whatever order. Each repetition counts: a line
+/// that is three times in `some` and once in `others` is returned twice.
 fn without<'a>(some: &'a [String], others: &[String]) -> Vec<&'a String> {
     let mut others: Vec<&String> = others.iter().collect();
     let mut left = Vec::new();

@@ -23,8 +23,8 @@ const PORT: u16 = 2377;
 const PERIOD: Duration = Duration::from_millis(20);
 const BUFFER_BYTES: usize = 128 << 20;
 
-/// Numbers of frames. Those from and to the lab's client do not count, because orchd does not
-/// encrypt between clients and the cluster.
+/// Counts of captured frames. IPv4 frames from and to the lab's client are left out, because orchd
+/// does not encrypt between clients and the cluster.
 #[derive(Debug, Default)]
 pub struct Frames {
     /// Frames with [`SECRET`] in them.
@@ -48,7 +48,8 @@ impl Capture {
     /// Begins to read on all ports of the switch, also on those that are added later.
     pub fn begin() -> Result<Self> {
         let switch = File::open(Place::Namespace(SWITCH.to_owned()).network()?)?;
-        // In a thread of its own, because the thread stays in the switch's namespace.
+        // Opens the socket in a thread of its own, because that thread stays in the switch's
+        // network namespace.
         let opening = thread::spawn(move || {
             setns(switch, CloneFlags::CLONE_NEWNET)?;
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -77,7 +78,7 @@ impl Capture {
         Ok(Self(reader))
     }
 
-    /// The frames since the last call. The capture goes on without a gap.
+    /// Returns the counts of frames, and resets them to zero. The capture goes on without a gap.
     pub fn take(&self) -> Result<Frames> {
         let reader = self.0.lock();
         let mut reader = reader.map_err(|_| anyhow!("the capture has panicked"))?;
@@ -85,7 +86,8 @@ impl Capture {
         Ok(mem::take(&mut reader.frames))
     }
 
-    /// Checks that some frames since the last call were encrypted, and that none was readable.
+    /// Checks that some frames were encrypted, and that none had `SECRET` in plain text, since the
+    /// counts were last reset. Resets the counts.
     pub fn expect_encrypted(&self, stage: &Stage, when: &str) -> Result<()> {
         let checked = self.take().and_then(|frames| {
             ensure!(frames.readable == 0 && frames.encrypted > 0, "{frames:?}");

@@ -39,7 +39,7 @@ networks:
 
 /// Without a watch, because hosts rightly drop packets while a key or a device is missing.
 #[test]
-fn encrypted_network_is_never_readable_while_hosts_join_crash_change_keys_and_go() -> Result<()> {
+fn encrypted_network_is_unreadable_during_a_join_crashes_key_changes_and_node_rm() -> Result<()> {
     in_unwatched_lab(Options::daemons(3), |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         lab::form_cluster(&[n1, n2], 1)?;
@@ -138,7 +138,7 @@ fn prints(stage: &Stage, command: Cmd, claim: &str, wanted: &[&str]) -> Result<(
     stage.holds(claim, checked)
 }
 
-/// Checks the last column of a network's row in `orchctl network ls`.
+/// Checks that `orchctl network ls` shows a network as encrypted exactly if `is_encrypted`.
 fn expect_listed(stage: &Stage, network: &str, is_encrypted: bool) -> Result<()> {
     let listed = stage.orchctl(stage.host(1)?, "network ls")?;
     let is_its_row = |row: &&str| row.split_whitespace().nth(1) == Some(network);

@@ -18,7 +18,7 @@ const OPEN: &str = "iptables -I INPUT -p udp --dport 2377 -j ACCEPT";
 /// Without a watch, because hosts rightly drop plain packets that are under way when the network
 /// becomes encrypted.
 #[test]
-fn network_in_use_is_encrypted_once_all_ports_are_open_and_keeps_its_connections() -> Result<()> {
+fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connections() -> Result<()> {
     let options = Options {
         managers: 2,
         ..Options::swarm(3)
@@ -39,11 +39,11 @@ fn network_in_use_is_encrypted_once_all_ports_are_open_and_keeps_its_connections
         update_is_refused(stage, &capture)?;
         closed_port_is_named_and_opened(stage, n1, n3)?;
 
-        // The manager n2 does not lead.
+        // Sends the update to n2, a manager that is not the leader.
         let update = lab::orchctl(stage.host(2)?).words("network update --encrypted net");
         let shown = update.output()?.shown();
         ensure!(shown == "net", "the update prints {shown}");
-        // The frames until now were sent before the network was encrypted.
+        // Discards the frames so far, because some were sent before the network was encrypted.
         capture.take()?;
         expect_listed(stage, "net", true)?;
         talkers::are_answered(stage, "net", 3)?;

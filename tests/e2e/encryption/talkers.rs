@@ -63,7 +63,7 @@ pub fn are_answered(stage: &Stage, network: &str, count: usize) -> Result<Vec<Ta
     stage.holds(&claim, answered)
 }
 
-/// One of the kernel's ICMP counters, such as `InEchos`, for the network of a container.
+/// One of the kernel's ICMP counters, such as `InEchos`, in the network namespace of a container.
 pub fn icmp_count(place: &Place, name: &str) -> Result<u64> {
     let text = fs::read_to_string(place.network()?.with_file_name("../net/snmp"))?;
     let mut lines = text.lines().filter(|line| line.starts_with("Icmp: "));

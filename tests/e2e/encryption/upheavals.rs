@@ -13,7 +13,7 @@ use super::{NETWORK, device, docker};
 
 /// Time limit for new keys on all hosts. They change one after the other, in 5 to 15 s each.
 const KEY_CHANGES: Duration = secs(120);
-/// Time from the removal of a node until no host accepts its packets.
+/// Time limit from the removal of a node until no host accepts its packets any more.
 const LOCKOUT: Duration = secs(2);
 /// Pings count as shut out if none has arrived for this time, in which fifty are sent.
 const QUIET: Duration = secs(1);
@@ -69,7 +69,8 @@ pub fn kill_wireguard(stage: &Stage, host: Host) -> Result<()> {
     await_all_tunnels(stage)
 }
 
-/// Gives all nodes new certificates, and so new keys, while n2 pings both other hosts.
+/// Gives all nodes new certificates, and so new WireGuard keys. Meanwhile, the talker on n2 pings
+/// the other two talkers, and no ping may be lost.
 pub fn change_keys(stage: &Stage) -> Result<()> {
     let hosts = stage.cluster.hosts();
     let before = hosts.iter().map(|host| device::key(*host));
