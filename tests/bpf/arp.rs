@@ -12,7 +12,7 @@ use crate::world::{CLIENT, CLIENT_MAC, GATEWAY_MAC, REDIRECT, REMOTE, World};
 const TO_ALL: Link = Link([0xff; 6], CLIENT_MAC);
 
 #[test]
-fn gateway_answers_arp_for_all_addresses_of_the_subnet_but_the_senders() {
+fn gateway_answers_a_tasks_arp_requests_for_other_addresses_of_the_subnet() {
     let mut world = World::new();
     for address in [
         REMOTE,

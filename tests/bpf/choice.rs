@@ -129,7 +129,8 @@ fn affinity_ends_when_its_time_is_over_or_its_backend_is_gone() {
         frontend: published(8080),
         client: OUTSIDE.into(),
     };
-    // The Maglev table gives this backend to the client if no earlier backend is remembered.
+    // The client's entry in the Maglev table. It decides the client's backend if no earlier backend
+    // is remembered.
     let entry = Maglev::entry(&OUTSIDE.into(), Be16::ZERO, 0);
     let (by_table, _) = BACKENDS[entry % BACKENDS.len()];
     let (other, _) = BACKENDS[(entry + 1) % BACKENDS.len()];
@@ -158,8 +159,8 @@ fn affinity_ends_when_its_time_is_over_or_its_backend_is_gone() {
             last_used: now - age,
         };
         world.set("AFFINITY", key, value);
-        // The programs' clock may have advanced since `now`. An entry that was just valid at `now`
-        // has then expired, so the result is not checked.
+        // The programs' clock may have advanced since `now`. An affinity entry that was in its last
+        // second at `now` has then expired. Only in that case, the result is not checked.
         let met = open(&mut world, from);
         let ticked = world.flow(&to_node(6, from)).unwrap().opened > now;
         if !(ticked && age == SECONDS) {
@@ -308,7 +309,7 @@ fn port_published_at_the_loopback_address_serves_only_the_host() {
 }
 
 #[test]
-fn published_port_without_backends_refuses_clients_with_affinity() {
+fn published_port_without_backends_refuses_even_a_client_that_has_affinity_to_a_backend() {
     let mut world = World::new();
     world.serve_with(published(8080), 1, &BACKENDS, affinity(60));
     open(&mut world, (OUTSIDE, 50000));

@@ -169,7 +169,7 @@ fn flow_events_are_sent_only_while_a_reader_is_attached() {
 }
 
 #[test]
-fn cpus_that_count_at_the_same_time_lose_no_packet() {
+fn packet_counter_of_a_flow_is_exact_when_two_threads_run_the_program_at_once() {
     const RUNS: u32 = 200_000;
     let mut world = World::new();
     // The service's virtual address is its own backend. So the program leaves the packet's IP

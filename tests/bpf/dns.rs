@@ -74,7 +74,7 @@ fn answered(message: &[u8]) -> (i32, Vec<u8>) {
 }
 
 #[test]
-fn service_name_in_any_case_resolves_to_its_virtual_address() {
+fn service_name_resolves_to_its_virtual_address_regardless_of_letter_case() {
     let mut world = World::new();
     world.name(VNI, "redis2", &[VIP]);
     let asked = ask(&mut world, &query("redis2", A));
@@ -297,7 +297,7 @@ fn container_resolves_service_names_of_all_its_networks() {
 }
 
 #[test]
-fn dns_messages_that_the_kernel_cannot_answer_continue_to_their_destination() {
+fn dns_messages_that_the_bpf_programs_cannot_answer_continue_to_their_destination() {
     let mut world = World::new();
     world.name(VNI, "redis2", &[VIP]);
     world.name(Vni::new(4099), "foreign", &[VIP]);

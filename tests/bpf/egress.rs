@@ -49,7 +49,7 @@ fn task_that_connects_to_its_host_appears_there_with_a_host_link_address() {
 }
 
 #[test]
-fn dns_queries_that_the_kernel_cannot_answer_reach_the_daemons_name_server() {
+fn gateway_passes_dns_queries_that_the_bpf_programs_cannot_answer_to_the_daemons_name_server() {
     let mut world = World::new();
     let question = b"not a question that the kernel answers";
     let (verdict, frame) = world.run(
@@ -123,8 +123,9 @@ fn tasks_of_an_internal_network_cannot_send_packets_to_the_host_or_outside() {
         let frame = syn(FROM_CLIENT, CLIENT_SIDE, (to, 443));
         world.assert_drop("task_ingress", &frame, DropReason::InternalNetwork);
     }
-    // In an internal network, the gateway answers DNS queries for names outside the cluster with
-    // "port unreachable". A task could hide data in such a name, and so send it out.
+    // In an internal network, the gateway answers queries to its port 53 for names outside the
+    // cluster with "port unreachable". Otherwise, a task could hide data in such a name, and so
+    // send it out.
     let question = udp(FROM_CLIENT, CLIENT_SIDE, (GATEWAY, 53), b"secret.example?");
     let refused = world.run("task_ingress", &question);
     assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &question, 3)));

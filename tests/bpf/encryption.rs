@@ -64,7 +64,7 @@ fn assert_encrypted((verdict, sent): Fate, frame: &[u8]) {
     assert!((32768..=60999).contains(&port), "{port}");
 }
 
-/// A UDP packet of the client with `len` bytes, without its Ethernet header.
+/// A UDP packet of the client with `len` bytes, not counting its Ethernet header.
 fn sized(at: &Addresses, to: IpAddr, len: usize) -> Datagram {
     let headers = if at.is_v4() { 28 } else { 48 };
     let payload = vec![7; len - headers];
@@ -72,9 +72,10 @@ fn sized(at: &Addresses, to: IpAddr, len: usize) -> Datagram {
 }
 
 #[test]
-fn packets_to_another_host_get_tunnel_headers_with_the_inner_addresses() {
+fn packets_of_an_encrypted_network_to_another_host_get_tunnel_headers_with_inner_addresses() {
     let mut world = world();
-    // Plain packets would take the VXLAN device without a route, and the route itself with one.
+    // Unencrypted packets take the VXLAN device if there is no route to the other host, and bypass
+    // that device if there is one. Encrypted packets must take neither way.
     for has_route in [false, true] {
         if has_route {
             world.reach_other_node();
@@ -96,7 +97,7 @@ fn packets_to_another_host_get_tunnel_headers_with_the_inner_addresses() {
 }
 
 #[test]
-fn large_packet_that_may_be_fragmented_is_not_left_to_the_vxlan_device() {
+fn large_packet_of_an_encrypted_network_enters_the_encrypted_tunnel_if_it_may_be_fragmented() {
     let at = Addresses::V4;
     let large = sized(&at, at.remote, 1500);
     // With so large a fragment size, the result is the whole packet without "don't fragment".
@@ -106,11 +107,12 @@ fn large_packet_that_may_be_fragmented_is_not_left_to_the_vxlan_device() {
 }
 
 #[test]
-fn merged_datagrams_go_through_the_splitter_and_not_to_the_vxlan_device() {
+fn merged_datagrams_of_an_encrypted_network_go_through_the_splitter_and_not_the_vxlan_device() {
     let mut world = world();
     for at in Addresses::BOTH {
         let frame = |link| udp(link, (at.client, 40_000), (at.remote, 6000), &[7; 64]);
-        // The network and the receiver take the place of the link-layer addresses.
+        // On the way to the splitter, the VXLAN header and the receiving host's inner address take
+        // the place of the frame's link-layer addresses.
         let mut marked = frame(FROM_CLIENT);
         marked[..8].copy_from_slice(&VXLAN);
         marked[8..12].copy_from_slice(&OTHER_INNER.octets());
@@ -121,7 +123,7 @@ fn merged_datagrams_go_through_the_splitter_and_not_to_the_vxlan_device() {
 }
 
 #[test]
-fn syn_to_a_host_without_a_key_gets_a_reset_and_counts_as_no_key() {
+fn syn_of_an_encrypted_network_to_a_host_without_a_key_gets_a_reset_and_counts_as_a_drop() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         world.encrypt();
@@ -140,7 +142,7 @@ fn syn_to_a_host_without_a_key_gets_a_reset_and_counts_as_no_key() {
 }
 
 #[test]
-fn later_segment_is_dropped_without_a_reset_until_the_key_is_back() {
+fn segment_after_the_syn_is_dropped_without_a_reset_while_the_other_hosts_key_is_missing() {
     let mut world = world();
     for at in Addresses::BOTH {
         serve_remote(&mut world, &at);

@@ -109,7 +109,7 @@ fn translated_ports_of_unanswered_or_closed_connections_are_free_after_a_minute(
 }
 
 #[test]
-fn translated_ports_of_closed_connections_are_reused_sooner_if_none_is_free() {
+fn translated_ports_of_closed_connections_are_reused_after_5_seconds_if_none_is_free() {
     for (phase, idle, expected) in [
         (Phase::Closed, Flow::OVER_IDLE_SECONDS + 1, REDIRECT),
         (Phase::Closed, Flow::OVER_IDLE_SECONDS - 1, SHOT),
@@ -322,7 +322,7 @@ fn connect(world: &mut World) {
 }
 
 #[test]
-fn tcp_connection_is_proven_by_the_clients_first_segment_after_the_syn_ack() {
+fn tcp_flows_enter_the_table_of_proven_flows_when_the_client_acknowledges_the_syn_ack() {
     let mut world = World::new();
     world.serve(published(8080), 1, &[(CLIENT, Some(80))]);
     let proven = |world: &World| connection().map(|key| world.proven(&key).is_some());
@@ -352,7 +352,7 @@ fn tcp_connection_is_proven_by_the_clients_first_segment_after_the_syn_ack() {
 }
 
 #[test]
-fn udp_flow_is_proven_by_any_answer() {
+fn udp_flows_enter_the_table_of_proven_flows_with_the_first_answer() {
     let mut world = World::new();
     world.serve(vip(), 1, &[(LOCAL, None)]);
     world.also_has(VNI, LOCAL);

@@ -83,7 +83,7 @@ pub fn segment<A: Into<IpAddr>>(link: Link, from: Side<A>, to: Side<A>, payload:
     frame
 }
 
-/// A FIN: the last segment that one side of a connection sends.
+/// A FIN: the segment with which one side of a connection says that it sends no more data.
 pub fn fin<A: Into<IpAddr>>(link: Link, from: Side<A>, to: Side<A>) -> Vec<u8> {
     let mut frame = Vec::new();
     ip(link, from.0, to.0)

@@ -363,7 +363,7 @@ fn frames_of_unsupported_ether_types_are_not_forwarded() {
 }
 
 #[test]
-fn frames_from_the_tunnel_device_without_a_sending_host_are_dropped() {
+fn frames_from_the_vxlan_device_are_dropped_if_it_has_noted_no_sending_host_on_them() {
     let mut attack = Attack::new(Place {
         program: "overlay_ingress",
         link: FROM_CLIENT,

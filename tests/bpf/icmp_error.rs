@@ -172,7 +172,7 @@ fn outside_clients_port_unreachable_reaches_the_task_that_answered() {
 }
 
 #[test]
-fn icmp_errors_that_match_no_flow_of_a_task_pass_to_the_host_unchanged() {
+fn icmp_errors_from_outside_that_match_no_flow_of_a_task_pass_to_the_host_unchanged() {
     let mut world = World::new();
     let asked = udp(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 53), b"question");
     let (_, sent) = world.run("task_ingress", &asked);

@@ -1,6 +1,6 @@
 //! Answers of tasks to outside clients whose packets came through another host. Other tests,
-//! between network namespaces, show how such packets reach the task, because a test run has no
-//! tunnel key.
+//! between network namespaces, show how such packets reach the task, because packets of a test run
+//! lack the VXLAN device's note of the network and the sending host.
 
 use std::net::Ipv4Addr;
 

@@ -10,8 +10,8 @@ use crate::frames::{FROM_CLIENT, TO_CLIENT, TUNNEL, reset, segment, syn, unreach
 use crate::world::{CLIENT, OTHER_NODE, REDIRECT, REMOTE, VIP, VNI, World, vip};
 
 const CLIENT_SIDE: (Ipv4Addr, u16) = (CLIENT, 40000);
-/// The acknowledgement number of the segments that [`crate::frames`] builds. A reset must have it
-/// as its sequence number.
+/// The acknowledgement number in the frames that `frames::segment` builds. A reset that answers
+/// such a frame must have it as its sequence number.
 const EXPECTED: u32 = 5001;
 
 /// Removes the task [`REMOTE`] from the map `ENDPOINTS`, as orchd does when the task's host is
@@ -58,7 +58,7 @@ fn direct_connection_to_a_lost_task_is_reset_and_a_new_one_is_unreachable() {
 }
 
 #[test]
-fn answers_to_a_process_of_a_lost_host_are_reset() {
+fn task_that_answers_a_process_of_a_lost_host_gets_a_reset() {
     let mut world = World::new();
     let (task, process) = ((CLIENT, 80), (OTHER_NODE, 50000));
     let key = FlowKey {

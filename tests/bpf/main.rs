@@ -1,9 +1,11 @@
-//! Runs the BPF programs in the kernel on single packets, and compares every byte of the result.
+//! Runs the BPF programs in the kernel on single packets. Most tests compare every byte of the
+//! result.
 //!
 //! Needs root. Tests the object file `target/bpf/orch-bpf.o`, which `cargo xtask build-ebpf` makes,
 //! unless the variable `ORCH_BPF_OBJECT` names another one.
 //!
-//! A test run does not carry out redirects, has no tunnel key and calls no socket hooks. Other
+//! The kernel's test run of a program does not carry out redirects, and calls no socket hooks. Its
+//! packet has no tunnel key, the VXLAN device's note of the network and the sending host. Other
 //! tests cover what depends on these: `orchestrator/dataplane/tests`, between network namespaces,
 //! and the scenarios in the lab.
 #![expect(

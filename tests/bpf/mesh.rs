@@ -51,7 +51,7 @@ fn published_port_leads_to_a_task_which_sees_the_outside_clients_address() {
 }
 
 #[test]
-fn publishing_the_tunnels_port_does_not_divert_the_tunnels_packets() {
+fn datagram_to_the_tunnels_port_is_left_to_the_host_even_if_a_service_publishes_that_port() {
     let mut world = World::new();
     let port = FrontendKey::published(true, 17, Be16::new(4789));
     world.serve(port, 1, &[(REMOTE, Some(80))]);
@@ -81,7 +81,7 @@ fn answer_of_a_local_task_to_an_outside_client_has_the_hosts_address() {
 }
 
 #[test]
-fn packets_to_unpublished_ports_pass_to_the_host() {
+fn packets_from_outside_to_unpublished_ports_pass_to_the_host() {
     let mut world = World::new();
     world.serve(published(8080), 1, &[(LOCAL, Some(80))]);
     for frame in [
@@ -169,7 +169,7 @@ fn processes_of_the_host_reach_published_ports() {
 }
 
 #[test]
-fn unpublished_port_refuses_the_hosts_processes() {
+fn unpublished_port_of_the_mesh_address_refuses_the_hosts_processes() {
     let mut world = World::new();
     let refused = world.run("host_ingress", &syn(FROM_HOST, (NODE, 50001), (MESH, 8080)));
     let expected = reset(FROM_HOST, (MESH, 8080), (NODE, 50001), 0, Some(1001));
@@ -177,7 +177,7 @@ fn unpublished_port_refuses_the_hosts_processes() {
 }
 
 #[test]
-fn host_link_drops_packets_to_outside_and_pings_to_its_own_address() {
+fn host_link_drops_packets_to_outside_and_pings_to_the_mesh_address() {
     let mut world = World::new();
     let frame = syn(FROM_HOST, (NODE, 50001), (OUTSIDE, 80));
     world.assert_drop("host_ingress", &frame, DropReason::HostUnexpected);

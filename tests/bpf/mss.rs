@@ -54,7 +54,7 @@ const fn most(at: &Addresses) -> [u8; 2] {
 }
 
 #[test]
-fn clients_mss_is_lowered_towards_a_task_of_another_host() {
+fn outside_clients_mss_is_lowered_towards_a_task_of_another_host() {
     for at in Addresses::BOTH {
         let [high, low] = most(&at);
         let mut world = world(&at, at.remote);

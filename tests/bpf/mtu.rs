@@ -171,8 +171,8 @@ fn path_mtu_of_the_hosts_route_limits_packets_to_outside() {
     let size = 1300_u32.to_be_bytes();
     let expected = icmp_error(TO_CLIENT, at.outside, at.client, (3, 4, size), quoted);
     assert_eq!(refused, (REDIRECT, expected));
-    // Adds a route to `OUTSIDE` alone, without a size limit (0). It has priority over the route to
-    // the whole range, so the packet that was too big now passes.
+    // Adds an entry without a size limit (0) for the address `OUTSIDE` alone. It has priority over
+    // the limit for the whole address range, so the packet that was too big now passes.
     world.limit(OUTSIDE, 32, 0);
     let (sent, frame) = send(&mut world, 1301);
     assert_eq!((sent.0, sent.1.len()), (REDIRECT, frame.len()));

@@ -22,7 +22,7 @@ fn doctor_probe_is_sent_through_the_tunnel_to_its_destination_host() {
 }
 
 #[test]
-fn packets_to_other_hosts_on_the_host_link_are_dropped_unless_they_are_probes() {
+fn packets_from_the_host_link_to_other_hosts_are_dropped_unless_they_are_probes() {
     let mut world = World::new();
     for frame in [
         udp(FROM_HOST, ASKER, (OTHER_NODE, 8), b"another port"),
@@ -34,7 +34,7 @@ fn packets_to_other_hosts_on_the_host_link_are_dropped_unless_they_are_probes() 
 }
 
 #[test]
-fn probe_to_a_machine_outside_the_cluster_is_answered_as_unreachable() {
+fn probe_to_a_machine_outside_the_cluster_gets_an_icmp_answer_from_the_bpf_program() {
     const PROTOCOL: usize = 14 + 9;
     const ICMP: u8 = 1;
     let mut world = World::new();

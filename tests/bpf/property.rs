@@ -56,8 +56,8 @@ struct Conversation {
     protocol: Protocol,
     /// The client's port. It is one of only four, so that conversations compete for ports.
     port: u16,
-    /// Size of the fragments in which request and answer are sent. `None` if they are sent whole,
-    /// as TCP and SCTP packets always are.
+    /// Size of the fragments in which request and answer are sent. `None` if they are sent whole.
+    /// Ignored for TCP and SCTP, whose packets are always sent whole.
     fragment: Option<usize>,
     question: Vec<u8>,
     answer: Vec<u8>,

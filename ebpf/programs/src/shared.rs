@@ -5,7 +5,7 @@
 //! single fields with volatile accesses. The compiler neither repeats nor merges these, as with
 //! `READ_ONCE` and `WRITE_ONCE` in the kernel.
 //!
-//! A number is thus read as it was either before or after a change. An address consists of four
+//! A number is thus read as it was either before or after a change. An IP address consists of four
 //! words, so it may be read half changed. Wherever a program writes a value, a comment says why
 //! such a race does no harm.
 
@@ -89,9 +89,9 @@ impl<T: Copy> Shared<T> {
 
 impl Shared<u64> {
     /// Adds `number` to a counter that other CPUs may change at the same time. No addition is lost.
-    /// This is written in assembly, because Rust has no atomic addition for this target. Every
-    /// supported kernel has the instruction that is used here. Only the variant that also returns
-    /// the old value needs a newer instruction set (`-C target-cpu=v3`).
+    /// This is written in assembly, because Rust has no atomic addition for BPF. Every supported
+    /// kernel has the instruction that is used here. Only the variant that also returns the old
+    /// value needs a newer instruction set (`-C target-cpu=v3`).
     #[inline(always)]
     pub fn add(self, number: u64) {
         // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the

@@ -35,16 +35,16 @@ impl Socket {
         Self(ctx.sock_addr)
     }
 
-    /// Whether a process of this host connects a UDP socket to the tunnel of a cluster host, or
-    /// sends a datagram there. The process has given an IPv4 address.
+    /// Whether a process of this host connects a UDP socket to the tunnel's port of a cluster host,
+    /// or sends a datagram to that port. The process has given an IPv4 address.
     #[inline(always)]
     pub fn asks_tunnel4(&self) -> bool {
         self.is_for_tunnel_port() && is_tunnel_of_host(self.address4())
     }
 
-    /// Whether a process of this host connects a UDP socket to the tunnel of a cluster host, or
-    /// sends a datagram there. The process has given an IPv6 address, which may be an IPv4 address
-    /// in its mapped form.
+    /// Whether a process of this host connects a UDP socket to the tunnel's port of a cluster host,
+    /// or sends a datagram to that port. The process has given an IPv6 address, which may be an
+    /// IPv4 address in its mapped form.
     #[inline(always)]
     pub fn asks_tunnel6(&self) -> bool {
         self.is_for_tunnel_port() && is_tunnel_of_host(self.address6())
@@ -161,7 +161,7 @@ impl Socket {
     ///
     /// - The protocol is TCP, and the service has no backend.
     /// - With any protocol, the same port leads to another frontend, or to none, at
-    ///   [`Address::MESH`], the fixed address to which sockets are redirected.
+    ///   [`Address::MESH`] (in IPv6: `MESH_V6`), the fixed address to which sockets are redirected.
     #[inline(always)]
     fn is_published(&self, address: &Address) -> bool {
         let Ok(config) = maps::config() else {
@@ -177,10 +177,10 @@ impl Socket {
         // program that listens on the host, or the kernel refuses it. A UDP socket is redirected
         // anyway, because the process may still use it when the service has backends again.
         (frontend.count > 0 || protocol != TCP)
-            // Sockets are redirected to one fixed address, `Address::MESH`. If services publish the
-            // same port on different addresses of the host, only one of them can be reached there.
-            // Sockets for the other services keep their destination and are left to the kernel, so
-            // that none of them reaches the wrong service.
+            // Sockets are redirected to one fixed address per IP family, the mesh address. If
+            // services publish the same port on different addresses of the host, only one of them
+            // can be reached there. Sockets for the other services keep their destination and are
+            // left to the kernel, so that none of them reaches the wrong service.
             && frontend::at_mesh(config, &mut at_mesh, is_v4, protocol, port).is_some()
             && key == at_mesh
     }

@@ -1,7 +1,7 @@
 //! Reads and writes the memory of packets in words of 4 bytes, even at addresses that are not
 //! multiples of 4.
 //!
-//! Headers in a packet begin two bytes after a multiple of 4. The compiler assumes that the target
+//! Headers in a packet may begin two bytes after a multiple of 4. The compiler assumes that BPF
 //! cannot access words at such addresses, and would read each word byte by byte. But kernels on x86
 //! and arm64 allow this access. So the access is written in assembly.
 

@@ -47,7 +47,7 @@ pub fn receive(packet: &Packet) -> Outcome {
     // A packet of a cluster host that is left to the VXLAN device must have arrived by an allowed
     // device. The packet will wait in the VXLAN device's queue, so its flow is recorded: while it
     // waits, later packets of the flow go to that device too, and cannot overtake it. Packets of
-    // other senders need neither step, because the program on that device drops them.
+    // other senders need neither step, because the program on the VXLAN device drops them.
     if verdict == PASS && maps::peer(&node).is_some() {
         if !tunnel_port::comes_from(packet, &node) {
             return Err(DropReason::WrongDevice);
@@ -74,7 +74,7 @@ pub fn unwrap(packet: &Packet, node: &Address, was_encrypted: bool) -> Outcome {
 
 /// Reads the packet inside a tunnel packet. Its headers replace those of the tunnel packet in
 /// `headers`, and its flow's key is written to `scratch.key`. `false` if the packet must go on to
-/// the VXLAN device.
+/// the VXLAN device, or to the splitter if it was encrypted.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn read_carried(
@@ -121,7 +121,7 @@ fn try_read(
 
 /// Removes the tunnel headers from the packet that [`read_carried`] has read, and returns the tc
 /// verdict that delivers the packet to its task, or an encoded reason to drop it. Returns [`PASS`]
-/// if the packet must go on to the VXLAN device. The packet is then unchanged.
+/// if the packet must go on to the VXLAN device or the splitter. The packet is then unchanged.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn deliver_carried(
@@ -163,10 +163,10 @@ fn try_deliver(mut packet: Packet, scratch: &mut Scratch) -> Outcome {
 }
 
 /// The network of the packet inside a tunnel packet, and whether the inner packet is IPv4. `None`
-/// if the tunnel packet must go on to the VXLAN device, which is so in these cases:
+/// if the tunnel packet must go on to the VXLAN device or the splitter, which is so in these cases:
 ///
 /// - The tunnel headers are invalid, or the outer UDP header has a checksum.
-/// - The VNI is 0 ([`Vni::HOST`]). It names no overlay network, and marks the hosts' test packets.
+/// - The VNI is 0 ([`Vni::HOST`]). It names no overlay network, and marks the hosts' probes.
 /// - The inner packet is not IP, or is IPv6 on a kernel before 6.3.
 #[inline(always)]
 fn carried(skb: Skb, config: &Config) -> Option<(Vni, bool)> {
@@ -186,11 +186,11 @@ fn carried(skb: Skb, config: &Config) -> Option<(Vni, bool)> {
     (is_ours && is_taken).then_some((vni, ether_type.get() == ETHERTYPE_IPV4))
 }
 
-/// Whether a packet from the tunnel can be delivered here. There are three conditions. The packet
-/// must be of a kind that can have a flow. The kernel must not have merged it from several packets,
-/// unless it is TCP: the kernel would still take other merged packets for tunnel packets, and drop
-/// them. If the tunnel headers have a congestion mark, the packet's own header must be able to take
-/// it over.
+/// Whether a packet from the tunnel can be delivered to its task directly. There are three
+/// conditions. The packet must be of a kind that can have a flow. The kernel must not have merged
+/// it from several packets, unless it is TCP: the kernel would still take other merged packets for
+/// tunnel packets, and drop them. If the tunnel headers have a congestion mark, the packet's own
+/// header must be able to take it over.
 #[inline(always)]
 fn is_plain(packet: &Packet) -> bool {
     let is_whole = packet.kind == Kind::Tcp || packet.skb.gso_size() == 0;
@@ -199,7 +199,8 @@ fn is_plain(packet: &Packet) -> bool {
 
 /// Finds the task of this host to which a packet from the tunnel must be delivered. Also returns
 /// how: `true` if the packet has a flow, `scratch.forward`, by which it must be rewritten, and
-/// `false` if it is delivered unchanged. `None` if the packet must go on to the VXLAN device.
+/// `false` if it is delivered unchanged. `None` if the packet must go on to the VXLAN device or the
+/// splitter.
 #[inline(always)]
 fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoint, bool)> {
     let vni = scratch.key.vni;

@@ -231,8 +231,8 @@ pub fn finish_headers(
 
 /// The source port for the UDP header of a tunnel packet. Routers use it to distribute
 /// conversations over several paths. The VXLAN device would choose the same port
-/// (`udp_flow_src_port`). This matters because it sends some packets of a conversation, and the
-/// programs send the others.
+/// (`udp_flow_src_port`). This matters because that device sends some packets of a conversation,
+/// and the programs send the others.
 #[inline(always)]
 fn source_port(hash: u32, config: &Config) -> Be16 {
     let (first, last) = (config.ephemeral_first, config.ephemeral_last);

@@ -32,7 +32,7 @@ fn task_that_connects_to_its_host_appears_there_with_a_host_link_address() {
 }
 
 #[test]
-fn dns_queries_that_the_kernel_cannot_answer_reach_the_daemons_name_server() {
+fn gateway_passes_dns_queries_that_the_bpf_programs_cannot_answer_to_the_daemons_name_server() {
     let mut world = World::new();
     let (gateway, listener) = ((GATEWAY_V6, 53), (NAME_SERVER, 53));
     let question = udp(FROM_CLIENT, CLIENT_SIDE, gateway, b"none that is known");
@@ -78,7 +78,7 @@ fn ping_to_outside_gets_a_translated_identifier_that_leads_its_answer_back() {
 }
 
 #[test]
-fn packets_to_outside_are_refused_if_the_host_has_no_ipv6_address() {
+fn ipv6_packets_to_outside_are_refused_if_the_host_has_no_ipv6_address() {
     let mut world = World::new();
     world.change_config(|config| config.outside_v6 = Address::UNSPECIFIED);
     let before = world.dropped(DropReason::NoSourceAddress);

@@ -57,7 +57,7 @@ fn published_port_has_separate_backends_for_each_family() {
 }
 
 #[test]
-fn packets_to_unpublished_ports_pass_to_the_host() {
+fn packets_from_outside_to_unpublished_ports_pass_to_the_host() {
     let mut world = World::new();
     world.serve_v6(published_v6(8080), 1, &[(LOCAL_V6, Some(80))]);
     let other = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x99);

@@ -44,10 +44,10 @@ fn gateway_answers_neighbour_solicitations_for_other_addresses_of_the_subnet() {
 }
 
 #[test]
-fn reachability_probe_of_a_neighbour_is_answered() {
+fn unicast_solicitation_that_checks_a_known_neighbour_is_answered() {
     let mut world = World::new();
-    // A probe of a known neighbour goes directly to that neighbour, and has no option with the
-    // sender's link-layer address.
+    // A solicitation that checks a known neighbour goes directly to that neighbour, and has no
+    // option with the sender's link-layer address.
     let asked = message(
         FROM_CLIENT,
         (CLIENT_V6, REMOTE_V6, 255),
@@ -115,7 +115,7 @@ fn invalid_or_unsupported_neighbour_messages_get_no_answer() {
 }
 
 #[test]
-fn neighbour_solicitations_from_the_host_or_from_outside_are_not_answered() {
+fn bpf_programs_do_not_answer_neighbour_solicitations_from_the_host_or_from_outside() {
     let mut world = World::new();
     let asked = solicitation(TO_SOME, LINK_LOCAL, solicited_node(REMOTE_V6), REMOTE_V6);
     world.assert_drop("host_ingress", &asked, DropReason::NeighbourUnanswered);

@@ -68,7 +68,7 @@ fn gateway_answers_pings_and_refuses_ntp_queries() {
 }
 
 #[test]
-fn tasks_packets_with_a_link_local_source_address_or_one_of_others_are_dropped() {
+fn tasks_packets_with_a_link_local_or_forged_source_address_are_dropped() {
     let mut world = World::new();
     for source in [LOCAL_V6, OUTSIDE_V6, LINK_LOCAL, Ipv6Addr::UNSPECIFIED] {
         let frame = ping(FROM_CLIENT, source, REMOTE_V6, 1);

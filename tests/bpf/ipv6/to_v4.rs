@@ -1,5 +1,5 @@
-//! IPv6 clients of tasks that have only IPv4 addresses. The task sees the host's IPv4 address and a
-//! port of the host in place of the client's.
+//! IPv6 clients of tasks that have only IPv4 addresses. The task sees the ingress host's IPv4
+//! address and a port of that host in place of the client's.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -103,7 +103,7 @@ fn udp_datagrams_of_an_ipv6_client_to_an_ipv4_task_are_translated_both_ways() {
 }
 
 #[test]
-fn ipv4_task_of_another_host_sees_an_ipv6_client_with_this_hosts_address() {
+fn ipv4_task_of_another_host_sees_an_ipv6_client_with_the_ingress_hosts_address() {
     let mut world = world(REMOTE);
     let asked = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
     let (stand_in, met) = ask(&mut world, "uplink_ingress", &asked);
@@ -156,7 +156,7 @@ fn ethernet_padding_of_an_ipv4_answer_is_not_part_of_the_ipv6_packet() {
 }
 
 #[test]
-fn packets_without_an_equivalent_in_the_other_family_are_dropped() {
+fn packets_that_the_bpf_programs_cannot_translate_between_ipv6_and_ipv4_are_dropped() {
     let mut world = world(CLIENT);
     let tcp = open(&mut world);
     let (from, to) = (OUTSIDE_SIDE, NODE_SIDE);
