@@ -21,9 +21,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(8);
 /// Bytes of lines that go into one message.
 const BLOCK: usize = 64 << 10;
 /// Time that a line waits for others, to be sent in one message with them. Each message wakes
-/// several threads of the leader, so busy logs must come in few messages. A person who follows a
-/// log does not notice this delay, and the end of a log is sent at once.
-const GATHERING: Duration = Duration::from_millis(50);
+/// several threads of the leader, so logs must come in few messages. A full block and the end of a
+/// log are sent at once.
+const GATHERING: Duration = Duration::from_millis(500);
+/// The same for a log that is followed. A person does not notice this delay.
+const GATHERING_FOLLOWED: Duration = Duration::from_millis(50);
 
 /// Answers requests for as long as the agent runs.
 pub(super) async fn serve(
@@ -110,6 +112,8 @@ type Gathered = (Vec<LogText>, LogPosition, Option<LogLine>);
 /// A log that is being sent.
 struct Log {
     details: bool,
+    /// [`GATHERING`] or [`GATHERING_FOLLOWED`].
+    gathering: Duration,
     /// Lines with exactly this time are left out, until as many were as the reader has.
     since: u64,
     skip: u32,
@@ -123,6 +127,10 @@ impl Log {
     fn new(options: &LogOptions) -> Self {
         Self {
             details: options.details,
+            gathering: match options.follow {
+                true => GATHERING_FOLLOWED,
+                false => GATHERING,
+            },
             since: options.since,
             skip: options.skip,
             position: LogPosition::default(),
@@ -131,7 +139,7 @@ impl Log {
         }
     }
 
-    /// Waits for the next line, and takes others that come at once. `None` at the end.
+    /// Waits for the next line, and gathers those that follow it. `None` at the end.
     async fn next(
         &mut self,
         written: &mut (impl Stream<Item = Result<LogText, EngineError>> + Unpin),
@@ -151,7 +159,7 @@ impl Log {
                         continue;
                     };
                     if lines.is_empty() {
-                        end.as_mut().reset(Instant::now() + GATHERING);
+                        end.as_mut().reset(Instant::now() + self.gathering);
                     }
                     size += line.time.len() + line.details.len() + line.text.len();
                     lines.push(line);
@@ -225,6 +233,19 @@ mod tests {
         let sent = sent(LogOptions::default(), true).await;
         assert_eq!(sent.len(), 1);
         assert_eq!(log_block::unpack(&sent[0]).unwrap(), written());
+    }
+
+    #[tokio::test]
+    async fn followed_log_is_sent_after_a_short_wait_if_the_engine_sends_no_more() {
+        let options = LogOptions {
+            follow: true,
+            ..LogOptions::default()
+        };
+        let mut log = Log::new(&options);
+        assert_eq!(log.gathering, GATHERING_FOLLOWED);
+        let mut silent = stream::iter(written()).map(Ok).chain(stream::pending());
+        let (lines, ..) = log.next(&mut silent).await.unwrap();
+        assert_eq!(lines, written());
     }
 
     #[tokio::test]
