@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::json;
 
-use super::client::{Client, ROUNDS, median, service, soon};
+use super::client::{APART, Client, ROUNDS, median, on_network, service, soon};
 use super::{Metric, Point, metric};
 use crate::bench::swarm::{Kind, Swarm};
 use crate::lab::Daemon;
@@ -17,9 +17,23 @@ use crate::lab::processors::Processors;
 pub const ENGINE_LOG: Metric = metric("log of 200,000 lines, from the task's engine", "s");
 pub const LEADER_LOG: Metric = metric("log of its service, from the leader", "s");
 pub const FOLLOWER_LOG: Metric = metric("log of its service, from a follower", "s");
-pub const BESIDE_ENGINE: Metric = metric("create a service beside ten readers at the engine", "ms");
-pub const BESIDE_READERS: Metric =
-    metric("create a service beside ten readers at the leader", "ms");
+/// The creation of a service beside ten readers at the engine, and beside ten at the leader. Here,
+/// changes follow each other without a pause, and so keep the managers' processors busy.
+pub const BUSY: [Metric; 2] = [
+    metric("create a service beside ten readers at the engine", "ms"),
+    metric("create a service beside ten readers at the leader", "ms"),
+];
+/// Like [`BUSY`], for a creation that comes after a pause.
+pub const ALONE: [Metric; 2] = [
+    metric(
+        "a creation that comes alone, beside readers at the engine",
+        "ms",
+    ),
+    metric(
+        "a creation that comes alone, beside readers at the leader",
+        "ms",
+    ),
+];
 pub const START: Metric = metric("a new task runs", "s");
 pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 1,000 KiB", "s");
 
@@ -105,25 +119,49 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
         half.bind(*host)?;
     }
     // The two kinds of readers take turns, because the machine's speed varies.
-    let mut times = [Vec::new(), Vec::new()];
+    let mut times: [Times; 2] = Default::default();
     for _ in 0..TURNS {
         for (times, log) in times.iter_mut().zip([&at_engine, &at_leader]) {
-            times.extend(beside_readers(client, log, halves)?);
+            beside_readers(log, halves, || times.measure(client))?;
         }
     }
-    for (metric, times) in [BESIDE_ENGINE, BESIDE_READERS].into_iter().zip(times) {
-        point.add(metric, median(times.into_iter().map(Ok))?);
+    for (index, Times { busy, alone }) in times.into_iter().enumerate() {
+        point.add(BUSY[index], median(busy.into_iter().map(Ok))?);
+        point.add(ALONE[index], median(alone.into_iter().map(Ok))?);
     }
     Ok(())
 }
 
-/// Milliseconds of each creation of a service while many clients read a log again and again. The
-/// readers run on the worker's processors.
+/// Milliseconds of each creation of a service, for the metrics [`BUSY`] and [`ALONE`].
+#[derive(Default)]
+struct Times {
+    busy: Vec<f64>,
+    alone: Vec<f64>,
+}
+
+impl Times {
+    fn measure(&mut self, client: &Client) -> Result<()> {
+        for round in 0..ROUNDS {
+            let [created, ..] = client.round(&format!("beside{round}"))?;
+            self.busy.push(created);
+        }
+        for _ in 0..ROUNDS / 2 {
+            thread::sleep(APART);
+            let created = client.create("services", &on_network("alone"))?;
+            self.alone.push(created);
+            client.remove("services", "alone")?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs `work` on the managers' processors, while many clients on the worker's processors read a
+/// log again and again.
 fn beside_readers(
-    client: &Client,
     log: &Log,
     [of_managers, of_worker]: [Processors; 2],
-) -> Result<Vec<f64>> {
+    work: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
     let is_over = AtomicBool::new(false);
     let read = || -> Result<()> {
         of_worker.bind_this_thread()?;
@@ -132,19 +170,15 @@ fn beside_readers(
         }
         Ok(())
     };
-    let create = || -> Result<Vec<f64>> {
-        of_managers.bind_this_thread()?;
-        let rounds = (0..ROUNDS).map(|round| client.round(&format!("beside{round}")));
-        rounds.map(|round| Ok(round?[0])).collect()
-    };
     thread::scope(|scope| {
         let readers: Vec<_> = (0..READERS).map(|_| scope.spawn(read)).collect();
-        let created = scope.spawn(create).join();
+        let working = scope.spawn(|| of_managers.bind_this_thread().and_then(|()| work()));
+        let worked = working.join();
         is_over.store(true, Ordering::Relaxed);
         for reader in readers {
             reader.join().map_err(|_| anyhow!("a reader panicked"))??;
         }
-        created.map_err(|_| anyhow!("the creation of services panicked"))?
+        worked.map_err(|_| anyhow!("the work beside the readers panicked"))?
     })
 }
 

@@ -21,6 +21,9 @@ pub const REMOVE: Metric = metric("remove a service", "ms");
 pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
 /// Number of rounds of which the median is taken.
 pub const ROUNDS: u32 = 200;
+/// Pause after which a change is sent to the hosts on its own. A manager sends changes together if
+/// they come within 20 ms.
+pub const APART: Duration = Duration::from_millis(25);
 
 /// The network of the services that [`Client::round`] creates and changes.
 const NETWORK: &str = "changing";

@@ -84,11 +84,8 @@ fn add_bulk(goals: &mut Goals, point: &Point) {
         (bulk::BESIDE_CONFIGS, (bulk::START, "without them"), 1.1),
         (bulk::LEADER_LOG, (bulk::ENGINE_LOG, "the engine's"), 2.0),
         (bulk::FOLLOWER_LOG, (bulk::ENGINE_LOG, "the engine's"), 2.0),
-        (
-            bulk::BESIDE_READERS,
-            (bulk::BESIDE_ENGINE, "ten at the engine"),
-            1.1,
-        ),
+        (bulk::ALONE[1], (bulk::ALONE[0], "those at the engine"), 1.1),
+        (bulk::BUSY[1], (bulk::BUSY[0], "ten at the engine"), 1.1),
     ] {
         let figure = ratio(point.get(metric), point.get(baseline));
         goals.add(format!("{}, to {words}", metric.name), figure, most);

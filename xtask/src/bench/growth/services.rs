@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::client::{CHANGES, Client, ROUNDS, median, on_network, service, soon};
+use super::client::{APART, CHANGES, Client, ROUNDS, median, on_network, service, soon};
 use super::{Metric, Point, metric};
 use crate::bench::swarm::Swarm;
 use crate::lab::Host;
@@ -43,9 +43,6 @@ const FIRST_PORT: u32 = 30_000;
 const PREFIX: u32 = 26;
 /// Time for the hosts to finish the work that follows from changes.
 const SETTLING: Duration = Duration::from_secs(1);
-/// Pause after which a change is sent to the hosts on its own. A manager sends changes together if
-/// they come within 20 ms.
-const APART: Duration = Duration::from_millis(25);
 
 pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
     let mut client = Client::prepare(swarm)?;
