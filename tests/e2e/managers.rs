@@ -216,7 +216,7 @@ fn manager_demoted_before_it_joined_the_raft_group_is_a_worker() -> Result<()> {
         let is_worker = || {
             let state = "info --format {{.Swarm.LocalNodeState}}/{{.Swarm.ControlAvailable}}";
             stage.orchctl_until(n3, state, "n3 is a worker", |output| {
-                ensure!(output.contains("active/false"), "{output}");
+                ensure!(output.trim() == "active/false", "{output}");
                 Ok(())
             })
         };

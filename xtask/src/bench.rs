@@ -132,7 +132,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.saves() {
         return results.save();
     }
-    println!("bench: results not saved: `--only`, or fewer than {LEAST_PAIRS} rounds");
+    println!("bench: results not saved: `--only`, `--services`, or under {LEAST_PAIRS} rounds");
     Ok(())
 }
 

@@ -59,7 +59,7 @@ drop_reasons! {
     UnknownEndpoint = "unknown-endpoint",
     /// For a task of this host whose interface is not attached yet, or not any more.
     EndpointNotAttached = "endpoint-not-attached",
-    /// A backend slot was missing twice in a row.
+    /// A service's backends changed during the choice, or a refused packet gets no answer.
     NoBackend = "no-backend",
     /// The connection table took no new entry.
     FlowTableFull = "flow-table-full",
