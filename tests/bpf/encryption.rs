@@ -175,7 +175,7 @@ fn packet_of_an_unknown_network_is_sent_like_one_of_an_encrypted_network() {
 }
 
 #[test]
-fn plain_tunnel_packet_of_an_encrypted_or_unknown_network_is_not_delivered_from_the_uplink() {
+fn uplink_leaves_plain_tunnel_packets_of_encrypted_or_unknown_networks_to_the_kernel() {
     let frame = |link| syn(link, (REMOTE, 40_000), (LOCAL, 80));
     let plain = wrapped(&frame(TUNNEL));
     for is_known in [true, false] {

@@ -102,7 +102,7 @@ fn lab_hosts_have_their_own_processes_and_their_own_folders_run_and_etc() -> Res
 }
 
 #[test]
-fn pull_of_an_unknown_image_in_the_lab_fails_with_a_refused_connection() -> Result<()> {
+fn pull_in_the_lab_fails_because_dns_look_ups_are_refused() -> Result<()> {
     in_lab(engines(1), |stage| {
         let pull = stage.engine(stage.host(1)?, &["pull", "nosuch:1"])?;
         let is_refused = !pull.success() && pull.stderr.contains("refused");

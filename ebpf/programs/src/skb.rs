@@ -94,8 +94,8 @@ impl Skb {
         Self(skb)
     }
 
-    /// The kernel's pointer to the packet's buffer. Exported functions and helper functions outside
-    /// of this module take it as an argument.
+    /// The kernel's pointer to the packet's buffer. It is passed to exported functions, which
+    /// cannot take an `Skb`.
     #[inline(always)]
     pub fn as_raw(self) -> *mut __sk_buff {
         self.0

@@ -146,7 +146,7 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
     for task in &wanted {
         let runs = task.status.state == TaskState::Running && task.desired == DesiredState::Running;
         ensure!(
-            runs || is_blocked(state, task) || is_elsewhere(state, task),
+            runs || is_blocked(state, task) || is_bound_to_unavailable_node(state, task),
             "a task does not run: {task:#?}"
         );
     }
@@ -173,7 +173,7 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
     let settled = !paused && !updating && blocked.is_empty();
     if settled {
         let mut here = wanted;
-        here.retain(|task| !is_elsewhere(state, task));
+        here.retain(|task| !is_bound_to_unavailable_node(state, task));
         all_is_handed_over(service, &here)?;
     }
     if updating {
@@ -263,7 +263,7 @@ fn restarts_always(task: &Task) -> bool {
 
 /// Whether a task belongs to a certain node and can run on no other, but this node takes no new
 /// tasks now.
-fn is_elsewhere(state: &State, task: &Task) -> bool {
+fn is_bound_to_unavailable_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
     matches!(task.slot(), Some(SlotId::Node(_))) && !node.is_some_and(|n| placement::is_open(n))
 }

@@ -62,7 +62,7 @@ pub struct Chapter {
     pub took: Duration,
     /// The part of `took` in which the manager decided, applied entries and encoded messages.
     pub leading: Duration,
-    /// Number of log entries that were committed in the chapter.
+    /// Number of raft log entries that were committed in this part of the run.
     pub entries: u64,
     /// Number of messages that the manager sent to nodes in the chapter.
     pub messages: u64,

@@ -30,11 +30,12 @@ pub const PREFIX_LEN: u8 = 24;
 pub const PREFIX6_LEN: u8 = 64;
 /// Largest packet on the hosts' network in bytes, unless the lab's options set another size.
 pub const DEFAULT_MTU: u16 = 1500;
-/// Name of the network namespace with the bridge between the hosts. This namespace is the switch.
+/// Short name of the switch: the network namespace with the bridge between the hosts. `netns` gives
+/// its full name.
 pub const SWITCH: &str = "net";
 /// Name of a machine on the hosts' network that is not part of the cluster.
 pub const CLIENT: &str = "client";
-/// Name of the network namespace to which second uplinks lead.
+/// Short name of the network namespace to which second uplinks lead. `netns` gives its full name.
 pub const INTERNET: &str = "internet";
 /// Address of the server in the namespace [`INTERNET`]. Like the addresses on the second uplinks,
 /// it is reserved for documentation (RFC 5737).

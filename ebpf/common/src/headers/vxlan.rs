@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vxlan_header_carries_the_network_number_and_optionally_a_port() {
+    fn vxlan_header_carries_the_network_number_and_optionally_a_published_port() {
         let header = VxlanHeader::naming(Vni::new(0x1234), Be16::ZERO);
         assert_eq!(header.flags, Be32::from_bytes([8, 0, 0, 0]));
         assert_eq!(header.network, Be32::from_bytes([0, 0x12, 0x34, 0]));
