@@ -105,8 +105,9 @@ async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
     // clients.
     let driver = Driver::default();
     let driving = tokio::spawn(orchd_node::plugin::serve(driver.clone(), plugin));
+    let state_folder = options.state_dir.clone();
     let (daemon, lifecycle) = Daemon::start(options, state_dir, driver, shutdown.clone());
-    tokio::spawn(report::follow(daemon.follow()));
+    tokio::spawn(report::follow(daemon.follow(), state_folder));
     let served = orchd_api::serve(daemon, api, shutdown).await;
     // The API may also end by itself, on an error: everything else must end with it.
     let lived = lifecycle.stop().await;

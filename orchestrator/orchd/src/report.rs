@@ -1,10 +1,17 @@
 //! What `systemctl status orchd` shows of the daemon. The stand-in gives it to the engine as the
 //! reason while orchd is down.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use orch_core::objects::node::Role;
 use orchd_daemon::Membership;
 use orchd_standin::systemd;
+use orchd_trust::disk;
 use tokio::sync::watch;
+
+/// Time between two measurements of the disk.
+const DISK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Reports a status in a few words.
 pub fn status(words: &str) {
@@ -12,14 +19,38 @@ pub fn status(words: &str) {
     systemd::notify(&format!("STATUS={}", words.replace('\n', " ")));
 }
 
-/// Reports each change of this host's membership. Never ends before the daemon does.
-pub async fn follow(mut membership: watch::Receiver<Membership>) {
+/// Reports each change of this host's membership, and whether the disk of the state folder is full.
+/// Never ends before the daemon does.
+pub async fn follow(mut membership: watch::Receiver<Membership>, state_dir: PathBuf) {
+    let (measured, mut shortage) = watch::channel(None);
+    // Apart from the loop below, because a disk in the network may not answer.
+    tokio::spawn(measure(state_dir, measured));
     loop {
-        let words = describe(&membership.borrow_and_update());
-        status(&words);
-        if membership.changed().await.is_err() {
+        let part = describe(&membership.borrow_and_update());
+        match &*shortage.borrow_and_update() {
+            Some(shortage) => status(&format!("{shortage}; {part}")),
+            None => status(&part),
+        }
+        let changed = tokio::select! {
+            changed = membership.changed() => changed,
+            changed = shortage.changed() => changed,
+        };
+        if changed.is_err() {
             return;
         }
+    }
+}
+
+/// Keeps `shortage` up to date with the disk of `folder`.
+async fn measure(folder: PathBuf, shortage: watch::Sender<Option<String>>) {
+    loop {
+        let folders = [folder.clone()];
+        let measured = tokio::task::spawn_blocking(move || disk::shortage(&folders));
+        let found = measured.await.unwrap_or_default();
+        if *shortage.borrow() != found {
+            shortage.send_replace(found);
+        }
+        tokio::time::sleep(DISK_PAUSE).await;
     }
 }
 
@@ -29,9 +60,13 @@ fn describe(membership: &Membership) -> String {
         Membership::Pending => "starts, joins or leaves a swarm".to_owned(),
         Membership::Locked => "locked: waits for `orchctl swarm unlock`".to_owned(),
         Membership::Error(reason) => format!("cannot take part in its swarm: {reason}"),
-        Membership::Member(member) => match member.role {
-            Role::Manager => "manager of a swarm".to_owned(),
-            Role::Worker => "worker of a swarm".to_owned(),
-        },
+        Membership::Member(member) => {
+            let part = match member.role {
+                Role::Manager => "manager of a swarm",
+                Role::Worker => "worker of a swarm",
+            };
+            let fault = member.fault.as_ref();
+            fault.map_or_else(|| part.to_owned(), |fault| format!("{fault}; {part}"))
+        }
     }
 }

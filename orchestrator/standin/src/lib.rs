@@ -10,6 +10,7 @@
 //!
 //! [`orchd-node`]: https://docs.rs/orchd-node
 
+pub mod hangs;
 pub mod protocol;
 pub mod relay;
 pub mod server;

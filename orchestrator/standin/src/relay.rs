@@ -72,7 +72,7 @@ impl fmt::Display for Fault {
         f.write_str("containers cannot join cluster networks on this host while orchd is away: ")?;
         match self {
             Self::Down(reason) => f.write_str(reason),
-            Self::Silent => f.write_str("it hangs, and is restarted within a minute"),
+            Self::Silent => f.write_str(systemd::HANGS),
             Self::Stuck => {
                 f.write_str("it has not finished an earlier call; see `journalctl -u orchd`")
             }
@@ -206,7 +206,7 @@ impl Relay {
     }
 
     /// Whether orchd answers anything in time. One that is down is not silent.
-    async fn lives(&self, limit: Duration) -> bool {
+    pub(crate) async fn lives(&self, limit: Duration) -> bool {
         match timeout(limit, self.exchange(PROBE, &Bytes::new())).await {
             Ok(Err(error)) => !is_silence(&error),
             Ok(Ok(_)) => true,

@@ -1,4 +1,4 @@
-//! What services and systemd tell each other (sd_notify(3), systemctl(1)).
+//! Reports to systemd and its journal, and questions to it (sd_notify(3), systemctl(1)).
 
 use std::env;
 use std::io;
@@ -7,6 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::time::{ClockId, clock_gettime};
 use tokio::process::Command;
 
 /// orchd's own unit.
@@ -16,9 +17,18 @@ const BOOTED: &str = "/run/systemd/system";
 /// Time between two questions to systemd.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// The properties of a unit that say why it does not run.
-const PROPERTIES: &str = "LoadState,ActiveState,SubState,Result,ExecMainStatus,StatusText";
+const PROPERTIES: &str = "LoadState,ActiveState,SubState,Result,ExecMainStatus,StatusText,\
+                          WatchdogTimestampMonotonic";
+/// The socket of the journal's native protocol.
+const JOURNAL: &str = "/run/systemd/journal/socket";
+/// The longest time between two signs of life to systemd. It is well below [`HANG`].
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// A service whose last sign of life is older than this hangs.
+const HANG: Duration = Duration::from_secs(15);
+/// The reason for an orchd that runs and does nothing.
+pub(crate) const HANGS: &str = "it hangs, and is restarted within a minute";
 
-/// Tells systemd about this service, as `READY=1` or `STATUS=...`. Does nothing without systemd.
+/// Reports the state of this service, as `READY=1` or `STATUS=...`. Does nothing without systemd.
 pub fn notify(state: &str) {
     // Without systemd there is no other place for the report.
     drop(send(state));
@@ -46,8 +56,33 @@ pub async fn report_life() {
     };
     loop {
         notify("WATCHDOG=1");
-        tokio::time::sleep(Duration::from_micros(limit) / 4).await;
+        tokio::time::sleep(HEARTBEAT.min(Duration::from_micros(limit) / 4)).await;
     }
+}
+
+/// The priority of a line in the journal (syslog(3)).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    /// A fault begins.
+    Error = 3,
+    /// A fault has ended.
+    Info = 6,
+}
+
+/// Writes one line that `systemctl status orchd` and `journalctl -u orchd` show among orchd's own
+/// (`OBJECT_SYSTEMD_UNIT` in systemd.journal-fields(7)). Does nothing unless this process is a
+/// service of systemd.
+pub fn log_about_orchd(priority: Priority, line: &str) {
+    if env::var_os("NOTIFY_SOCKET").is_none() {
+        return;
+    }
+    let priority = priority as u8;
+    let entry = format!("PRIORITY={priority}\nOBJECT_SYSTEMD_UNIT={UNIT}\nMESSAGE={line}\n");
+    // The line is dropped if the journal does not take it, because the engine must not wait.
+    drop(UnixDatagram::unbound().and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        socket.send_to(entry.as_bytes(), JOURNAL)
+    }));
 }
 
 /// Why orchd does not run on this host. Asks systemd again and again, at most for `limit`: systemd
@@ -64,7 +99,8 @@ async fn search<F: Future<Output = Option<String>>>(
 ) -> String {
     let search = async {
         loop {
-            if let Some(reason) = reason(&ask().await?) {
+            let now = clock_gettime(ClockId::CLOCK_MONOTONIC).ok()?;
+            if let Some(reason) = reason(&ask().await?, now.into()) {
                 return Some(reason);
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
@@ -86,8 +122,8 @@ async fn ask_systemd() -> Option<String> {
     Some(String::from_utf8_lossy(&show.await.ok()?.stdout).into_owned())
 }
 
-/// The reason in the properties of orchd's unit.
-fn reason(properties: &str) -> Option<String> {
+/// The reason in the properties of orchd's unit. `now` is the time of the monotonic clock.
+fn reason(properties: &str, now: Duration) -> Option<String> {
     let property = |name: &str| {
         let mut lines = properties.lines();
         lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
@@ -99,8 +135,12 @@ fn reason(properties: &str) -> Option<String> {
         ("masked", _) => format!("{UNIT} is masked: `systemctl unmask {UNIT}`"),
         ("not-found", _) => "it is not installed, or not completely".to_owned(),
         (_, "inactive") => format!("it is stopped: `systemctl start {UNIT}`"),
-        // What it reports while it runs is no reason.
-        (_, "active") => return None,
+        // The status text of an orchd that runs is no reason.
+        (_, "active") => {
+            let microseconds = known("WatchdogTimestampMonotonic").parse().ok();
+            let last_sign = Duration::from_micros(microseconds.filter(|&time| time > 0)?);
+            (now.saturating_sub(last_sign) > HANG).then(|| HANGS.to_owned())?
+        }
         // Between two starts the unit is in the sub-state "auto-restart".
         (_, "activating") if known("SubState").starts_with("start") => return None,
         _ if known("ExecMainStatus") == "203" => {
@@ -135,6 +175,21 @@ mod tests {
     async fn search_does_not_wait_for_its_limit_on_a_host_without_systemd() {
         let reason = search(Duration::MAX, || async { None }).await;
         assert!(reason.contains("does not answer"), "{reason}");
+    }
+
+    #[test]
+    fn running_orchd_hangs_if_its_last_sign_of_life_is_old() {
+        let last_sign_at = |microseconds: u64| {
+            let properties = format!(
+                "LoadState=loaded\nActiveState=active\nWatchdogTimestampMonotonic={microseconds}"
+            );
+            reason(&properties, Duration::from_secs(100))
+        };
+        assert_eq!(last_sign_at(84_000_000).as_deref(), Some(HANGS));
+        assert_eq!(last_sign_at(85_000_000), None);
+        assert_eq!(last_sign_at(101_000_000), None);
+        // systemd shows 0 for a unit without a watchdog.
+        assert_eq!(last_sign_at(0), None);
     }
 
     #[test]
@@ -175,7 +230,7 @@ mod tests {
             ("", None),
         ];
         for (properties, expected) in cases {
-            let reason = reason(properties);
+            let reason = reason(properties, Duration::from_secs(100));
             let fits = match (&reason, expected) {
                 (Some(reason), Some(expected)) => reason.contains(expected),
                 (None, None) => true,

@@ -49,32 +49,41 @@ const COMMANDS: [&str; 4] = [
     "docker system df",
     "docker run --rm --volume new:/x busybox:1.35 true",
 ];
+/// Commands that must name the cause of a fault: the engine's log, orchd's status and its doctor.
+const REPORTS: [&str; 3] = [
+    "journalctl --boot --unit docker --output cat",
+    "systemctl status --full orchd",
+    "orchctl doctor 2>&1",
+];
 
 /// A fault of a host's orchd, and its repair.
 #[derive(Debug, Clone, Copy)]
 struct Trouble {
     begin: &'static str,
-    /// The commands by which an administrator repairs the fault. Empty if the fault ends by itself.
+    /// The commands that repair the fault.
     end: &'static str,
-    /// Texts that must appear during the fault: the first in the engine's log, the second in
-    /// `systemctl status orchd`. The second is only `orchd` if no cause is expected there.
-    cause: [&'static str; 2],
+    /// The text that each command of [`REPORTS`] must show during the fault.
+    cause: [&'static str; 3],
 }
 
 const WRONG_OPTION: Trouble = Trouble {
     begin: "echo 'ORCHD_OPTS=\"--tick 10s\"' >/etc/default/orchd; systemctl restart orchd",
     end: ": >/etc/default/orchd; systemctl restart orchd",
-    cause: ["expected a time from 10ms to 5s"; 2],
+    cause: ["expected a time from 10ms to 5s"; 3],
 };
 const MASKED: Trouble = Trouble {
     begin: "systemctl mask --now orchd",
     end: "systemctl unmask orchd; systemctl start orchd",
-    cause: ["systemctl unmask orchd", "masked"],
+    cause: ["systemctl unmask orchd", "masked", "systemctl unmask orchd"],
 };
 const NO_PROGRAM: Trouble = Trouble {
     begin: "mv /usr/bin/orchd /root; systemctl restart orchd || true",
     end: "mv /root/orchd /usr/bin; systemctl restart orchd",
-    cause: ["is its program missing?", "203/EXEC"],
+    cause: [
+        "is its program missing?",
+        "203/EXEC",
+        "is its program missing?",
+    ],
 };
 const DAMAGED_STATE: Trouble = Trouble {
     begin: "
@@ -83,7 +92,7 @@ const DAMAGED_STATE: Trouble = Trouble {
         echo '{' >membership.json
         systemctl restart orchd",
     end: "cp /root/membership.json /var/lib/orchd",
-    cause: ["membership.json is damaged"; 2],
+    cause: ["membership.json is damaged"; 3],
 };
 /// The disk is full. orchd runs, but cannot store which container has which address.
 const FULL_DISK: Trouble = Trouble {
@@ -96,21 +105,33 @@ const FULL_DISK: Trouble = Trouble {
         curl --silent --unix-socket /run/orchd/docker.sock http://localhost/_ping
         dd if=/dev/zero of=/var/lib/orchd/filler bs=4k || true",
     end: "rm /var/lib/orchd/filler",
-    cause: ["No space left on device", "orchd"],
+    cause: [
+        "No space left on device",
+        "Status: \"the disk of /var/lib/orchd is full",
+        "the disk of /var/lib/orchd is full",
+    ],
 };
-/// orchd hangs. systemd's watchdog notices this after 30 s, which is sooner than by default, and
-/// starts orchd again.
+/// orchd hangs. systemd's watchdog waits an hour, so that the fault lasts until all checks are
+/// done. The repair kills orchd, as the watchdog would.
 const HANGS: Trouble = Trouble {
     begin: "
         mkdir -p /run/systemd/system/orchd.service.d
-        printf '[Service]\\nWatchdogSec=30\\n' >/run/systemd/system/orchd.service.d/sooner.conf
+        printf '[Service]\\nWatchdogSec=1h\\n' >/run/systemd/system/orchd.service.d/watchdog.conf
         systemctl daemon-reload
         systemctl restart orchd
         curl --silent --unix-socket /run/orchd/docker.sock http://localhost/_ping
         systemctl kill --signal STOP orchd",
-    end: "",
-    cause: ["it hangs", "orchd"],
+    end: "systemctl kill --signal KILL orchd",
+    cause: ["it hangs", "orchd hangs", "it hangs"],
 };
+/// Makes orchd hang with a watchdog that notices this after 10 s, which is sooner than by default.
+const HANGS_WITH_WATCHDOG: &str = "
+    set -e
+    mkdir -p /run/systemd/system/orchd.service.d
+    printf '[Service]\\nWatchdogSec=10\\n' >/run/systemd/system/orchd.service.d/watchdog.conf
+    systemctl daemon-reload
+    systemctl restart orchd
+    systemctl kill --signal STOP orchd";
 
 #[test]
 fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Result<()> {
@@ -133,12 +154,9 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
                 }
                 3 => {
                     passes(stage, host, WRONG_OPTION, power::reboot)?;
+                    watchdog_restarts_orchd(stage, host)?;
                     script(host, WRONG_OPTION.begin)?;
-                    // orchd does not run here, so `orchctl doctor` asks systemd for the cause.
-                    let doctor = host.cmd("sh")?.args(["-c", "orchctl doctor 2>&1"]);
-                    let refusal = doctor.limit(secs(60)).output()?.stdout;
-                    let [cause, _] = WRONG_OPTION.cause;
-                    stage.says("the doctor names the cause as well", &refusal, &[cause])?;
+                    let [cause, ..] = WRONG_OPTION.cause;
                     let errors = "journalctl --boot --unit orchd --priority err --output cat";
                     let errors = script(host, errors)?.stdout;
                     stage.says("the journal has it as an error", &errors, &[cause])?;
@@ -159,7 +177,7 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
 }
 
 /// Causes a fault of a host's orchd, and calls `restart` for the engine or the whole host. The
-/// engine must come back in time and work, and its log and systemd must show the texts in
+/// engine must come back in time and work, and the [`REPORTS`] must show the texts in
 /// `trouble.cause`. After the repair, all containers that ran before must run again.
 fn passes(
     stage: &Stage,
@@ -175,16 +193,12 @@ fn passes(
     let is_quick = took < wait::patient(RESTART);
     stage.holds(&claim, stage::ensure(is_quick, "the engine took too long"))?;
     engine_works(stage, host)?;
-    let [of_engine, of_orchd] = trouble.cause;
-    for (command, cause) in [
-        ("journalctl --boot --unit docker --output cat", of_engine),
-        ("systemctl status --full orchd", of_orchd),
-    ] {
+    for (command, cause) in REPORTS.into_iter().zip(trouble.cause) {
         // The command is repeated, because systemd shows no cause for the moment in which it starts
         // orchd again.
         let named = wait::until("it", COMMAND, || {
-            let output = host.cmd("sh")?.args(["-c", command]).output()?;
-            contains(&output.stdout, &[cause])
+            let report = host.cmd("sh")?.args(["-c", command]).limit(secs(60));
+            contains(&report.output()?.stdout, &[cause])
         });
         let claim = format!("{}: `{command}` says {cause:?}", host.name());
         stage.holds(&claim, named)?;
@@ -207,6 +221,17 @@ fn restart(host: Host) -> Result<()> {
     script(host, "systemctl reset-failed docker")?;
     script(host, "systemctl restart docker")?;
     host.answers(Daemon::Engine)
+}
+
+/// Checks that systemd's watchdog ends an orchd that hangs, and that the next one answers.
+fn watchdog_restarts_orchd(stage: &Stage, host: Host) -> Result<()> {
+    script(host, HANGS_WITH_WATCHDOG)?;
+    let ended = wait::until("the watchdog", secs(60), || {
+        let log = script(host, "journalctl --boot --unit orchd --output cat")?;
+        contains(&log.stdout, &["Failed with result 'watchdog'"])
+    });
+    stage.holds("the watchdog ends an orchd that hangs", ended)?;
+    host.answers(Daemon::Orchd)
 }
 
 /// Stops the engine of a host whose orchd fails at each start, and checks that systemd's next

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
 use aya::EbpfLoader;
@@ -242,8 +243,19 @@ fn detached_programs_are_attached_again() {
     }
 }
 
+/// The lines that the data plane logs while it reads the host's devices again.
+fn log_of_refresh(host: &Host) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let log = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
+    host.run(|runtime, plane| {
+        let _logs = tracing::subscriber::set_default(log.finish());
+        runtime.block_on(plane.as_mut().unwrap().refresh()).unwrap();
+    });
+    fs::read_to_string(file.path()).unwrap()
+}
+
 #[test]
-fn doctor_names_a_program_that_gets_packets_before_orchds() {
+fn doctor_and_log_name_a_program_that_gets_packets_before_orchds() {
     let scene = Scene::new();
     let host = scene.host();
     let pins = host.bpf_dir.join("another");
@@ -270,5 +282,11 @@ fn doctor_names_a_program_that_gets_packets_before_orchds() {
         .find(|check| check.name == "other BPF programs");
     let check = check.unwrap();
     assert!(check.detail.contains("guard_ingress"), "{check}");
+    let log = log_of_refresh(host);
+    assert!(
+        log.contains("WARN") && log.contains("guard_ingress"),
+        "{log}"
+    );
+    assert_eq!(log_of_refresh(host), "", "the warning is not repeated");
     fs::remove_dir_all(&pins).unwrap();
 }
