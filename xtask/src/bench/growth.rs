@@ -6,6 +6,7 @@ mod client;
 mod goals;
 mod report;
 mod services;
+mod turns;
 mod waiting;
 
 use anyhow::{Context, Result, ensure};
@@ -29,6 +30,13 @@ struct Metric {
 
 const fn metric(name: &'static str, unit: &'static str) -> Metric {
     Metric { name, unit }
+}
+
+impl Metric {
+    /// The ratio of two figures of this metric.
+    const fn as_ratio(self) -> Self {
+        metric(self.name, "times")
+    }
 }
 
 /// The figures that were measured with one number of services or of waiting tasks.
@@ -63,6 +71,9 @@ impl Point {
 struct Measured {
     /// One point for each number of services in the cluster.
     services: Vec<Point>,
+    /// How many times as long changes take in the largest cluster as in a small one, with one point
+    /// for each size of the small one. Empty for Docker Swarm.
+    growth: Vec<Point>,
     /// One point for each number of tasks that wait for a node.
     waiting: Vec<Point>,
     /// The figures with large configs and long logs.
@@ -100,8 +111,17 @@ pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
 }
 
 fn measure(kind: Kind, largest: u32) -> Result<Measured> {
+    let (services, growth) = in_new_swarm(kind, |large| {
+        let services = services::measure(large, largest)?;
+        let growth = match kind {
+            Kind::Orchd => in_new_swarm(kind, |small| services::compare(large, small))?,
+            Kind::Docker => Vec::new(),
+        };
+        Ok((services, growth))
+    })?;
     Ok(Measured {
-        services: in_new_swarm(kind, |swarm| services::measure(swarm, largest))?,
+        services,
+        growth,
         waiting: in_new_swarm(kind, |swarm| waiting::measure(swarm, largest))?,
         bulk: in_new_swarm(kind, |swarm| bulk::measure(swarm, kind))?,
     })

@@ -1,5 +1,6 @@
 //! The requests whose time the benchmark of growth measures.
 
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,10 @@ pub const CREATE: Metric = metric("create a service", "ms");
 pub const UPDATE: Metric = metric("update a service", "ms");
 pub const SCALE: Metric = metric("scale a service", "ms");
 pub const REMOVE: Metric = metric("remove a service", "ms");
+pub const PUBLISH: Metric = metric("create a service with a published port", "ms");
+pub const NETWORK: Metric = metric("create a network", "ms");
+/// All kinds of changes whose time is measured.
+pub const KINDS: [Metric; 6] = [CREATE, UPDATE, SCALE, REMOVE, PUBLISH, NETWORK];
 /// The changes of one round, in their order.
 pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
 /// Number of rounds of which the median is taken.
@@ -26,9 +31,28 @@ pub const ROUNDS: u32 = 200;
 pub const APART: Duration = Duration::from_millis(25);
 
 /// The network of the services that [`Client::round`] creates and changes.
-const NETWORK: &str = "changing";
+const SHARED_NETWORK: &str = "changing";
 /// A constraint that no node meets, so that no container starts.
 pub const NOWHERE: &str = "node.labels.none==here";
+
+/// The milliseconds that single changes took, with the kind of each.
+#[derive(Debug, Default)]
+pub struct Times(Vec<(Metric, f64)>);
+
+impl Times {
+    pub fn median(&self, kind: Metric) -> Result<f64> {
+        let of_kind = self.0.iter().filter(|(known, _)| *known == kind);
+        median(of_kind.map(|(_, time)| Ok(*time)))
+    }
+
+    /// Adds the median of each of these kinds to `point`.
+    pub fn add_medians(&self, kinds: &[Metric], point: &mut Point) -> Result<()> {
+        for kind in kinds {
+            point.add(*kind, self.median(*kind)?);
+        }
+        Ok(())
+    }
+}
 
 /// A client of the leader's API.
 pub struct Client {
@@ -55,7 +79,7 @@ impl Client {
 
     /// Finds the leader of a new swarm, and creates the network for [`Self::round`].
     pub fn prepare(swarm: &Swarm) -> Result<Self> {
-        swarm.make_network(NETWORK)?;
+        swarm.make_network(SHARED_NETWORK)?;
         Self::of(swarm)
     }
 
@@ -95,12 +119,28 @@ impl Client {
         Ok([created, updated, scaled, self.remove("services", name)?])
     }
 
-    /// Runs [`ROUNDS`] rounds, and adds the median time of each of the [`CHANGES`] to `point`.
-    pub fn changes(&self, point: &mut Point) -> Result<()> {
-        let rounds = (0..ROUNDS).map(|round| self.round(&format!("changing{round}")));
-        let rounds: Vec<_> = rounds.collect::<Result<_>>()?;
-        for (index, metric) in CHANGES.into_iter().enumerate() {
-            point.add(metric, median(rounds.iter().map(|round| Ok(round[index])))?);
+    /// Runs a [`Self::round`] for each of these numbers.
+    pub fn changes(&self, rounds: Range<u32>, times: &mut Times) -> Result<()> {
+        for number in rounds {
+            let round = self.round(&format!("changing{number}"))?;
+            times.0.extend(CHANGES.into_iter().zip(round));
+        }
+        Ok(())
+    }
+
+    /// For each of these numbers, creates and removes a service with a published port. Then does
+    /// the same with networks. Only the creations are timed.
+    pub fn ports_and_networks(&self, rounds: Range<u32>, times: &mut Times) -> Result<()> {
+        for name in rounds.clone().map(|number| format!("published{number}")) {
+            let mut spec = on_network(&name);
+            spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
+            times.0.push((PUBLISH, self.create("services", &spec)?));
+            self.remove("services", &name)?;
+        }
+        for name in rounds.map(|number| format!("more{number}")) {
+            let spec = json!({ "Name": name, "Driver": "overlay" });
+            times.0.push((NETWORK, self.create("networks", &spec)?));
+            self.remove("networks", &name)?;
         }
         Ok(())
     }
@@ -161,7 +201,7 @@ pub fn service(name: &str) -> Value {
 /// Like [`service`], on a network. So every host must learn the service's name and virtual address.
 pub fn on_network(name: &str) -> Value {
     let mut spec = service(name);
-    spec["TaskTemplate"]["Networks"] = json!([{ "Target": NETWORK }]);
+    spec["TaskTemplate"]["Networks"] = json!([{ "Target": SHARED_NETWORK }]);
     spec
 }
 

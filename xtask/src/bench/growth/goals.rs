@@ -1,7 +1,7 @@
 //! Compares orchd's figures with their aims.
 
-use super::client::{CHANGES, CREATE, UPDATE};
-use super::services::{LEADER, LIST, MEMORY, NETWORK, PUBLISH, RESTART, WORKER};
+use super::client::{CHANGES, CREATE, NETWORK, PUBLISH, UPDATE};
+use super::services::{LEADER, LIST, MEMORY, RESTART, WORKER};
 use super::{LARGEST, Measured, Metric, Point, bulk};
 
 /// A figure that has an aim.
@@ -39,7 +39,7 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     let own = |size, metric| at(&orchd.services, size, metric);
     let swarms = |size, metric| at(&docker.services, size, metric);
     for (metric, few) in [(CREATE, 50), (UPDATE, 50), (PUBLISH, 10), (NETWORK, 10)] {
-        let growth = ratio(own(LARGEST, metric), own(few, metric));
+        let growth = own(LARGEST, metric).and(at(&orchd.growth, few, metric.as_ratio()));
         let name = format!("{}, 10,000 services to {few}", metric.name);
         goals.add(name, growth, 1.5);
     }

@@ -12,20 +12,17 @@ use crate::bench::curves::Curve;
 use crate::bench::machine::Machine;
 
 /// Returns the main results as one sentence. Its factor is the time to create a service in the
-/// cluster with the most services, divided by that time in the cluster with the fewest.
+/// largest cluster, divided by that time in the smallest one, measured in turns.
 pub fn headline(docker: &Measured, orchd: &Measured) -> Result<String> {
     let figures = |measured: &Measured| {
-        let (few, many) = (measured.services.first()?, measured.services.last()?);
-        let factor = many.get(CREATE)? / few.get(CREATE)?;
-        Some((
-            (few.size, many.size),
-            many.get(CREATE)?,
-            factor,
-            many.get(LIST)?,
-        ))
+        let many = measured.services.last()?;
+        Some((many.size, many.get(CREATE)?, many.get(LIST)?))
     };
-    let ((few, many), created, factor, listed) = figures(orchd).context("orchd is missing")?;
-    let (_, swarm_created, _, swarm_listed) = figures(docker).context("Docker is missing")?;
+    let (many, created, listed) = figures(orchd).context("orchd is missing")?;
+    let (_, swarm_created, swarm_listed) = figures(docker).context("Docker is missing")?;
+    let growth = orchd.growth.first();
+    let growth = growth.and_then(|small| Some((small.size, small.get(CREATE.as_ratio())?)));
+    let (few, factor) = growth.context("the small cluster is missing")?;
     Ok(format!(
         "beside {many} services, creating one takes {created:.1} ms (Docker Swarm: \
          {swarm_created:.1} ms), {factor:.2} times as long as beside {few}; listing them takes \
@@ -84,6 +81,10 @@ pub fn markdown(
     text += "\n## Services\n\nThe services have no tasks. For each ten of them there is a network, a \
              secret and a config, and two publish a port.\n\n";
     text += &table("services", &docker.services, &orchd.services)?;
+    text += "\n## Large and small cluster in turns\n\nThe time of a change in orchd's largest \
+             cluster, divided by that in a small one. Both run at once and get their changes in \
+             turns, because the machine's speed varies between the columns above.\n\n";
+    text += &table("services of the small cluster", &[], &orchd.growth)?;
     text += "\n## Tasks that wait\n\nNo node meets their constraint.\n\n";
     text += &table("waiting tasks", &docker.waiting, &orchd.waiting)?;
     text += "\n![the figures of both tables as curves](growth.svg)\n\n## Tasks that run\n\norchd's \
@@ -121,14 +122,19 @@ fn table(of: &str, docker: &[Point], orchd: &[Point]) -> Result<String> {
 mod tests {
     use super::*;
 
-    /// Times to create and to list beside 50 and 10,000 services.
+    /// Times to create and to list beside 50 and 10,000 services. In turns, the growth was 1.6.
     fn measured(figures: [(f64, f64); 2]) -> Measured {
         let point = |(size, (created, listed))| Point {
             size,
             figures: vec![(CREATE, created), (LIST, listed)],
         };
+        let growth = Point {
+            size: 50,
+            figures: vec![(CREATE.as_ratio(), 1.6)],
+        };
         Measured {
             services: [50, 10_000].into_iter().zip(figures).map(point).collect(),
+            growth: vec![growth],
             ..Measured::default()
         }
     }
@@ -139,14 +145,14 @@ mod tests {
         let orchd = measured([(2.0, 1.2), (3.5, 9.0)]);
         assert_eq!(
             headline(&docker, &orchd).unwrap(),
-            "beside 10000 services, creating one takes 3.5 ms (Docker Swarm: 4.0 ms), 1.75 times \
+            "beside 10000 services, creating one takes 3.5 ms (Docker Swarm: 4.0 ms), 1.60 times \
              as long as beside 50; listing them takes 9 ms (Docker Swarm: 200 ms)"
         );
         let page = markdown(&Machine::example(), (&docker, &orchd), "").unwrap();
         for row in [
             "| services | unit | 50 | 10000 |\n|---|---|---|---|\n",
             "| create a service | ms | 1.00 / 2.00 | 4.00 / 3.50 |",
-            "| create a service, 10,000 services to 50 | 1.75 | ≤ 1.5 | **miss** |",
+            "| create a service, 10,000 services to 50 | 1.60 | ≤ 1.5 | **miss** |",
             "| create a service beside 10,000, to Docker Swarm | 0.88 | ≤ 1 | hit |",
             "| list 50 services, ms more than Docker Swarm | 0.20 | ≤ 0.3 | hit |",
         ] {

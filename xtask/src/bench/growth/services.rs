@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::client::{APART, CHANGES, Client, ROUNDS, median, on_network, service, soon};
-use super::{Metric, Point, metric};
+use super::client::{APART, CHANGES, Client, KINDS, ROUNDS, Times, on_network, service, soon};
+use super::{Metric, Point, metric, turns};
 use crate::bench::swarm::Swarm;
 use crate::lab::Host;
 
-pub const PUBLISH: Metric = metric("create a service with a published port", "ms");
-pub const NETWORK: Metric = metric("create a network", "ms");
 const SLOWEST: Metric = metric("slowest creation while the cluster grew", "ms");
 pub const LIST: Metric = metric("list all services", "ms");
 pub const LEADER: Metric = metric("processor of the leader for each change", "ms");
@@ -33,6 +31,8 @@ const ELECTION: Metric = metric("the leader is killed, until a write is accepted
 
 /// Numbers of services at which everything is measured.
 const SIZES: [u32; 5] = [10, 50, 100, 1_000, super::LARGEST];
+/// Numbers of services with which the largest cluster is compared.
+const SMALL_SIZES: [u32; 2] = [10, 50];
 /// This number of services shares one network, one secret and one config. Two of these services
 /// publish a port.
 const GROUP: u32 = 10;
@@ -81,6 +81,20 @@ pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
     Ok(points)
 }
 
+/// Grows the new swarm `small` to each of the [`SMALL_SIZES`], and compares `large` with it.
+pub fn compare(large: &Swarm, small: &Swarm) -> Result<Vec<Point>> {
+    let (large, small) = (Client::of(large)?, Client::prepare(small)?);
+    let mut points: Vec<Point> = Vec::new();
+    for size in SMALL_SIZES {
+        for number in points.last().map_or(0, |last| last.size)..size {
+            add_service(&small, number)?;
+        }
+        thread::sleep(SETTLING);
+        points.push(turns::growth(&large, &small, size)?);
+    }
+    Ok(points)
+}
+
 /// Creates the service with this number, and returns the milliseconds that this took. Before the
 /// first service of each group, creates the network, secret and config that the group shares.
 fn add_service(client: &Client, number: u32) -> Result<f64> {
@@ -109,22 +123,11 @@ fn add_service(client: &Client, number: u32) -> Result<f64> {
 
 /// Measures the time of changes, and their cost on the leader, a follower and the worker.
 fn changes(swarm: &Swarm, client: &Client, hosts: [Host; 3], point: &mut Point) -> Result<()> {
-    let used = processor(swarm, hosts, || client.changes(point))?;
+    let mut times = Times::default();
+    let used = processor(swarm, hosts, || client.changes(0..ROUNDS, &mut times))?;
     let count = f64::from(ROUNDS) * CHANGES.len() as f64;
-    let publish = |number| {
-        let name = format!("published{number}");
-        let mut spec = on_network(&name);
-        spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
-        let created = client.create("services", &spec)?;
-        client.remove("services", &name).map(|_| created)
-    };
-    point.add(PUBLISH, median((0..ROUNDS).map(publish))?);
-    let network = |number| {
-        let name = format!("more{number}");
-        let created = client.create("networks", &json!({ "Name": name, "Driver": "overlay" }))?;
-        client.remove("networks", &name).map(|_| created)
-    };
-    point.add(NETWORK, median((0..ROUNDS).map(network))?);
+    client.ports_and_networks(0..ROUNDS, &mut times)?;
+    times.add_medians(&KINDS, point)?;
     for (metric, used) in [LEADER, FOLLOWER, WORKER].into_iter().zip(used) {
         point.add(metric, used / count);
     }

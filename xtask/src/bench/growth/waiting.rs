@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::Point;
-use super::client::{Client, service, tasks_of};
+use super::client::{CHANGES, Client, ROUNDS, Times, service, tasks_of};
 use crate::bench::swarm::{LONG, Swarm};
 use crate::wait;
 
@@ -17,7 +17,9 @@ pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
     for size in SIZES.into_iter().filter(|size| *size <= largest) {
         add_tasks(&client, size - points.last().map_or(0, |last| last.size))?;
         let mut point = Point::at(size);
-        client.changes(&mut point)?;
+        let mut times = Times::default();
+        client.changes(0..ROUNDS, &mut times)?;
+        times.add_medians(&CHANGES, &mut point)?;
         points.push(point);
     }
     Ok(points)
