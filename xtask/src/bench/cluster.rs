@@ -165,13 +165,14 @@ fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
 
 /// Measures Docker Swarm or orchd. The figures are in the order of [`METRICS`].
 fn one(kind: Kind) -> Result<[f64; 10]> {
-    let swarm = Swarm::up(kind, 4)?;
+    let lab = kind.lab(4)?;
+    let swarm = Swarm::of(kind, lab.hosts())?;
     let figures = swarm.measure();
-    swarm.down()?;
+    lab.down()?;
     figures.with_context(|| format!("{kind:?}"))
 }
 
-impl Swarm {
+impl Swarm<'_> {
     fn measure(&self) -> Result<[f64; 10]> {
         let [leader, other, .., worker] = self.hosts() else {
             anyhow::bail!("a lab of four hosts");

@@ -17,9 +17,12 @@ use super::machine::Machine;
 use super::results::{self, Results};
 use super::swarm::{Kind, Swarm};
 use super::{curves, in_process};
+use crate::lab::Host;
 
 /// The largest number of services, and of tasks that wait.
 pub const LARGEST: u32 = 10_000;
+/// The hosts of a swarm: three managers and a worker.
+const HOSTS: u8 = 4;
 
 /// A quantity that is measured, with its name and unit in the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -111,27 +114,34 @@ pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
 }
 
 fn measure(kind: Kind, largest: u32) -> Result<Measured> {
-    let (services, growth) = in_new_swarm(kind, |large| {
+    // The hosts of the small swarm are idle until the large one is measured.
+    let swarms = if kind == Kind::Orchd { 2 } else { 1 };
+    let (services, growth) = in_new_swarm(kind, swarms * HOSTS, |large, spare| {
         let services = services::measure(large, largest)?;
-        let growth = match kind {
-            Kind::Orchd => in_new_swarm(kind, |small| services::compare(large, small))?,
-            Kind::Docker => Vec::new(),
+        let growth = match spare {
+            [] => Vec::new(),
+            hosts => services::compare(large, &Swarm::of(kind, hosts)?)?,
         };
         Ok((services, growth))
     })?;
     Ok(Measured {
         services,
         growth,
-        waiting: in_new_swarm(kind, |swarm| waiting::measure(swarm, largest))?,
-        bulk: in_new_swarm(kind, |swarm| bulk::measure(swarm, kind))?,
+        waiting: in_new_swarm(kind, HOSTS, |swarm, _| waiting::measure(swarm, largest))?,
+        bulk: in_new_swarm(kind, HOSTS, |swarm, _| bulk::measure(swarm, kind))?,
     })
 }
 
-/// Runs `measure` in a new swarm of four hosts, so that memory from earlier measurements does not
-/// count.
-fn in_new_swarm<T>(kind: Kind, measure: impl FnOnce(&Swarm) -> Result<T>) -> Result<T> {
-    let swarm = Swarm::up(kind, 4)?;
-    let measured = measure(&swarm);
-    swarm.down()?;
+/// Runs `measure` in a new lab of this number of hosts, so that memory from earlier measurements
+/// does not count. `measure` gets a swarm of the first [`HOSTS`], and the remaining hosts.
+fn in_new_swarm<T>(
+    kind: Kind,
+    hosts: u8,
+    measure: impl FnOnce(&Swarm, &[Host]) -> Result<T>,
+) -> Result<T> {
+    let lab = kind.lab(hosts)?;
+    let (members, spare) = lab.hosts().split_at(HOSTS.into());
+    let measured = Swarm::of(kind, members).and_then(|swarm| measure(&swarm, spare));
+    lab.down()?;
     measured
 }

@@ -40,7 +40,8 @@ struct Usage {
 /// measures how long a scrape of the metrics takes.
 pub fn run(rounds: u32) -> Result<Results> {
     let machine = Machine::look(&["dockerd"])?;
-    let swarm = Swarm::up(Kind::Orchd, 1)?;
+    let lab = Kind::Orchd.lab(1)?;
+    let swarm = Swarm::of(Kind::Orchd, lab.hosts())?;
     let host = *swarm.hosts().first().context("a lab has hosts")?;
     swarm.make_network("net")?;
     swarm.create_of(host, "running", TASKS, Some("net"), &SLEEP)?;
@@ -55,7 +56,7 @@ pub fn run(rounds: u32) -> Result<Results> {
     }
     let scrapes = (0..SCRAPES).map(|_| scrape(host));
     let scrapes = scrapes.collect::<Result<Vec<f64>>>()?;
-    swarm.down()?;
+    lab.down()?;
 
     let more = |of: fn(&Usage) -> f64| Summary::of(pairs.iter().map(|(off, on)| of(on) - of(off)));
     let figures = [

@@ -84,7 +84,8 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
     for round in 1..=rounds {
         println!("bench: round {round} of {rounds}");
         for (kind, who) in [(Kind::Docker, Who::Swarm), (Kind::Orchd, Who::Orchd)] {
-            let swarm = Swarm::up(kind, HOSTS)?;
+            let lab = kind.lab(HOSTS)?;
+            let swarm = Swarm::of(kind, lab.hosts())?;
             swarm.make_network("bench")?;
             for host in swarm.hosts() {
                 let plain = json!({ "Name": "plain", "Driver": "bridge" }).to_string();
@@ -103,7 +104,7 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
             }
             let replaced = (replace(&swarm, Who::Engines)?, replace(&swarm, who)?);
             note(&mut lines, who, What::Replace(REPLACED), replaced);
-            swarm.down()?;
+            lab.down()?;
         }
     }
     Ok(lines)

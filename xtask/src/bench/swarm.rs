@@ -31,39 +31,44 @@ pub(super) enum Kind {
     Orchd,
 }
 
-/// A lab with a swarm of orchd or of Docker.
-pub(super) struct Swarm {
-    lab: Lab,
+impl Kind {
+    /// Starts a lab with this number of hosts, which are in no swarm yet.
+    pub(super) fn lab(self, hosts: u8) -> Result<Lab> {
+        let lab = Lab::up(Options {
+            engines_only: self == Self::Docker,
+            ..Options::daemons(hosts)
+        })?;
+        thread::sleep(STARTING);
+        Ok(lab)
+    }
+}
+
+/// A swarm of orchd or of Docker, on hosts of a lab.
+pub(super) struct Swarm<'lab> {
+    hosts: &'lab [Host],
     daemon: Daemon,
     /// Seconds that `docker swarm init` took.
     pub(super) init: f64,
 }
 
-impl Swarm {
-    /// Starts a lab with this number of hosts and makes a swarm of them. The first three hosts are
-    /// managers, any others are workers.
-    pub(super) fn up(kind: Kind, hosts: u8) -> Result<Self> {
-        let (engines_only, daemon) = match kind {
-            Kind::Orchd => (false, Daemon::Orchd),
-            Kind::Docker => (true, Daemon::Engine),
+impl<'lab> Swarm<'lab> {
+    /// Makes a swarm of these hosts. The first three are managers, any others are workers.
+    pub(super) fn of(kind: Kind, hosts: &'lab [Host]) -> Result<Self> {
+        let daemon = match kind {
+            Kind::Orchd => Daemon::Orchd,
+            Kind::Docker => Daemon::Engine,
         };
-        let lab = Lab::up(Options {
-            engines_only,
-            ..Options::daemons(hosts)
-        })?;
-        thread::sleep(STARTING);
-        let init = form(lab.hosts(), daemon)?;
-        Ok(Self { lab, daemon, init })
-    }
-
-    /// Ends the lab.
-    pub(super) fn down(self) -> Result<()> {
-        self.lab.down()
+        let init = form(hosts, daemon)?;
+        Ok(Self {
+            hosts,
+            daemon,
+            init,
+        })
     }
 
     /// The swarm's hosts. The first one has made the swarm, so it is the leader at the beginning.
     pub(super) fn hosts(&self) -> &[Host] {
-        self.lab.hosts()
+        self.hosts
     }
 
     /// The API of the host's orchd, or of its dockerd in a Docker swarm.
