@@ -110,7 +110,7 @@ fn connection_to_a_service_without_backends_counts_as_refused() {
 }
 
 /// Reads these fields of an event about a flow: source port, backend, decision, reason, service.
-fn told(event: &[u8]) -> (u16, IpAddr, u8, u8, u32) {
+fn event_fields(event: &[u8]) -> (u16, IpAddr, u8, u8, u32) {
     let at = |from: usize, len: usize| &event[from..from + len];
     let address: [u8; 16] = at(8 + 44, 16).try_into().unwrap();
     (
@@ -150,16 +150,20 @@ fn flow_events_are_sent_only_while_a_reader_is_attached() {
     let spoofed = syn(FROM_CLIENT, (OUTSIDE, 50003), (LOCAL, 80));
     world.assert_drop("task_ingress", &spoofed, DropReason::SpoofedSource);
 
-    let nobody = IpAddr::from([0; 16]);
-    let events: Vec<_> = world.events().iter().map(|event| told(event)).collect();
+    let no_backend = IpAddr::from([0; 16]);
+    let events: Vec<_> = world
+        .events()
+        .iter()
+        .map(|event| event_fields(event))
+        .collect();
     assert_eq!(
         events,
         [
             (50001, LOCAL.into(), Decision::Opened as u8, 0, SERVICE),
-            (50002, nobody, Decision::Refused as u8, 0, SERVICE),
+            (50002, no_backend, Decision::Refused as u8, 0, SERVICE),
             (
                 0,
-                nobody,
+                no_backend,
                 Decision::Dropped as u8,
                 DropReason::SpoofedSource as u8,
                 0

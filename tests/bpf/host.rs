@@ -95,8 +95,8 @@ fn host_process_can_ping_the_gateway_but_gets_unreachable_for_unused_addresses()
     let mut world = World::new();
     let echo = world.run("host_ingress", &ping(FROM_HOST, NODE, GATEWAY, 1));
     assert_eq!(echo, (REDIRECT, pong(FROM_HOST, GATEWAY, NODE, 1)));
-    let nobody = Ipv4Addr::new(10, 0, 10, 77);
-    let ask = udp(FROM_HOST, HOST_SIDE, (nobody, 80), b"anyone?");
+    let unused_address = Ipv4Addr::new(10, 0, 10, 77);
+    let ask = udp(FROM_HOST, HOST_SIDE, (unused_address, 80), b"anyone?");
     let expected = unreachable(FROM_HOST, &ask, 1);
     assert_eq!(world.run("host_ingress", &ask), (REDIRECT, expected));
 }

@@ -25,7 +25,7 @@ fn packet(
 
 /// Builds the ICMP error "fragmentation needed" (in IPv6: "packet too big") that the sender of the
 /// frame `refused` gets. It names the tunnel's MTU. `sides` are the error's source and destination.
-fn told(
+fn too_big_error(
     at: &Addresses,
     link: Link,
     refused: &[u8],
@@ -60,7 +60,7 @@ fn task_gets_an_icmp_error_with_the_mtu_if_its_packet_does_not_fit_the_tunnel() 
             let before = world.dropped(DropReason::TooBig);
             let frame = packet(&at, at.client, (to, 6000), MTU + 1).whole(FROM_CLIENT);
             // The error quotes the packet as the task sent it, before its translation.
-            let expected = told(&at, TO_CLIENT, &frame, (to, at.client));
+            let expected = too_big_error(&at, TO_CLIENT, &frame, (to, at.client));
             assert_eq!(
                 world.run("task_ingress", &frame),
                 (REDIRECT, expected),
@@ -78,7 +78,7 @@ fn outside_client_gets_the_tunnels_mtu_from_the_host_address_that_it_used() {
         let frontend = FrontendKey::published(at.is_v4(), 17, Be16::new(8080));
         world.lead(frontend, 1, &[(at.remote.into(), Some(80))]);
         let frame = packet(&at, at.outside, (at.node, 8080), MTU + 1).whole(FROM_OUTSIDE);
-        let expected = told(&at, TO_OUTSIDE, &frame, (at.node, at.outside));
+        let expected = too_big_error(&at, TO_OUTSIDE, &frame, (at.node, at.outside));
         for again in 0..2 {
             let answered = world.run("uplink_ingress", &frame);
             assert_eq!(answered, (REDIRECT, expected.clone()), "{again}");
@@ -151,7 +151,7 @@ fn merged_tcp_segments_pass_the_tunnel_if_each_of_them_fits() {
         assert_eq!(sent, (REDIRECT, bulk.whole(TUNNEL)));
         let refused = world.run_segmented("task_ingress", &bulk.whole(FROM_CLIENT), fit + 1);
         let frame = bulk.whole(FROM_CLIENT);
-        let expected = told(&at, TO_CLIENT, &frame, (at.remote, at.client));
+        let expected = too_big_error(&at, TO_CLIENT, &frame, (at.remote, at.client));
         assert_eq!(refused, (REDIRECT, expected));
     }
 }

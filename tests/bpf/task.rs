@@ -129,11 +129,16 @@ fn packet_to_a_local_task_without_an_interface_does_not_enter_the_tunnel() {
 #[test]
 fn packets_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
     let mut world = World::new();
-    let nobody = Ipv4Addr::new(10, 0, 10, 200);
+    let unused_address = Ipv4Addr::new(10, 0, 10, 200);
     for frame in [
-        ping(FROM_CLIENT, CLIENT, nobody, 3),
-        syn(FROM_CLIENT, (CLIENT, 40000), (nobody, 80)),
-        udp(FROM_CLIENT, (CLIENT, 40000), (nobody, 80), &[1; 300]),
+        ping(FROM_CLIENT, CLIENT, unused_address, 3),
+        syn(FROM_CLIENT, (CLIENT, 40000), (unused_address, 80)),
+        udp(
+            FROM_CLIENT,
+            (CLIENT, 40000),
+            (unused_address, 80),
+            &[1; 300],
+        ),
     ] {
         let refused = world.run("task_ingress", &frame);
         assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &frame, 1)));

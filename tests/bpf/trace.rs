@@ -203,11 +203,11 @@ impl Twins {
             // The carried frame follows the Ethernet, IPv4, UDP and VXLAN headers.
             out = out.split_off(50);
         }
-        let told = self.cluster.words(outcome);
+        let description = self.cluster.words(outcome);
         assert_eq!(
             shape(verdict, &out),
             expected(outcome, sender),
-            "{packet}: {told}"
+            "{packet}: {description}"
         );
         if let Outcome::Tunnelled { packet: after, .. } = outcome {
             assert_eq!(

@@ -50,8 +50,8 @@ struct Terminal<'a> {
 
 impl Terminal<'_> {
     fn run(&self, line: &str) -> Result<String> {
-        let said = self.reader.shell("n1", line)?.ok();
-        self.stage.holds(line, said)
+        let output = self.reader.shell("n1", line)?.ok();
+        self.stage.holds(line, output)
     }
 
     fn says(&self, claim: &str, line: &str, wanted: &[&str]) -> Result<()> {
@@ -68,8 +68,8 @@ impl Terminal<'_> {
     /// accepted must be in its database. `claim` names this check in the test's output.
     fn sells(&self, claim: &str) -> Result<()> {
         let orders = |line: &str| -> Result<BTreeSet<String>> {
-            let said = self.reader.shell("n1", line)?.ok()?;
-            Ok(said.lines().map(str::to_owned).collect())
+            let output = self.reader.shell("n1", line)?.ok()?;
+            Ok(output.lines().map(str::to_owned).collect())
         };
         let before = orders(ACCEPTED)?.len();
         let sold = wait::until("its orders", SOON, || {

@@ -251,12 +251,12 @@ fn unfinished_requests_do_not_block_other_clients() -> Result<()> {
 }
 
 fn read_until(stream: &mut UnixStream, words: &str) -> Result<()> {
-    let mut heard = String::new();
-    while !heard.contains(words) {
+    let mut received = String::new();
+    while !received.contains(words) {
         let mut piece = [0; 4096];
         let length = stream.read(&mut piece)?;
-        ensure!(length > 0, "the stream has ended: {heard}");
-        heard += &String::from_utf8_lossy(&piece[..length]);
+        ensure!(length > 0, "the stream has ended: {received}");
+        received += &String::from_utf8_lossy(&piece[..length]);
     }
     Ok(())
 }

@@ -36,16 +36,16 @@ pub struct Progress {
 impl Progress {
     /// Waits until each of these hosts has acknowledged `count` more writes.
     pub fn more(&self, hosts: &[Host], count: usize) -> Result<()> {
-        let ours = || {
+        let counters = || {
             self.acknowledged
                 .iter()
                 .filter(|(host, _)| hosts.contains(host))
         };
-        let goals: Vec<usize> = ours()
+        let goals: Vec<usize> = counters()
             .map(|(_, done)| done.load(Ordering::Relaxed) + count)
             .collect();
         wait::until("acknowledged writes", SOON, || {
-            for ((host, done), goal) in ours().zip(&goals) {
+            for ((host, done), goal) in counters().zip(&goals) {
                 let done = done.load(Ordering::Relaxed);
                 ensure!(done >= *goal, "{} has {done} of {goal}", host.name());
             }
@@ -192,7 +192,7 @@ impl<'p> Writer<'p> {
             Step::Remove => self.api.ask("DELETE", &format!("/services/{name}"), ""),
         });
         let outcome = outcome(&answer);
-        let said = match answer {
+        let error_message = match answer {
             Ok(answer) => answer.body["message"]
                 .as_str()
                 .unwrap_or_default()
@@ -207,7 +207,7 @@ impl<'p> Writer<'p> {
             value,
             span,
             outcome,
-            said,
+            error_message,
         });
         outcome
     }
@@ -276,7 +276,7 @@ fn read(host: Host, progress: &Progress) -> Result<Read> {
     let answer = answer?;
     ensure!(answer.status == 200, "{answer:?}");
     let services = answer.body.as_array().context("a list")?;
-    let ours = services.iter().filter_map(|service| {
+    let values = services.iter().filter_map(|service| {
         let value = service["Spec"]["Labels"]["value"].as_str()?;
         Some((
             service["Spec"]["Name"].as_str()?.to_owned(),
@@ -287,6 +287,6 @@ fn read(host: Host, progress: &Progress) -> Result<Read> {
         asked: host.name(),
         span,
         may_be_old: answer.may_be_old,
-        found: ours.collect::<BTreeMap<_, _>>(),
+        found: values.collect::<BTreeMap<_, _>>(),
     })
 }

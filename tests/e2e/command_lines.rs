@@ -12,7 +12,7 @@ use crate::harness::in_swarm;
 
 /// Commands for which `docker` and `orchctl` must print the same. Their output does not depend on
 /// the time, and each can run twice with the same result.
-const SAID: &[&str] = &[
+const SAME_OUTPUT: &[&str] = &[
     "node ls --quiet",
     "node ls --format raw",
     "node ls --format {{.Hostname}}:{{.Status}}:{{.TLSStatus}}:{{.Self}}",
@@ -64,7 +64,7 @@ const SAID: &[&str] = &[
 
 /// Commands for which orchctl prints more than docker. Its output must contain all of docker's
 /// words, in their order.
-const SAID_WITH_MORE: &[&str] = &[
+const LONGER_OUTPUT: &[&str] = &[
     "node ls",
     "node ls --format json",
     "node ls --filter role=worker --filter membership=accepted",
@@ -112,18 +112,20 @@ fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result
         stage.orchctl(n1, "secret create --label a=1 key /etc/hostname")?;
         stage.orchctl(n1, "config create --label a=1 settings /etc/hostname")?;
         stage.orchctl(n1, "node update --label-add zone=a --label-add ssd n2")?;
-        for words in SAID {
-            same(stage, n1, words, |said| (said.code, said.stdout.clone()))?;
+        for words in SAME_OUTPUT {
+            same(stage, n1, words, |output| {
+                (output.code, output.stdout.clone())
+            })?;
         }
-        for words in SAID_WITH_MORE {
+        for words in LONGER_OUTPUT {
             let docker = lab::docker(n1, Daemon::Orchd).words(words).output()?.stdout;
-            let ours = lab::orchctl(n1).words(words).output()?.stdout;
-            let mut own = parts(&ours);
+            let orchctl = lab::orchctl(n1).words(words).output()?.stdout;
+            let mut own = parts(&orchctl);
             let missing = parts(&docker).find(|part| !own.any(|own| own == *part));
             let verdict = match missing {
                 None => Ok(()),
                 Some(part) => Err(anyhow!(
-                    "{part:?} is missing in {ours}\n--- docker: {docker}"
+                    "{part:?} is missing in {orchctl}\n--- docker: {docker}"
                 )),
             };
             stage.holds(&format!("`{words}`"), verdict)?;
@@ -131,8 +133,12 @@ fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result
         for words in REFUSED {
             // In messages, `docker` and `orchctl` each name their own commands. This difference is
             // allowed.
-            let text = |said: &Output| said.shown().replace("\"docker swarm ", "\"orchctl swarm ");
-            let refused = same(stage, n1, words, |said| (said.code, text(said)))?;
+            let text = |output: &Output| {
+                output
+                    .shown()
+                    .replace("\"docker swarm ", "\"orchctl swarm ")
+            };
+            let refused = same(stage, n1, words, |output| (output.code, text(output)))?;
             ensure!(refused.code == Some(1), "{words}: {:?}", refused.code);
         }
         Ok(())
@@ -140,8 +146,9 @@ fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result
 }
 
 /// Splits output into the words of a table, or the fields of JSON.
-fn parts(said: &str) -> impl Iterator<Item = &str> {
-    said.split([' ', '\n', ',', '{', '}'])
+fn parts(output: &str) -> impl Iterator<Item = &str> {
+    output
+        .split([' ', '\n', ',', '{', '}'])
         .filter(|part| !part.is_empty())
 }
 
@@ -154,13 +161,13 @@ fn same<T: PartialEq>(
     part: impl Fn(&Output) -> T,
 ) -> Result<Output> {
     let docker = lab::docker(host, Daemon::Orchd).words(words).output()?;
-    let ours = lab::orchctl(host).words(words).output()?;
-    let verdict = match part(&docker) == part(&ours) {
-        true => Ok(ours),
+    let orchctl = lab::orchctl(host).words(words).output()?;
+    let verdict = match part(&docker) == part(&orchctl) {
+        true => Ok(orchctl),
         false => Err(anyhow!(
             "{:?} {}\n--- docker: {:?} {}",
-            ours.code,
-            ours.shown(),
+            orchctl.code,
+            orchctl.shown(),
             docker.code,
             docker.shown()
         )),

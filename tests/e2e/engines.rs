@@ -55,9 +55,9 @@ fn knows_the_api(stage: &Stage, host: Host) -> Result<()> {
         ("network inspect sandbox", "10.0.10.0/24"),
         ("ps", "redis"),
     ] {
-        let said = lab::docker(host, Daemon::Orchd).words(words).ok();
+        let output = lab::docker(host, Daemon::Orchd).words(words).ok();
         let claim = format!("on {} `docker {words}` prints {wanted}", host.name());
-        stage.says(&claim, &said?, &[wanted])?;
+        stage.says(&claim, &output?, &[wanted])?;
     }
     Ok(())
 }
@@ -75,8 +75,8 @@ fn starts_again(stage: &Stage, host: Host) -> Result<()> {
     lab::start(host, Daemon::Engine)?;
     let answer = wait::until("an answer", SOON, || {
         let ask = "exec stays timeout 3 redis-cli -h redis2 ping";
-        let said = lab::docker(host, Daemon::Engine).words(ask).ok()?;
-        ensure!(said.trim() == "PONG", "{said}");
+        let output = lab::docker(host, Daemon::Engine).words(ask).ok()?;
+        ensure!(output.trim() == "PONG", "{output}");
         Ok(())
     });
     stage.holds("the container is back, and finds redis2", answer)

@@ -131,11 +131,11 @@ pub fn play(stage: &Stage, reader: &Reader, name: &str) -> Result<()> {
         // The effect of earlier commands may come a moment later. So commands on `client`, and
         // commands that only read, are repeated until the output is right.
         let waits = step.place == CLIENT || LOOKS.iter().any(|word| command.contains(word));
-        let said = match waits {
+        let output = match waits {
             true => wait::until("the answer", SOON, typed),
             false => typed(),
         };
-        printed += &stage.holds(&format!("{}$ {command}", step.place), said)?;
+        printed += &stage.holds(&format!("{}$ {command}", step.place), output)?;
     }
     stage.holds(&format!("all commands of {name} work"), Ok(()))
 }

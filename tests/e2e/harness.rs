@@ -54,7 +54,7 @@ pub fn in_unwatched_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()
     let lab = Lab::up(options)?;
     let played = play(&Stage::new(lab.hosts()));
     if played.is_err() {
-        tell_logs(lab.hosts());
+        print_logs(lab.hosts());
     }
     let ended = lab.down();
     played.and(ended)?;
@@ -65,7 +65,7 @@ pub fn in_unwatched_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()
 
 /// Prints the end of each orchd's log, because the next lab replaces the logs.
 #[expect(clippy::print_stdout, reason = "cargo test shows it with the failure")]
-fn tell_logs(hosts: &[Host]) {
+fn print_logs(hosts: &[Host]) {
     const LINES: usize = 25;
     for host in hosts {
         let log = fs::read_to_string(host.log(Daemon::Orchd)).unwrap_or_default();

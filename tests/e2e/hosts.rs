@@ -87,12 +87,12 @@ fn cut_off_a_waiting_client(
         });
         stage.holds("a client waits for an answer", asked)?;
         lab::host::set_link(lost, false)?;
-        let told = waiting
+        let output = waiting
             .join()
             .map_err(|_| anyhow!("the thread of the client panicked"))??;
         stage.says(
             "the client's connection is reset",
-            &told.shown(),
+            &output.shown(),
             &["reset by peer"],
         )
     })

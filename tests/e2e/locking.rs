@@ -34,7 +34,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
 
 /// Fails if a file in the hosts' state folders has a join token, the unlock key, [`PASSWORD`] or a
 /// private key in plain text.
-fn no_disk_tells(stage: &Stage, hosts: &[Host]) -> Result<()> {
+fn no_disk_has_plain_secrets(stage: &Stage, hosts: &[Host]) -> Result<()> {
     let swarm = hosts[0].api(Daemon::Orchd).want("/swarm")?;
     let key = hosts[0].api(Daemon::Orchd).want("/swarm/unlockkey")?;
     let texts = [
@@ -58,13 +58,13 @@ fn no_disk_tells(stage: &Stage, hosts: &[Host]) -> Result<()> {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 read => read?,
             };
-            let told = secrets.iter().find(|secret| {
+            let leaked = secrets.iter().find(|secret| {
                 let mut places = bytes.windows(secret.len());
                 places.any(|place| place == **secret)
             });
-            if let Some(told) = told {
-                let told = String::from_utf8_lossy(told);
-                let error = anyhow::anyhow!("{} contains {told:?}", path.display());
+            if let Some(leaked) = leaked {
+                let leaked = String::from_utf8_lossy(leaked);
+                let error = anyhow::anyhow!("{} contains {leaked:?}", path.display());
                 return stage.holds("no disk has a secret in plain text", Err(error));
             }
         }
@@ -170,11 +170,15 @@ fn restarted_managers_of_a_locked_swarm_wait_for_its_unlock_key() -> Result<()> 
         );
         stage.orchctl(n1, &web)?;
         let before = stage.running("web", 3)?;
-        no_disk_tells(stage, &all)?;
+        no_disk_has_plain_secrets(stage, &all)?;
 
-        let told = stage.orchctl(n1, "swarm update --autolock")?;
+        let output = stage.orchctl(n1, "swarm update --autolock")?;
         let first = stage.orchctl(n1, "swarm unlock-key -q")?;
-        stage.says("the key is printed", &told, &[first.trim(), "swarm unlock"])?;
+        stage.says(
+            "the key is printed",
+            &output,
+            &[first.trim(), "swarm unlock"],
+        )?;
         await_keys(stage, &all, true)?;
 
         restart(n2)?;
@@ -208,7 +212,7 @@ fn restarted_managers_of_a_locked_swarm_wait_for_its_unlock_key() -> Result<()> 
 
         change_key_while_away(stage, n1, n3, &first)?;
         await_managers(stage, n3, &all)?;
-        no_disk_tells(stage, &all)?;
+        no_disk_has_plain_secrets(stage, &all)?;
 
         let off = docker(n3, "swarm update --autolock=false")?;
         ensure!(off.success(), "{}", off.shown());
@@ -257,7 +261,7 @@ fn disk_key_of_a_new_manager_in_a_locked_swarm_is_encrypted_with_the_unlock_key(
             keys(n3)?["locked"] == true,
             "the key on n3's disk is not locked"
         );
-        no_disk_tells(stage, &[n1, n2, n3])?;
+        no_disk_has_plain_secrets(stage, &[n1, n2, n3])?;
         // A worker needs no unlock key, so n3 must start without it.
         stage.orchctl(n1, "node demote n3")?;
         await_keys(stage, &[n3], false)?;

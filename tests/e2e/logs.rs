@@ -77,14 +77,14 @@ fn service_logs_come_from_every_host_and_name_their_task() -> Result<()> {
             |output| {
                 for task in &tasks {
                     let (id, host) = (&task.id[..12], stage.cluster.host_of(task)?.name());
-                    let whose = format!("{}.{id}@{host}", task.name);
-                    contains(&output.stdout, &[&whose])?;
-                    contains(&output.stderr, &[&whose])?;
+                    let prefix = format!("{}.{id}@{host}", task.name);
+                    contains(&output.stdout, &[&prefix])?;
+                    contains(&output.stderr, &[&prefix])?;
                 }
-                let (said, complained) = (&output.stdout, &output.stderr);
-                ensure!(said.matches("| said").count() == 3, "{whole}: {said}");
-                let complaints = complained.matches("| complained").count();
-                ensure!(complaints == 3, "{whole}: {complained}");
+                let (stdout, stderr) = (&output.stdout, &output.stderr);
+                ensure!(stdout.matches("| said").count() == 3, "{whole}: {stdout}");
+                let complaints = stderr.matches("| complained").count();
+                ensure!(complaints == 3, "{whole}: {stderr}");
                 Ok(())
             },
         )?;

@@ -75,10 +75,10 @@ fn completed_job_does_not_run_again_after_restarts_of_orchd() -> Result<()> {
         docker(n1, "swarm update --task-history-limit 0")?;
         let create = "service create --mode replicated-job --replicas 4 --max-concurrent 2 --name \
                       sums --restart-delay 100ms busybox:1.35 true";
-        let told = stage.orchctl(n1, create)?;
+        let output = stage.orchctl(n1, create)?;
         stage.says(
             "orchctl waits until the job is completed",
-            &told,
+            &output,
             &["converged"],
         )?;
         let done = stage.cluster.tasks("sums")?;

@@ -140,7 +140,7 @@ fn orchctl_flows_follows_opened_and_refused_connections() -> Result<()> {
 }
 
 /// An unused address in a task's network.
-fn nobody(task: &Task) -> Result<String> {
+fn unused_address(task: &Task) -> Result<String> {
     let address = task.addresses.values().next().context("an address")?;
     let (network, _) = address.rsplit_once('.').context("an IPv4 address")?;
     Ok(format!("{network}.250"))
@@ -164,7 +164,7 @@ fn net_trace_predicts_what_happens_to_packets() -> Result<()> {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         let client = &stage.running("client", 1)?[0];
         let from = &client.id;
-        let nobody = nobody(client)?;
+        let unused = unused_address(client)?;
         for (to, command, verdict) in [
             (
                 "web:6379".to_owned(),
@@ -177,8 +177,8 @@ fn net_trace_predicts_what_happens_to_packets() -> Result<()> {
                 "answered",
             ),
             (
-                nobody.clone(),
-                format!("ping -c 1 -W 2 {nobody}"),
+                unused.clone(),
+                format!("ping -c 1 -W 2 {unused}"),
                 "refused",
             ),
             through(n1),
@@ -187,8 +187,8 @@ fn net_trace_predicts_what_happens_to_packets() -> Result<()> {
             let words = format!("net trace {from} {to} --format json");
             let trace: Value = serde_json::from_str(&stage.orchctl(n1, &words)?)?;
             let last = trace["hops"].as_array().and_then(|hops| hops.last());
-            let told = &last.context("a hop")?["outcomes"][0]["verdict"];
-            ensure!(told == verdict, "{to}: {trace}");
+            let traced = &last.context("a hop")?["outcomes"][0]["verdict"];
+            ensure!(traced == verdict, "{to}: {trace}");
             let done = stage.script(client, &command)?;
             let works = done.stdout.contains("PONG") || done.stdout.contains(" 0% packet loss");
             ensure!(works == (verdict != "refused"), "{to}: {}", done.shown());
@@ -211,9 +211,9 @@ fn doctor_names_a_taken_tunnel_port_and_a_small_mtu_before_the_host_joins() -> R
         )?;
         stage.on("n1", "ip addr add 192.0.2.77/24 dev small")?;
         stage.on("n1", "ip link set small up")?;
-        let told = stage.refused(n1, "doctor")?;
+        let report = stage.refused(n1, "doctor")?;
         for words in ["UDP port of the tunnels", "--data-path-port", "small 1300"] {
-            ensure!(told.contains(words), "{words:?} is not in {told}");
+            ensure!(report.contains(words), "{words:?} is not in {report}");
         }
         let init = format!("swarm init --advertise-addr {}", n1.address());
         let refused = stage.refused(n1, &init)?;
@@ -234,14 +234,14 @@ fn doctor_on_a_member_tests_tunnels_and_compares_clocks() -> Result<()> {
             n2,
             "doctor",
             "the doctor on n2 reaches n1 by the tunnel",
-            |told| {
+            |report| {
                 let tunnel = format!("tunnel to {}", n1.address());
                 for words in [
                     &tunnel,
                     "packets of up to 1450 bytes come back",
                     "of the manager's",
                 ] {
-                    ensure!(told.contains(words), "{words:?} is not in {told}");
+                    ensure!(report.contains(words), "{words:?} is not in {report}");
                 }
                 Ok(())
             },
@@ -255,18 +255,18 @@ fn doctor_on_a_member_tests_tunnels_and_compares_clocks() -> Result<()> {
         stage.on("n2", &format!("iptables -D {rule}"))?;
 
         host::set_link(n1, false)?;
-        let told = stage.refused(n2, "doctor")?;
+        let report = stage.refused(n2, "doctor")?;
         host::set_link(n1, true)?;
         for words in ["no answer", "UDP port 4789 pass"] {
-            ensure!(told.contains(words), "{words:?} is not in {told}");
+            ensure!(report.contains(words), "{words:?} is not in {report}");
         }
         stage
             .orchctl_until(
                 n2,
                 "doctor",
                 "the doctor reaches n1 again when the cable is back",
-                |told| {
-                    ensure!(told.contains("bytes come back"), "{told}");
+                |report| {
+                    ensure!(report.contains("bytes come back"), "{report}");
                     Ok(())
                 },
             )
@@ -295,17 +295,17 @@ fn doctor_names_a_clock_that_was_wrong_when_orchd_started() -> Result<()> {
 fn doctor_on_a_member_names_the_fix_for_a_firewall_rule_that_blocks_orchd() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
-        let told = stage.orchctl(n1, "doctor")?;
+        let report = stage.orchctl(n1, "doctor")?;
         for words in ["127.0.0.11 answers", "127.0.0.1 and ::1 lead to them"] {
-            ensure!(told.contains(words), "{words:?} is not in {told}");
+            ensure!(report.contains(words), "{words:?} is not in {report}");
         }
         // Adds a firewall rule that drops all packets from orchd's device to the host, replies
         // included. `orchctl doctor` must then fail, and print a command that repairs this.
         stage.on("n1", "iptables -A INPUT -i orch0 -j DROP")?;
-        let told = stage.refused(n1, "doctor")?;
-        ensure!(told.contains("no answer at 127.0.0.1"), told);
+        let report = stage.refused(n1, "doctor")?;
+        ensure!(report.contains("no answer at 127.0.0.1"), report);
         let fix = "iptables -I INPUT -i orch0 -j ACCEPT";
-        ensure!(told.contains(fix), "{fix:?} is not in {told}");
+        ensure!(report.contains(fix), "{fix:?} is not in {report}");
         stage.on("n1", fix)?;
         stage.orchctl(n1, "doctor").map(drop)
     })

@@ -64,11 +64,11 @@ fn deploy_and_run(stage: &Stage, host: Host) -> Result<()> {
     fs::write(&file, STACK.replace("HOST", &host.name()))?;
     for _ in 0..2 {
         let deploy = "stack deploy --detach=false --resolve-image never clock -c";
-        let said = lab::orchctl(host).words(deploy).arg(&file).output()?;
-        ensure!(said.success(), "{}", said.shown());
+        let output = lab::orchctl(host).words(deploy).arg(&file).output()?;
+        ensure!(output.success(), "{}", output.shown());
         stage.says(
             "the first run is named",
-            &said.shown(),
+            &output.shown(),
             &["runs next at", "-02-"],
         )?;
     }

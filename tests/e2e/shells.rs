@@ -128,13 +128,13 @@ impl<'a> Scene<'a> {
         // The asked manager may learn a moment later than n1 that the tasks run.
         for task in scene.tickers.iter().chain([&scene.console]) {
             let words = format!("top {}", task.name);
-            stage.orchctl_until(scene.asked, &words, "it is found", |said| {
-                contains(said, &["PID"])
+            stage.orchctl_until(scene.asked, &words, "it is found", |output| {
+                contains(output, &["PID"])
             })?;
         }
         let words = "logs --tail 1 far.1";
-        stage.orchctl_until(scene.asked, words, "the log is complete", |said| {
-            contains(said, &["60000"])
+        stage.orchctl_until(scene.asked, words, "the log is complete", |output| {
+            contains(output, &["60000"])
         })?;
         Ok(scene)
     }

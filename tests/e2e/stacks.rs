@@ -57,13 +57,13 @@ fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
                 .words("stack deploy --detach=false -c")
                 .arg(&file)
         };
-        let said = deploy().arg("shop").ok()?;
+        let output = deploy().arg("shop").ok()?;
         contains(
-            &said,
+            &output,
             &["Creating network shop_front", "Creating secret shop_key"],
         )?;
-        let place = |name: &str| said.find(&format!("Creating service {name}"));
-        ensure!(place("shop_db") < place("shop_web"), "{said}");
+        let place = |name: &str| output.find(&format!("Creating service {name}"));
+        ensure!(place("shop_db") < place("shop_web"), "{output}");
         let web = stage.running("shop_web", 1)?.remove(0);
         stage.running("shop_db", 1)?;
         let inside = |words: &str| stage.inside(&web, words);
@@ -101,8 +101,8 @@ fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
         // Changes the content of a secret, and removes a service.
         fs::write(folder.join("key"), "second")?;
         fs::write(&file, SHOP.replace(PREPARE, "").replace(WAITS, ""))?;
-        let said = deploy().args(["--prune", "shop"]).ok()?;
-        contains(&said, &["Removing service shop_prepare"])?;
+        let output = deploy().args(["--prune", "shop"]).ok()?;
+        contains(&output, &["Removing service shop_prepare"])?;
         let web = stage.running("shop_web", 1)?.remove(0);
         let key = stage.inside(&web, "cat /run/secrets/key")?.stdout;
         ensure!(key == "second", "{key}");
@@ -249,9 +249,9 @@ configs: {motd: {content: 'V: 1'}}
         let path = file.display();
         let deploy = format!("stack deploy --wait-timeout 4s -c {path} shop");
         fs::write(&file, FILE.replace("'true'", "'false'"))?;
-        let said = stage.refused(n1, &deploy)?;
+        let refusal = stage.refused(n1, &deploy)?;
         let reason = "shop_web depends on shop_db being healthy, which did not happen in time";
-        contains(&said, &[reason, "Not changed: shop_web."])?;
+        contains(&refusal, &[reason, "Not changed: shop_web."])?;
         let there = stage.orchctl(n1, "stack services --format {{.Name}} shop")?;
         ensure!(there.lines().eq(["shop_db", "shop_other"]), "{there}");
 
@@ -264,8 +264,11 @@ configs: {motd: {content: 'V: 1'}}
             &file,
             FILE.replace("V: 1", "V: 2").replace("'true'", "'false'"),
         )?;
-        let said = stage.refused(n1, &format!("stack deploy -c {path} shop"))?;
-        contains(&said, &["service update paused", "Not changed: shop_web."])?;
+        let refusal = stage.refused(n1, &format!("stack deploy -c {path} shop"))?;
+        contains(
+            &refusal,
+            &["service update paused", "Not changed: shop_web."],
+        )?;
         let same = stage.running("shop_web", 1)?.remove(0);
         ensure!(same.id == web.id, "web was replaced before db was healthy");
         Ok(())
@@ -300,10 +303,10 @@ configs: {conf: {file: conf, name: 'NAME'}}
         };
         stage.orchctl(n1, &deploy("good 1")?)?;
         stage.orchctl(n1, &deploy("good 2")?)?;
-        let said = stage.refused(n1, &deploy("bad")?)?;
+        let refusal = stage.refused(n1, &deploy("bad")?)?;
         let reason = "shop_web: service update failed: update rolled back due to failure or early \
                       termination of task";
-        contains(&said, &[reason, "exit"])?;
+        contains(&refusal, &[reason, "exit"])?;
         let web = stage.running("shop_web", 1)?.remove(0);
         let read = stage.inside(&web, "cat /conf")?.stdout;
         ensure!(read == "good 2", "{read}");

@@ -43,7 +43,7 @@ pub fn await_renewed(asked: Host, count: usize) -> Result<()> {
 
 /// Checks in the hosts' logs that no node distrusted another one's certificate, and that no call
 /// between nodes was refused.
-fn nobody_was_refused(hosts: &[Host]) -> Result<()> {
+fn no_node_was_refused(hosts: &[Host]) -> Result<()> {
     for host in hosts {
         let log = fs::read_to_string(host.log(Daemon::Orchd))?;
         let bad = ["call refused", "handshake refused", "cannot be trusted"];
@@ -120,7 +120,7 @@ fn ca_rotation_completes_despite_an_absent_node_and_a_killed_leader() -> Result<
         }
         stage.holds(
             "no node was refused",
-            nobody_was_refused(stage.cluster.hosts()),
+            no_node_was_refused(stage.cluster.hosts()),
         )?;
         let after = stage.running("web", 3)?;
         let kept = after.iter().all(|t| before.iter().any(|b| b.id == t.id));
@@ -161,7 +161,7 @@ fn docker_cli_rotates_the_ca_and_old_tokens_become_invalid() -> Result<()> {
         ensure!(shown.trim() == own.trim(), "{shown}");
         let trusted = docker(managers[0], "node ls --format {{.TLSStatus}}").ok()?;
         ensure!(trusted.split_whitespace().eq(["Ready"; 4]), "{trusted}");
-        nobody_was_refused(stage.cluster.hosts())?;
+        no_node_was_refused(stage.cluster.hosts())?;
         watch.end()?;
 
         let second = token(managers[0])?;

@@ -45,7 +45,7 @@ pub struct Write {
     /// Whether the write was acknowledged or refused, or whether this is unknown.
     pub outcome: Outcome,
     /// The error message of a write that failed, for the report of a contradiction.
-    pub said: String,
+    pub error_message: String,
 }
 
 /// A read of all names.
@@ -167,7 +167,10 @@ fn complaint(name: &str, found: Option<u64>, line: &Line<'_>, read: &Read) -> St
         .iter()
         .map(|w| {
             let (value, ended) = (shown(w.value), w.span.ended);
-            format!("{value} ({:?} at {ended:.3?} {})", w.outcome, w.said)
+            format!(
+                "{value} ({:?} at {ended:.3?} {})",
+                w.outcome, w.error_message
+            )
         })
         .collect();
     format!(

@@ -123,7 +123,7 @@ fn build_tests(parts: &[Part]) -> Result<Vec<Program>> {
 /// test failed.
 ///
 /// The simulator needs only processor time and does not depend on a clock. So it runs while the
-/// other parts wait for something, and its output is shown after theirs.
+/// other parts wait for something, and its output is shown last.
 fn run_parts(
     parts: &[Part],
     programs: &[Program],

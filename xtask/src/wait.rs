@@ -19,8 +19,8 @@ const SLOWNESS: &str = "ORCH_SLOWNESS";
 /// slow machines. Without a valid number above 1 there, returns `limit` unchanged.
 pub fn patient(limit: Duration) -> Duration {
     static FACTOR: LazyLock<u32> = LazyLock::new(|| {
-        let told = std::env::var(SLOWNESS).ok();
-        told.and_then(|factor| factor.parse().ok()).unwrap_or(1)
+        let value = std::env::var(SLOWNESS).ok();
+        value.and_then(|factor| factor.parse().ok()).unwrap_or(1)
     });
     limit.saturating_mul((*FACTOR).max(1))
 }

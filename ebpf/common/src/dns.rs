@@ -10,9 +10,9 @@ pub const PORT: Be16 = Be16::new(53);
 /// The port of a gateway to which the socket hooks redirect a container's queries to
 /// [`Address::ENGINE_RESOLVER`].
 ///
-/// It tells them from queries that the engine's resolver itself sends to a gateway. If the cluster
-/// does not know a redirected name, the query is forwarded to the engine's resolver. The resolver's
-/// own queries must not be forwarded back to it.
+/// It separates them from queries that the engine's resolver itself sends to a gateway. If the
+/// cluster does not know a redirected name, the query is forwarded to the engine's resolver. The
+/// resolver's own queries must not be forwarded back to it.
 pub const LED_PORT: Be16 = Be16::new(1053);
 /// Mark (`SO_MARK`) of sockets that must reach the engine's resolver itself.
 pub const RESOLVER_MARK: u32 = 0x6f72_6368;

@@ -12,10 +12,10 @@ use crate::scratch::Scratch;
 use crate::shared::field;
 use crate::{maps, numbers};
 
-/// The result of [`try_choose`] if it has written a backend to `scratch.backend`. `NOBODY` means
-/// that the frontend has no backend, and `DROPPED` that the choice failed twice.
+/// The result of [`try_choose`] if it has written a backend to `scratch.backend`. `NO_BACKEND`
+/// means that the frontend has no backend, and `DROPPED` that the choice failed twice.
 const CHOSEN: u32 = 0;
-const NOBODY: u32 = 1;
+const NO_BACKEND: u32 = 1;
 const DROPPED: u32 = 2;
 
 /// Chooses a backend of the frontend `scratch.frontend` for the client `scratch.client`, and writes
@@ -34,7 +34,7 @@ pub fn choose(
             }
             Ok(true)
         }
-        NOBODY => Ok(false),
+        NO_BACKEND => Ok(false),
         _ => Err(DropReason::NoBackend),
     }
 }
@@ -42,7 +42,7 @@ pub fn choose(
 #[inline(never)]
 fn try_choose(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> u32 {
     if frontend.count == 0 {
-        return NOBODY;
+        return NO_BACKEND;
     }
     if frontend.affinity != 0 && recall(scratch, frontend) {
         return CHOSEN;
@@ -51,10 +51,10 @@ fn try_choose(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> u3
         // The daemon has replaced the frontend's set of backends in the maps while this program was
         // using the old one. Read the frontend again, and choose from the new set.
         let Some(frontend) = maps::frontend(&scratch.frontend) else {
-            return NOBODY;
+            return NO_BACKEND;
         };
         if frontend.count == 0 {
-            return NOBODY;
+            return NO_BACKEND;
         }
         if !pick(packet, scratch, frontend) {
             return DROPPED;

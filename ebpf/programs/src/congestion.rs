@@ -24,7 +24,7 @@ pub const fn is_experienced(class: u8) -> bool {
 /// Whether a packet with the given type of service may get a congestion mark. It may if its sender
 /// reacts to such marks.
 #[inline(always)]
-pub const fn can_tell(class: u8) -> bool {
+pub const fn may_be_marked(class: u8) -> bool {
     class & EXPERIENCED != 0
 }
 

@@ -13,7 +13,7 @@ use crate::skb::Skb;
 /// is the key of the packet's flow. `service` is the index of the packet's service in `SERVICES`,
 /// or 0.
 #[inline(always)]
-pub fn tell(packet: &Packet, scratch: &Scratch, decision: Decision, service: u32) {
+pub fn emit(packet: &Packet, scratch: &Scratch, decision: Decision, service: u32) {
     if packet.config.flags & Config::EVENTS != 0 {
         record(packet.skb, scratch, decision as u32, service);
     }
@@ -23,7 +23,7 @@ pub fn tell(packet: &Packet, scratch: &Scratch, decision: Decision, service: u32
 /// of a [`DropReason`]. The event contains the key of the packet's flow, if the key was known when
 /// the packet was dropped.
 #[inline(always)]
-pub fn tell_drop(skb: Skb, reason: u32) {
+pub fn emit_drop(skb: Skb, reason: u32) {
     if let Ok(config) = maps::config()
         && config.flags & Config::EVENTS != 0
         && let Ok(scratch) = scratch()

@@ -35,8 +35,9 @@
 //! exported function gets a pointer as an argument, the verifier does not know that the pointer
 //! leads to one of these places. So the function copies the key or value to the stack first.
 //!
-//! The map layouts, and who writes which map, are in `orch-ebpf-common`. The programs know services
-//! and containers only by numbers, addresses and DNS names, and do not use the cluster's store.
+//! The map layouts, and the writer of each map, are in `orch-ebpf-common`. The programs know
+//! services and containers only by numbers, addresses and DNS names, and do not use the cluster's
+//! store.
 #![no_std]
 #![no_main]
 #![feature(asm_experimental_arch)]
@@ -119,7 +120,7 @@ fn end(skb: Skb, outcome: Outcome) -> i32 {
     }
     let reason = (verdict - DROPPED) as u32;
     maps::count_drop(reason);
-    event::tell_drop(skb, reason);
+    event::emit_drop(skb, reason);
     TC_ACT_SHOT
 }
 

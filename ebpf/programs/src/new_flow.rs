@@ -22,7 +22,7 @@ const PORT_ATTEMPTS: u32 = 16;
 /// After this many failed attempts to find a source port, free ports count as scarce. Then any port
 /// from 1024 on may be tried, also one that the host may give to a new socket. And a conversation
 /// that is over keeps its port only for [`Flow::OVER_IDLE_SECONDS`].
-const CHOOSY_ATTEMPTS: u32 = 5;
+const ATTEMPTS_UNTIL_SCARCE: u32 = 5;
 
 /// For a packet that goes directly from one task to another: whether the connection tables already
 /// have a flow with the key of the replies to this packet. Such a flow belongs to a conversation
@@ -119,7 +119,7 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if let Some(counters) = maps::service_counters(scratch.forward.service) {
         counters.flows += 1;
     }
-    event::tell(packet, scratch, Decision::Opened, scratch.forward.service);
+    event::emit(packet, scratch, Decision::Opened, scratch.forward.service);
     Ok(FORWARD)
 }
 
@@ -148,7 +148,7 @@ fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropR
     let keeps = !leaves || !config.is_ephemeral(own.get());
     let first = if keeps { own } else { port_before(scratch) };
     for attempt in 0..PORT_ATTEMPTS {
-        let are_short = attempt >= CHOOSY_ATTEMPTS;
+        let are_short = attempt >= ATTEMPTS_UNTIL_SCARCE;
         scratch.forward.source_port = if attempt == 0 && first != Be16::ZERO {
             first
         } else {

@@ -81,7 +81,7 @@ impl Limit {
 /// the sender's limit of refusals; the caller sends it. `false` if the limit is reached, or if the
 /// sender cannot be recorded.
 #[inline(never)]
-pub fn may_tell(packet: &Packet, decision: Decision) -> bool {
+pub fn may_answer(packet: &Packet, decision: Decision) -> bool {
     let sender = Sender {
         address: packet.ip.source,
         ifindex: packet.skb.ifindex(),

@@ -138,7 +138,7 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 #[inline(always)]
 pub fn refuse(packet: &Packet, scratch: &Scratch, service: u32) -> Outcome {
     count_refused(service);
-    event::tell(packet, scratch, Decision::Refused, service);
+    event::emit(packet, scratch, Decision::Refused, service);
     Ok(REFUSED)
 }
 

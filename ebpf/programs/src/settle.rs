@@ -63,7 +63,7 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
     }
     // Each sender gets only a limited rate of refusals; beyond it, its packets are dropped without
     // an answer. Echo replies are not limited, because they are not refusals.
-    if decision != Decision::Echoed && !refusals::may_tell(packet, decision) {
+    if decision != Decision::Echoed && !refusals::may_answer(packet, decision) {
         return Err(DropReason::TooManyRefusals);
     }
     match decision {

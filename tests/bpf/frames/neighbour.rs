@@ -36,7 +36,7 @@ pub fn message(
 }
 
 /// The body of a message about the address `target`, with the link-layer address `mac`. `option`
-/// says whose address `mac` is: 1 for the sender's, in solicitations, and 2 for the target's.
+/// names the owner of the address `mac`: 1 for the sender, in solicitations, and 2 for the target.
 pub fn body(target: Ipv6Addr, option: u8, mac: [u8; 6]) -> Vec<u8> {
     let mut body = target.octets().to_vec();
     body.extend([option, 1]);

@@ -19,7 +19,7 @@ const TO_SOME: Link = Link([0x33, 0x33, 0xff, 0, 0, 9], CLIENT_MAC);
 const LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 7);
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
-const NOBODY: Ipv6Addr = Ipv6Addr::UNSPECIFIED;
+const UNSPECIFIED: Ipv6Addr = Ipv6Addr::UNSPECIFIED;
 
 /// The gateway's answer that the address `from` has the gateway's link-layer address. `flags` is a
 /// sum of 0x80 (sent by a router), 0x40 (solicited) and 0x20 (override).
@@ -34,13 +34,13 @@ fn gateway_answers_neighbour_solicitations_for_other_addresses_of_the_subnet() {
     for target in [REMOTE_V6, LOCAL_V6, VIP_V6] {
         for source in [CLIENT_V6, LINK_LOCAL] {
             let asked = solicitation(TO_SOME, source, solicited_node(target), target);
-            let told = advertisement(target, source, 0x60);
-            assert_eq!(world.run("task_ingress", &asked), (REDIRECT, told));
+            let expected = advertisement(target, source, 0x60);
+            assert_eq!(world.run("task_ingress", &asked), (REDIRECT, expected));
         }
     }
     let asked = solicitation(TO_SOME, CLIENT_V6, solicited_node(GATEWAY_V6), GATEWAY_V6);
-    let told = advertisement(GATEWAY_V6, CLIENT_V6, 0xe0);
-    assert_eq!(world.run("task_ingress", &asked), (REDIRECT, told));
+    let expected = advertisement(GATEWAY_V6, CLIENT_V6, 0xe0);
+    assert_eq!(world.run("task_ingress", &asked), (REDIRECT, expected));
 }
 
 #[test]
@@ -54,8 +54,8 @@ fn unicast_solicitation_that_checks_a_known_neighbour_is_answered() {
         (SOLICITATION, 0),
         &REMOTE_V6.octets(),
     );
-    let told = advertisement(REMOTE_V6, CLIENT_V6, 0x60);
-    assert_eq!(world.run("task_ingress", &asked), (REDIRECT, told));
+    let expected = advertisement(REMOTE_V6, CLIENT_V6, 0x60);
+    assert_eq!(world.run("task_ingress", &asked), (REDIRECT, expected));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn duplicate_address_detection_finds_other_tasks_addresses_but_not_the_senders()
         let to = solicited_node(target);
         message(
             TO_SOME,
-            (NOBODY, to, 255),
+            (UNSPECIFIED, to, 255),
             (SOLICITATION, 0),
             &target.octets(),
         )

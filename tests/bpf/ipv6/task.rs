@@ -45,11 +45,16 @@ fn task_packets_enter_the_tunnel_between_hosts_with_ipv6_addresses() {
 #[test]
 fn packets_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
     let mut world = World::new();
-    let nobody = Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x200);
+    let unused_address = Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x200);
     for frame in [
-        ping(FROM_CLIENT, CLIENT_V6, nobody, 3),
-        syn(FROM_CLIENT, (CLIENT_V6, 40000), (nobody, 80)),
-        udp(FROM_CLIENT, (CLIENT_V6, 40000), (nobody, 80), &[1; 300]),
+        ping(FROM_CLIENT, CLIENT_V6, unused_address, 3),
+        syn(FROM_CLIENT, (CLIENT_V6, 40000), (unused_address, 80)),
+        udp(
+            FROM_CLIENT,
+            (CLIENT_V6, 40000),
+            (unused_address, 80),
+            &[1; 300],
+        ),
     ] {
         let refused = world.run("task_ingress", &frame);
         assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &frame, 3)));

@@ -57,7 +57,7 @@ fn docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded() -> Resu
         ..Options::daemons(4)
     };
     in_lab(options, |stage| {
-        let ours = Side {
+        let orchds = Side {
             daemon: Daemon::Orchd,
             host: stage.host(1)?,
             other: stage.host(3)?,
@@ -69,7 +69,7 @@ fn docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded() -> Resu
         };
         let mut changed = Vec::new();
         for (name, written) in TRANSCRIPTS {
-            let played = play(written, ours, swarms).with_context(|| (*name).to_owned())?;
+            let played = play(written, orchds, swarms).with_context(|| (*name).to_owned())?;
             if played == *written {
                 stage.holds(&format!("the output is as in {name}"), Ok(()))?;
                 continue;
@@ -92,19 +92,19 @@ fn docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded() -> Resu
 
 /// Runs a transcript's command lines on both swarms. Returns the transcript with the current
 /// differences.
-fn play(written: &str, ours: Side, swarms: Side) -> Result<String> {
+fn play(written: &str, orchds: Side, swarms: Side) -> Result<String> {
     let mut played = String::new();
     for line in written.lines() {
         if let Some(command) = line.strip_prefix("$ ") {
             writeln!(played, "{line}")?;
-            let (ours, swarms) = thread::scope(|scope| {
-                let swarms = scope.spawn(|| said(command, swarms));
-                (said(command, ours), swarms.join())
+            let (orchds, swarms) = thread::scope(|scope| {
+                let swarms = scope.spawn(|| output_lines(command, swarms));
+                (output_lines(command, orchds), swarms.join())
             });
             let Ok(swarms) = swarms else {
                 bail!("`{command}` panicked");
             };
-            played += &compared(&swarms?, &ours?)?;
+            played += &compared(&swarms?, &orchds?)?;
         } else if !line.starts_with(['-', '+', '=']) {
             writeln!(played, "{line}")?;
         }
@@ -115,7 +115,7 @@ fn play(written: &str, ours: Side, swarms: Side) -> Result<String> {
 /// Runs a command line on one of the swarms. Returns its output lines, with placeholders for the
 /// parts that differ each time, such as ids. If the command fails, the last line is
 /// `exit <status>`.
-fn said(command: &str, side: Side) -> Result<Vec<String>> {
+fn output_lines(command: &str, side: Side) -> Result<Vec<String>> {
     let Side { host, other, .. } = side;
     let socket = |host: Host| format!("unix://{}", host.socket(side.daemon).display());
     let folder = host.state().join("command-lines");
@@ -188,15 +188,15 @@ fn pattern(text: &str) -> Regex {
 
 /// The output lines that only one of the two swarms prints, and the exit status if both commands
 /// fail with the same one.
-fn compared(swarms: &[String], ours: &[String]) -> Result<String> {
+fn compared(swarms: &[String], orchds: &[String]) -> Result<String> {
     let mut text = String::new();
-    for line in without(swarms, ours) {
+    for line in without(swarms, orchds) {
         writeln!(text, "- {line}")?;
     }
-    for line in without(ours, swarms) {
+    for line in without(orchds, swarms) {
         writeln!(text, "+ {line}")?;
     }
-    match (swarms.last(), ours.last()) {
+    match (swarms.last(), orchds.last()) {
         (Some(a), Some(b)) if a == b && a.starts_with("exit ") => writeln!(text, "= {a}")?,
         _ => {}
     }

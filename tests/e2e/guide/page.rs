@@ -93,9 +93,9 @@ impl Step {
 
     /// Checks that a command's output contains the lines that the page shows.
     pub fn is_answered_by(&self, output: &str) -> Result<()> {
-        let mut said = output.lines();
+        let mut lines = output.lines();
         let mut shown = self.shown.iter();
-        match shown.find(|line| !said.any(|said| is_shown_as(said, line))) {
+        match shown.find(|line| !lines.any(|printed| is_shown_as(printed, line))) {
             Some(line) => bail!("the output lacks {line:?}: {output}"),
             None => Ok(()),
         }
@@ -104,24 +104,24 @@ impl Step {
 
 /// Whether a line of output matches a line of the page, in which `...` stands for any text. Columns
 /// may have other widths.
-fn is_shown_as(said: &str, shown: &str) -> bool {
-    let mut said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+fn is_shown_as(printed: &str, shown: &str) -> bool {
+    let mut printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
     let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut parts = shown.split("...");
     let first = parts.next().unwrap_or_default();
-    if !said.starts_with(first) {
+    if !printed.starts_with(first) {
         return false;
     }
-    said.drain(..first.len());
+    printed.drain(..first.len());
     let parts: Vec<&str> = parts.collect();
     let Some((last, middle)) = parts.split_last() else {
-        return said.is_empty();
+        return printed.is_empty();
     };
     for part in middle {
-        match said.find(part) {
-            Some(place) => drop(said.drain(..place + part.len())),
+        match printed.find(part) {
+            Some(place) => drop(printed.drain(..place + part.len())),
             None => return false,
         }
     }
-    said.ends_with(last)
+    printed.ends_with(last)
 }

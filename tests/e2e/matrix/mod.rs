@@ -67,16 +67,16 @@ fn settle(scene: &Scene, cells: &[Cell]) -> Result<()> {
 fn ask(scene: &Scene, cells: &[Cell]) -> Result<Vec<(Cell, String)>> {
     let mut wrong = Vec::new();
     for source in Source::ALL {
-        let ours: Vec<&Cell> = cells.iter().filter(|cell| cell.source == source).collect();
-        if ours.is_empty() {
+        let of_source: Vec<&Cell> = cells.iter().filter(|cell| cell.source == source).collect();
+        if of_source.is_empty() {
             continue;
         }
-        let targets: Vec<String> = ours
+        let targets: Vec<String> = of_source
             .iter()
             .map(|cell| scene.target(cell))
             .collect::<Result<_>>()?;
         let answers = probe::ask(scene.place(source), &targets)?;
-        for (cell, answer) in ours.into_iter().zip(answers) {
+        for (cell, answer) in of_source.into_iter().zip(answers) {
             if let Err(why) = check(scene, cell, answer) {
                 wrong.push((*cell, format!("{why:#}")));
             }

@@ -150,13 +150,13 @@ fn finds_names(stage: &Stage, task: &Task) -> Result<()> {
 /// Checks that `orchctl doctor` succeeds on a host, and that its report covers published ports on
 /// loopback, the host's DNS resolver and the router.
 fn is_well(stage: &Stage, host: Host) -> Result<()> {
-    let told = stage.orchctl(host, "doctor")?;
+    let report = stage.orchctl(host, "doctor")?;
     for words in [
         "127.0.0.1 and ::1 lead to them",
         "127.0.0.53 answers",
         "the router",
     ] {
-        ensure!(told.contains(words), "{words:?} is not in {told}");
+        ensure!(report.contains(words), "{words:?} is not in {report}");
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ fn package_upgrade_keeps_connections_and_a_purge_removes_orchds_devices_and_file
                  busybox:1.35 sleep 1000000"
             ),
         )?;
-        serves_those_who_use_docker(stage, host)?;
+        serves_only_the_group_docker(stage, host)?;
         upgrade(stage, host)?;
 
         runs(stage, host)?;
@@ -81,7 +81,7 @@ fn runs(stage: &Stage, host: Host) -> Result<()> {
 
 /// Checks that users in the group `docker` can use `orchctl` without being root, and that other
 /// users cannot.
-fn serves_those_who_use_docker(stage: &Stage, host: Host) -> Result<()> {
+fn serves_only_the_group_docker(stage: &Stage, host: Host) -> Result<()> {
     stage.on(&host.name(), "useradd --groups docker ann")?;
     stage.on(&host.name(), "useradd bob")?;
     let listed = stage.on(&host.name(), "runuser --user ann -- orchctl node ls")?;

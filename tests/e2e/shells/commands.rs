@@ -36,9 +36,9 @@ pub fn all(scene: &Scene, client: &str, ticker: &Task) -> Result<()> {
 fn exec(scene: &Scene, client: &str, far: &str) -> Result<()> {
     let both =
         format!("{client} exec -e A=out -w /bin {far} sh -c 'echo $A $PWD; echo err >&2; exit 3'");
-    let said = scene.shell(&both).output()?;
-    let outcome = (said.code, &*said.stdout, &*said.stderr);
-    ensure!(outcome == (Some(3), "out /bin\n", "err\n"), "{said:?}");
+    let output = scene.shell(&both).output()?;
+    let outcome = (output.code, &*output.stdout, &*output.stderr);
+    ensure!(outcome == (Some(3), "out /bin\n", "err\n"), "{output:?}");
 
     // `wc` answers only after the end of its input.
     let counted = scene
@@ -128,8 +128,8 @@ fn attach(scene: &Scene, client: &str, ticker: &str) -> Result<()> {
         "{{ sh -c 'echo $$; exec {client} attach --no-stdin {ticker}'; echo code $?; }} |
          {{ read -r pid; read -r line; echo $line; kill -USR1 $pid; tail -n 1; }}"
     );
-    let said = scene.shell(&script).ok()?;
-    ensure!(said == "tick\ncode 7\n", "{said}");
+    let output = scene.shell(&script).ok()?;
+    ensure!(output == "tick\ncode 7\n", "{output}");
     Ok(())
 }
 

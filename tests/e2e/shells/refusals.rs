@@ -36,8 +36,8 @@ pub fn streams_end_when_the_leader_changes(scene: &Scene) -> Result<()> {
     let claim = "a new shell works with the new leader";
     let again = scene
         .stage
-        .orchctl_until(scene.asked, "exec far.1 expr 40 + 2", claim, |said| {
-            ensure!(said == "42", "{said}");
+        .orchctl_until(scene.asked, "exec far.1 expr 40 + 2", claim, |output| {
+            ensure!(output == "42", "{output}");
             Ok(())
         });
     again.map(drop)
@@ -98,9 +98,9 @@ pub fn host_forbids_remote_shells(scene: &Scene) -> Result<()> {
     ] {
         // The command has a short time limit, because an `attach` that is not refused never ends.
         let command = || Ok(lab::orchctl(asked).words(words).limit(SOON / 4));
-        stage.until(&asked.name(), "the host refuses", command, |said| {
-            ensure!(!said.success(), "the command works");
-            contains(&said.stderr, &[FLAG])
+        stage.until(&asked.name(), "the host refuses", command, |output| {
+            ensure!(!output.success(), "the command works");
+            contains(&output.stderr, &[FLAG])
         })?;
     }
     let own = stage.orchctl(worker, "exec far.1 echo reached")?;

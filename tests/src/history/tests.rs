@@ -17,7 +17,7 @@ fn write(value: Option<u64>, at: (u64, u64), outcome: Outcome) -> Write {
         value,
         span: span(at.0, at.1),
         outcome,
-        said: String::new(),
+        error_message: String::new(),
     }
 }
 

@@ -28,17 +28,17 @@ const FIRST_SERVICE: u32 = u32::from_be_bytes([10, 64, 1, 0]);
 /// one.
 const FIRST_NUMBER: u8 = MAX_NODES + 10;
 
-/// The software that translates the services' addresses: orchd's data plane (`Ours`) or nft.
+/// The software that translates the services' addresses: orchd's data plane or nft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whose {
-    Ours,
+enum Translator {
+    Orchd,
     Nft,
 }
 
-impl Whose {
+impl Translator {
     fn host(self, count: u16) -> String {
         match self {
-            Self::Ours => format!("our{count}"),
+            Self::Orchd => format!("our{count}"),
             Self::Nft => format!("nft{count}"),
         }
     }
@@ -58,45 +58,45 @@ pub fn create() -> Result<Many> {
         .through_ok()?;
     let mut planes = Vec::new();
     for (count, number) in COUNTS.into_iter().zip(FIRST_NUMBER..) {
-        planes.push(create_ours(count, number)?);
+        planes.push(create_orchd(count, number)?);
         create_nft(count)?;
     }
     Ok(Many { _planes: planes })
 }
 
 /// The route from the client to the last of `count` services of orchd.
-pub fn ours(count: u16) -> Probe {
-    probe(Whose::Ours, count)
+pub fn orchd(count: u16) -> Probe {
+    probe(Translator::Orchd, count)
 }
 
 /// The route from the client to the last of `count` services that nft translates.
 pub fn nft(count: u16) -> Probe {
-    probe(Whose::Nft, count)
+    probe(Translator::Nft, count)
 }
 
-fn probe(whose: Whose, count: u16) -> Probe {
-    let client = Place::Namespace(client_name(whose, count));
-    Probe::new(client, service(count - 1), server(whose, count))
+fn probe(translator: Translator, count: u16) -> Probe {
+    let client = Place::Namespace(client_name(translator, count));
+    Probe::new(client, service(count - 1), server(translator, count))
 }
 
 fn service(index: u16) -> String {
     std::net::Ipv4Addr::from(FIRST_SERVICE + u32::from(index)).to_string()
 }
 
-fn client_name(whose: Whose, count: u16) -> String {
-    format!("{}c", whose.host(count))
+fn client_name(translator: Translator, count: u16) -> String {
+    format!("{}c", translator.host(count))
 }
 
-fn server_name(whose: Whose, count: u16) -> String {
-    format!("{}s", whose.host(count))
+fn server_name(translator: Translator, count: u16) -> String {
+    format!("{}s", translator.host(count))
 }
 
-fn server(whose: Whose, count: u16) -> Place {
-    Place::Namespace(server_name(whose, count))
+fn server(translator: Translator, count: u16) -> Place {
+    Place::Namespace(server_name(translator, count))
 }
 
-fn create_ours(count: u16, number: u8) -> Result<Background> {
-    let host = Whose::Ours.host(count);
+fn create_orchd(count: u16, number: u8) -> Result<Background> {
+    let host = Translator::Orchd.host(count);
     links::plug(&host, number, DEFAULT_MTU)?;
     // The process has a BPF file system of its own for its maps. So the maps vanish when the
     // process ends.
@@ -107,8 +107,8 @@ fn create_ours(count: u16, number: u8) -> Result<Background> {
         .args([lab::address(number), count.to_string()])
         .background()?;
     let ends = [
-        (client_name(Whose::Ours, count), CLIENT),
-        (server_name(Whose::Ours, count), SERVER),
+        (client_name(Translator::Orchd, count), CLIENT),
+        (server_name(Translator::Orchd, count), SERVER),
     ];
     for (name, address) in ends {
         let device = plane.line()?.context("`fill` has not printed a device")?;
@@ -127,11 +127,11 @@ fn create_ours(count: u16, number: u8) -> Result<Background> {
 /// it. The host's nft rules are like those of kube-proxy's nft mode. One map leads from an address
 /// and a port to the chain of a service, and this chain translates the address.
 fn create_nft(count: u16) -> Result<()> {
-    let host = Whose::Nft.host(count);
+    let host = Translator::Nft.host(count);
     links::create_namespace(&host)?;
     let ends = [
-        (client_name(Whose::Nft, count), "10.255.4"),
-        (server_name(Whose::Nft, count), "10.255.5"),
+        (client_name(Translator::Nft, count), "10.255.4"),
+        (server_name(Translator::Nft, count), "10.255.5"),
     ];
     for (name, subnet) in &ends {
         links::create_namespace(name)?;

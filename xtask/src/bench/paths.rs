@@ -77,7 +77,7 @@ pub enum Route {
     HaProxy,
     /// Through a host on which orchd translates the addresses of this number of services, to the
     /// last of these services.
-    Ours(u16),
+    Orchd(u16),
     /// Through a host on which nft translates the addresses of this number of services, to the last
     /// of these services.
     Nft(u16),
@@ -115,7 +115,7 @@ impl Route {
             Self::DockerProxy => "127.0.0.1 with docker run -p",
             Self::NftDnat => "nft DNAT, host with the server",
             Self::HaProxy => "HAProxy, host with the server",
-            Self::Ours(count) => return format!("VIP, one of {count}"),
+            Self::Orchd(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
             Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
             Self::EncryptedTask(by) => return format!("task to task, encrypted ({by})"),
@@ -296,14 +296,14 @@ pub const PAIRS: &[Pair] = &[
         AS_STEADY,
     ),
     pair(Route::Outward, Route::DockerOutward, RATES, AS_MASQUERADED),
-    pair(Route::Ours(1), Route::Nft(1), RATES, THAN_NFT),
-    pair(Route::Ours(100), Route::Ours(1), RATES, AS_ONE),
-    pair(Route::Ours(1_000), Route::Ours(1), RATES, AS_ONE),
-    pair(Route::Ours(10_000), Route::Ours(1), RATES, AS_ONE),
+    pair(Route::Orchd(1), Route::Nft(1), RATES, THAN_NFT),
+    pair(Route::Orchd(100), Route::Orchd(1), RATES, AS_ONE),
+    pair(Route::Orchd(1_000), Route::Orchd(1), RATES, AS_ONE),
+    pair(Route::Orchd(10_000), Route::Orchd(1), RATES, AS_ONE),
     pair(Route::Nft(100), Route::Nft(1), RATES, &[]),
     pair(Route::Nft(1_000), Route::Nft(1), RATES, &[]),
     pair(Route::Nft(10_000), Route::Nft(1), RATES, &[]),
-    pair(Route::Ours(10_000), Route::Nft(10_000), RATES, &[]),
+    pair(Route::Orchd(10_000), Route::Nft(10_000), RATES, &[]),
 ];
 
 #[cfg(test)]

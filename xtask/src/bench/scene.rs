@@ -131,7 +131,7 @@ impl Scene {
             None => create_encrypted_overlay(further)
                 .map_err(|error| format!("Docker's encrypted overlay does not work: {error:#}")),
         };
-        let needs_many = |route: &Route| matches!(route, Route::Ours(_) | Route::Nft(_));
+        let needs_many = |route: &Route| matches!(route, Route::Orchd(_) | Route::Nft(_));
         Ok(Self {
             lab,
             first,
@@ -188,7 +188,7 @@ impl Scene {
             Route::Loopback => Ok(plain::loopback()),
             Route::NftDnat => Ok(plain::dnat()),
             Route::HaProxy => Ok(plain::haproxy()),
-            Route::Ours(count) => Ok(many::ours(count)),
+            Route::Orchd(count) => Ok(many::orchd(count)),
             Route::Nft(count) => Ok(many::nft(count)),
             Route::HostToHost => {
                 let server = Place::Host(second);

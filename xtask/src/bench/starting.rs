@@ -31,7 +31,7 @@ const OBEDIENT: [&str; 3] = ["sh", "-c", "trap exit TERM; sleep 1000000 & wait"]
 /// The starter of the measured containers: the engines alone (plain containers), Docker Swarm or
 /// orchd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-enum Who {
+enum Starter {
     Engines,
     Swarm,
     Orchd,
@@ -51,7 +51,8 @@ enum What {
 /// Times of one action, for a service and for plain containers.
 #[derive(Debug, Clone, Serialize)]
 struct Line {
-    who: Who,
+    #[serde(rename = "who")]
+    starter: Starter,
     what: What,
     /// For each round: the seconds that the plain containers took, and those that the service took
     /// right after them.
@@ -83,7 +84,10 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
     let mut lines = Vec::new();
     for round in 1..=rounds {
         println!("bench: round {round} of {rounds}");
-        for (kind, who) in [(Kind::Docker, Who::Swarm), (Kind::Orchd, Who::Orchd)] {
+        for (kind, starter) in [
+            (Kind::Docker, Starter::Swarm),
+            (Kind::Orchd, Starter::Orchd),
+        ] {
             let swarm = Swarm::up(kind, HOSTS)?;
             swarm.make_network("bench")?;
             for host in swarm.hosts() {
@@ -92,32 +96,38 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
             }
             // The first run is not measured. The last host has only just joined, and all hosts
             // still have to make the network.
-            for who in [Who::Engines, who] {
-                once(&swarm, who, HOSTS.into())?;
+            for starter in [Starter::Engines, starter] {
+                once(&swarm, starter, HOSTS.into())?;
             }
             for containers in SIZES {
-                let (plain_run, plain_end) = once(&swarm, Who::Engines, containers)?;
-                let (run, end) = once(&swarm, who, containers)?;
-                note(&mut lines, who, What::Run(containers), (plain_run, run));
-                note(&mut lines, who, What::End(containers), (plain_end, end));
+                let (plain_run, plain_end) = once(&swarm, Starter::Engines, containers)?;
+                let (run, end) = once(&swarm, starter, containers)?;
+                note(&mut lines, starter, What::Run(containers), (plain_run, run));
+                note(&mut lines, starter, What::End(containers), (plain_end, end));
             }
-            let replaced = (replace(&swarm, Who::Engines)?, replace(&swarm, who)?);
-            note(&mut lines, who, What::Replace(REPLACED), replaced);
+            let replaced = (
+                replace(&swarm, Starter::Engines)?,
+                replace(&swarm, starter)?,
+            );
+            note(&mut lines, starter, What::Replace(REPLACED), replaced);
             swarm.down()?;
         }
     }
     Ok(lines)
 }
 
-fn note(lines: &mut Vec<Line>, who: Who, what: What, pair: (f64, f64)) {
+fn note(lines: &mut Vec<Line>, starter: Starter, what: What, pair: (f64, f64)) {
     println!(
-        "  {who:?}, {what:?}: {:.2} s, plain {:.2} s",
+        "  {starter:?}, {what:?}: {:.2} s, plain {:.2} s",
         pair.1, pair.0
     );
-    match lines.iter_mut().find(|l| (l.who, l.what) == (who, what)) {
+    match lines
+        .iter_mut()
+        .find(|l| (l.starter, l.what) == (starter, what))
+    {
         Some(line) => line.pairs.push(pair),
         None => lines.push(Line {
-            who,
+            starter,
             what,
             pairs: vec![pair],
         }),
@@ -127,18 +137,19 @@ fn note(lines: &mut Vec<Line>, who: Who, what: What, pair: (f64, f64)) {
 /// The main results as one sentence: how long a start takes compared with plain containers, from
 /// the smallest to the largest ratio of all [`SIZES`].
 fn headline(lines: &[Line]) -> Result<String> {
-    let range = |who: Who| {
-        let started = |line: &&Line| line.who == who && matches!(line.what, What::Run(_));
+    let range = |starter: Starter| {
+        let started = |line: &&Line| line.starter == starter && matches!(line.what, What::Run(_));
         let all = lines.iter().filter(started).filter_map(Line::comparison);
         let ratios = Summary::of(all.map(|comparison| comparison.ratio.median));
-        let Summary { min, max, .. } = ratios.with_context(|| format!("not measured: {who:?}"))?;
+        let Summary { min, max, .. } =
+            ratios.with_context(|| format!("not measured: {starter:?}"))?;
         anyhow::Ok(format!("{min:.2} to {max:.2} times"))
     };
     Ok(format!(
         "starting a service's containers takes {} as long as starting plain ones all at once \
          (Docker Swarm: {})",
-        range(Who::Orchd)?,
-        range(Who::Swarm)?
+        range(Starter::Orchd)?,
+        range(Starter::Swarm)?
     ))
 }
 
@@ -152,17 +163,17 @@ fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
              started, as an update does it. Medians; in brackets how much longer than the plain \
              containers that were started right before them.\n\n\
              | containers | | plain | Swarm | orchd |\n|---|---|---|---|---|\n";
-    for ours in lines.iter().filter(|line| line.who == Who::Orchd) {
-        let comparison = |who: Who| {
-            let mut lines = lines.iter().filter(|line| line.what == ours.what);
-            let line = lines.find(|line| line.who == who);
+    for of_orchd in lines.iter().filter(|line| line.starter == Starter::Orchd) {
+        let comparison = |starter: Starter| {
+            let mut lines = lines.iter().filter(|line| line.what == of_orchd.what);
+            let line = lines.find(|line| line.starter == starter);
             line.and_then(Line::comparison).context("a sample")
         };
-        let (swarm, orchd) = (comparison(Who::Swarm)?, comparison(Who::Orchd)?);
+        let (swarm, orchd) = (comparison(Starter::Swarm)?, comparison(Starter::Orchd)?);
         let shown = |c: Comparison| format!("{:.1} ({:.2})", c.measured.median, c.ratio.median);
         let plain = orchd.baseline.median;
         let (swarm, orchd) = (shown(swarm), shown(orchd));
-        let (size, what) = match ours.what {
+        let (size, what) = match of_orchd.what {
             What::Run(size) => (size, "run"),
             What::End(size) => (size, "gone"),
             What::Replace(size) => (size, "replaced"),
@@ -174,9 +185,9 @@ fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
 
 /// Starts `REPLACED` containers, replaces them one after the other, and removes them. Returns the
 /// seconds that the replacing alone took.
-fn replace(swarm: &Swarm, who: Who) -> Result<f64> {
+fn replace(swarm: &Swarm, starter: Starter) -> Result<f64> {
     let first = *swarm.hosts().first().context("a lab has hosts")?;
-    if who != Who::Engines {
+    if starter != Starter::Engines {
         swarm.create_of(first, "few", REPLACED, Some("bench"), &OBEDIENT)?;
         swarm.running(first, "few", REPLACED, None)?;
         let began = Instant::now();
@@ -204,9 +215,9 @@ fn replace(swarm: &Swarm, who: Who) -> Result<f64> {
     Ok(replaced)
 }
 
-fn once(swarm: &Swarm, who: Who, containers: u64) -> Result<(f64, f64)> {
+fn once(swarm: &Swarm, starter: Starter, containers: u64) -> Result<(f64, f64)> {
     let began = Instant::now();
-    if who == Who::Engines {
+    if starter == Starter::Engines {
         let started = on_each(swarm.hosts(), containers, start)?;
         let running = began.elapsed().as_secs_f64();
         let began = Instant::now();
@@ -287,17 +298,17 @@ mod tests {
 
     #[test]
     fn headline_has_the_range_of_start_times_relative_to_plain_containers() {
-        let line = |who, what, seconds| Line {
-            who,
+        let line = |starter, what, seconds| Line {
+            starter,
             what,
             pairs: vec![(10.0, seconds)],
         };
         let lines = [
-            line(Who::Swarm, What::Run(10), 17.4),
-            line(Who::Swarm, What::Run(60), 12.5),
-            line(Who::Orchd, What::Run(10), 11.5),
-            line(Who::Orchd, What::Run(60), 10.9),
-            line(Who::Orchd, What::End(60), 99.0),
+            line(Starter::Swarm, What::Run(10), 17.4),
+            line(Starter::Swarm, What::Run(60), 12.5),
+            line(Starter::Orchd, What::Run(10), 11.5),
+            line(Starter::Orchd, What::Run(60), 10.9),
+            line(Starter::Orchd, What::End(60), 99.0),
         ];
         assert_eq!(
             headline(&lines).unwrap(),

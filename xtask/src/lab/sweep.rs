@@ -56,11 +56,11 @@ pub fn leftovers() -> Result<Vec<String>> {
         .filter(|folder| Path::new(folder).exists());
     found.extend(folders.map(|folder| format!("folder {folder}")));
     let mounts = fs::read_to_string("/proc/self/mounts")?;
-    let ours = |line: &&str| line.contains("orchd-lab") || line.contains(NETNS_PREFIX);
+    let is_of_lab = |line: &&str| line.contains("orchd-lab") || line.contains(NETNS_PREFIX);
     found.extend(
         mounts
             .lines()
-            .filter(ours)
+            .filter(is_of_lab)
             .map(|line| format!("mount {line}")),
     );
     Ok(found)
@@ -128,7 +128,7 @@ fn processes() -> Result<Vec<i32>> {
 /// The process numbers of this machine's processes that are in one of the network namespaces with
 /// these names. Zombies are left out.
 pub fn processes_in(namespaces: &[String]) -> Result<Vec<i32>> {
-    let ours: BTreeSet<u64> = namespaces
+    let inodes: BTreeSet<u64> = namespaces
         .iter()
         .filter_map(|name| Some(fs::metadata(Path::new("/run/netns").join(name)).ok()?.ino()))
         .collect();
@@ -143,7 +143,7 @@ pub fn processes_in(namespaces: &[String]) -> Result<Vec<i32>> {
             continue;
         };
         let namespace = fs::metadata(entry.path().join("ns/net"));
-        if namespace.is_ok_and(|namespace| ours.contains(&namespace.ino())) && !is_zombie(pid) {
+        if namespace.is_ok_and(|namespace| inodes.contains(&namespace.ino())) && !is_zombie(pid) {
             found.push(pid);
         }
     }

@@ -30,8 +30,8 @@ pub fn create(nodes: u8) -> Result<()> {
         ip(&format!("-n {switch} tuntap add dev {device} mode tun"))?;
         ip(&format!("-n {switch} link set {device} mtu {MTU} up"))?;
         ip(&format!("-n {switch} route add {host}/32 dev {device}"))?;
-        let (own, theirs) = (PORT + u16::from(number), PORT);
-        let carry = carry(own, &address(number), theirs, &device);
+        let (own, remote) = (PORT + u16::from(number), PORT);
+        let carry = carry(own, &address(number), remote, &device);
         let script = format!("exec setsid {carry} </dev/null >/dev/null 2>&1 &");
         in_debian(SWITCH, "sh").args(["-c", &script]).ok()?;
     }
@@ -80,9 +80,9 @@ pub fn files(host: Host) -> [(&'static str, String); 3] {
 }
 
 /// The command that carries packets between a tun interface and the other end of the VPN. `own` and
-/// `theirs` are the UDP ports of the two ends.
-fn carry(own: u16, peer: &str, theirs: u16, device: &str) -> String {
-    format!("/usr/bin/socat UDP4-DATAGRAM:{peer}:{theirs},bind=:{own} TUN,tun-name={device},iff-up")
+/// `remote` are the UDP ports of the two ends.
+fn carry(own: u16, peer: &str, remote: u16, device: &str) -> String {
+    format!("/usr/bin/socat UDP4-DATAGRAM:{peer}:{remote},bind=:{own} TUN,tun-name={device},iff-up")
 }
 
 fn ip(words: &str) -> Result<()> {

@@ -74,12 +74,12 @@ impl Cluster {
     pub fn tasks(&self, service: &str) -> Result<Vec<Task>> {
         let id = self.service(service)?["ID"].clone();
         let all = self.api()?.want("/tasks")?;
-        let ours = all
+        let of_service = all
             .as_array()
             .into_iter()
             .flatten()
             .filter(|task| task["ServiceID"] == id);
-        Ok(ours.map(|task| parse_task(service, task)).collect())
+        Ok(of_service.map(|task| parse_task(service, task)).collect())
     }
 
     /// The tasks of a service that are running and are also meant to run, sorted by slot.

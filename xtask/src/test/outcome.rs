@@ -111,7 +111,7 @@ fn counts(line: &str) -> Option<(u64, u64)> {
 mod tests {
     use super::*;
 
-    fn told(text: &str) -> String {
+    fn summary(text: &str) -> String {
         let mut outcome = Outcome::default();
         text.lines().for_each(|line| outcome.line(line));
         outcome.to_string()
@@ -122,14 +122,14 @@ mod tests {
         let text = "test a ... ok\n\
             test result: ok. 12 passed; 0 failed; 0 ignored; 0 measured; 3 filtered out\n\
             test result: ok. 3 passed; 0 failed; 0 ignored";
-        assert_eq!(told(text), "15 passed, 0 failed\n");
+        assert_eq!(summary(text), "15 passed, 0 failed\n");
         assert!(Outcome::default().is_empty());
     }
 
     #[test]
     fn ten_slowest_tests_are_listed_and_the_slowest_is_first() {
         let lines = (0..12).map(|number| format!("test t{number} ... ok <{number}.500s>\n"));
-        let closing = told(&lines.collect::<String>());
+        let closing = summary(&lines.collect::<String>());
         let named: Vec<&str> = closing.lines().skip(1).take(SLOWEST).collect();
         assert_eq!(named[0], "   11.5  t11");
         assert_eq!(named[9], "    2.5  t2");
@@ -142,13 +142,13 @@ mod tests {
             ---- c stdout ----\nleft: 1\n\nfailures:\n    a::b\n    c\n\n\
             test result: FAILED. 1 passed; 2 failed; 0 ignored";
         let closing = "== a::b failed:\nError: no way\n== c failed:\nleft: 1\n1 passed, 2 failed\n";
-        assert_eq!(told(text), closing);
+        assert_eq!(summary(text), closing);
     }
 
     #[test]
     fn output_of_a_failed_test_is_cut_to_its_last_40_lines() {
         let lines: String = (0..100).map(|line| format!("line {line}\n")).collect();
-        let closing = told(&format!("---- a stdout ----\n{lines}"));
+        let closing = summary(&format!("---- a stdout ----\n{lines}"));
         assert!(closing.contains("line 99\n") && closing.contains("line 60\n"));
         assert!(!closing.contains("line 59\n"));
     }

@@ -251,8 +251,8 @@ fn files(number: u8, count: u8, key: &str) -> Vec<(&'static str, String)> {
              ExecStart=/usr/lib/systemd/systemd-networkd-wait-online --timeout=900\n"
                 .to_owned(),
         ),
-        // These two files tell systemd that /usr has not changed. Without them, systemd would
-        // update its indices for minutes.
+        // These two files mark /usr as unchanged. Without them, systemd would update its indices
+        // for minutes.
         ("etc/.updated", String::new()),
         ("var/.updated", String::new()),
     ]

@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn icmp_errors_are_translated_between_ipv4_and_ipv6() {
-        let said = |is_v4, kind, code, mtu: u32| {
+        let translate = |is_v4, kind, code, mtu: u32| {
             let header = IcmpHeader {
                 kind,
                 code,
@@ -224,7 +224,7 @@ mod tests {
             ((4, 1, 40), Some((3, 2, 0))),
             ((4, 0, 40), None),
         ] {
-            assert_eq!(said(false, v6.0, v6.1, v6.2), v4, "{v6:?}");
+            assert_eq!(translate(false, v6.0, v6.1, v6.2), v4, "{v6:?}");
         }
         for (v4, v6) in [
             ((3, 1, 0), Some((1, 0, 0))),
@@ -236,7 +236,7 @@ mod tests {
             ((11, 0, 0), Some((3, 0, 0))),
             ((12, 0, 0), None),
         ] {
-            assert_eq!(said(true, v4.0, v4.1, v4.2), v6, "{v4:?}");
+            assert_eq!(translate(true, v4.0, v4.1, v4.2), v6, "{v4:?}");
         }
     }
 
