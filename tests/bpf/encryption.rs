@@ -319,6 +319,23 @@ fn decrypted_packets_from_the_splitter_are_delivered_to_their_task() {
 }
 
 #[test]
+fn plain_packets_stay_in_order_when_a_decrypted_packet_leaves_the_splitter_between_them() {
+    let mut world = world();
+    world.set("NETWORKS", VNI, Network::default());
+    let frame = udp(TUNNEL, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
+    let (plain, decrypted) = (wrapped(&frame), decrypted(&frame));
+    // The first plain packet waits for the VXLAN device, so the second must be left to that device
+    // too. The programs forget a waiting packet after two ticks of the kernel's clock, so the test
+    // requires this only of most rounds.
+    let behind = (0..50).filter(|_| {
+        assert_eq!(world.run_segmented("uplink_ingress", &plain, 32).0, PASS);
+        assert_eq!(world.run("split_in_ingress", &decrypted).0, REDIRECT);
+        world.run("uplink_ingress", &plain).0 == PASS
+    });
+    assert!(behind.count() > 25);
+}
+
+#[test]
 fn decrypted_packet_is_dropped_unless_it_is_from_another_host_and_for_the_tunnels_port() {
     let mut world = world();
     let frame = syn(TUNNEL, (REMOTE, 40_000), (LOCAL, 80));

@@ -21,7 +21,7 @@ pub fn ingress(skb: Skb) -> Outcome {
     if !has_arrived && cut::is_fragment(skb) {
         return cut::leave(skb);
     }
-    scratch()?.queue.clear();
+    scratch()?.vxlan_queue.clear();
     if !has_arrived {
         return Err(DropReason::UnknownPeer);
     }

@@ -34,7 +34,7 @@ pub fn ingress(skb: Skb) -> Outcome {
     let mut packet = Packet::new(skb, config, Headers::room()?);
     packet.read()?;
     let (node, conversation) = (sender(&packet)?, packet.source_port);
-    if !scratch()?.queue.has(conversation) {
+    if !scratch()?.splitter_queue.has(conversation) {
         match unwrap::unwrap(&packet, node, true)? {
             PASS => {}
             verdict => return Ok(verdict),
@@ -42,7 +42,7 @@ pub fn ingress(skb: Skb) -> Outcome {
     }
     // This packet will wait in the splitter's queue, so its flow is recorded. Later packets of the
     // flow then go through the splitter too, and cannot overtake this packet.
-    scratch()?.queue.add(conversation);
+    scratch()?.splitter_queue.add(conversation);
     Ok(skb.to_device(config.splitter_peer_ifindex))
 }
 
@@ -67,7 +67,7 @@ fn sender(packet: &Packet) -> Result<&'static Address, DropReason> {
 #[inline(always)]
 pub fn after_splitter(skb: Skb) -> Outcome {
     let config = maps::config()?;
-    scratch()?.queue.clear();
+    scratch()?.splitter_queue.clear();
     if skb.ether_type() != ETHERTYPE_IPV4 || skb.gso_size() != 0 {
         return Err(DropReason::NoTunnel);
     }

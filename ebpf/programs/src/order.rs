@@ -1,5 +1,5 @@
 //! Keeps the packets of a flow in order while some of them wait in the queue of the VXLAN device,
-//! or in that of the splitter. One record serves for both queues.
+//! or in that of the splitter. Each queue has its own record, because they empty at different times.
 //!
 //! The kernel keeps packets for the VXLAN device in a queue until it has handled all packets that
 //! the uplink received in the same batch. Meanwhile, the programs could deliver a later packet of
@@ -10,7 +10,7 @@ use orch_ebpf_common::Be16;
 
 use crate::clock::tick;
 
-/// Records which flows have packets in the queue of the VXLAN device or of the splitter.
+/// Records which flows have packets in one queue: that of the VXLAN device or of the splitter.
 #[repr(C)]
 pub struct Queue {
     /// The tick of the kernel's clock (jiffy) in which the first packet was put into the queue; 0
@@ -20,9 +20,7 @@ pub struct Queue {
     /// lasts until the queue is empty again. The numbers go from 1 to 255 and then begin again with
     /// 1.
     turn: u8,
-    /// For each flow, the number of the last turn in which the queue of the VXLAN device or of the
-    /// splitter had packets of that flow. A turn lasts from the first packet in the empty queue
-    /// until it is empty again.
+    /// For each flow, the number of the last turn in which the queue had packets of that flow.
     ///
     /// The index is the source port of the tunnel packet modulo [`Self::TURNS`]. So several flows
     /// may share an entry. This does no harm: some packets then go through the queue without need.
@@ -42,8 +40,8 @@ impl Queue {
         self.is_fresh() && self.turns[place(port)] == self.turn
     }
 
-    /// Records that a tunnel packet with the UDP source port `port` goes to the VXLAN device or the
-    /// splitter, and so into a queue. The port identifies the packet's flow.
+    /// Records that a tunnel packet with the UDP source port `port` goes into the queue. The port
+    /// identifies the packet's flow.
     #[inline(always)]
     pub fn add(&mut self, port: Be16) {
         if !self.is_fresh() {

@@ -63,9 +63,11 @@ pub struct Scratch {
     pub name_len: u32,
     /// Number of address records that the DNS response has so far.
     pub answers: u32,
-    /// Records which flows have packets in the queue of the VXLAN device or of the splitter. Unlike
-    /// the other fields, it stays valid from one packet to the next.
-    pub queue: Queue,
+    /// Records which flows have packets in the queue of the VXLAN device. Unlike the fields above,
+    /// it stays valid from one packet to the next.
+    pub vxlan_queue: Queue,
+    /// Like `vxlan_queue`, for the queue of the splitter.
+    pub splitter_queue: Queue,
     /// Buffer for a part of a packet that is read or written.
     pub packet: [u8; Self::PACKET],
 }

@@ -40,7 +40,7 @@ pub fn receive(packet: &Packet) -> Outcome {
     }
     let (node, conversation) = (ip.source, packet.source_port);
     let is_plain = ip.is_v4 && ip.part == Part::Whole && ip.l4 == L3 + Ipv4Header::LEN;
-    let verdict = match is_plain && !scratch()?.queue.has(conversation) {
+    let verdict = match is_plain && !scratch()?.vxlan_queue.has(conversation) {
         true => unwrap(packet, &ip.source, false)?,
         false => PASS,
     };
@@ -52,7 +52,7 @@ pub fn receive(packet: &Packet) -> Outcome {
         if !tunnel_port::comes_from(packet, &node) {
             return Err(DropReason::WrongDevice);
         }
-        scratch()?.queue.add(conversation);
+        scratch()?.vxlan_queue.add(conversation);
     }
     Ok(verdict)
 }
