@@ -89,7 +89,7 @@ fn maglev_table_leads_a_connection_whose_flow_was_lost_to_the_same_backend() {
 }
 
 #[test]
-fn segment_to_a_virtual_address_without_a_flow_is_answered_with_a_reset() {
+fn data_segment_of_an_unknown_connection_to_a_virtual_address_is_answered_with_a_reset() {
     let mut world = World::new();
     world.serve(vip(), 1, &[(LOCAL, None)]);
     let (from, to) = ((CLIENT, 40000), (VIP, 6379));

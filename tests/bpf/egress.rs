@@ -95,7 +95,7 @@ fn tasks_packets_to_outside_have_the_hosts_source_address() {
 }
 
 #[test]
-fn ping_to_outside_gets_a_translated_identifier_that_leads_its_answer_back() {
+fn answer_to_a_ping_to_outside_finds_its_task_by_the_pings_identifier() {
     let mut world = World::new();
     let (verdict, frame) = world.run("task_ingress", &ping(FROM_CLIENT, CLIENT, OUTSIDE, 5));
     let id = translated_port(&world);
@@ -110,7 +110,7 @@ fn ping_to_outside_gets_a_translated_identifier_that_leads_its_answer_back() {
 }
 
 #[test]
-fn tasks_of_an_internal_network_cannot_send_packets_to_the_host_or_outside() {
+fn tasks_of_an_internal_network_cannot_connect_to_their_host_or_outside() {
     let mut world = World::new();
     world.set(
         "NETWORKS",
@@ -145,7 +145,7 @@ fn tasks_of_an_internal_network_cannot_send_packets_to_the_host_or_outside() {
 }
 
 #[test]
-fn dns_queries_to_the_gateway_are_dropped_if_the_daemons_name_server_is_missing() {
+fn gateway_drops_dns_queries_that_need_the_daemons_name_server_if_that_is_missing() {
     let mut world = World::new();
     let key = EndpointKey {
         vni: Vni::NAME_SERVER,
@@ -181,7 +181,7 @@ fn source_port_of_a_task_is_translated_if_it_is_in_the_hosts_ephemeral_range() {
 }
 
 #[test]
-fn reconnect_from_the_same_port_of_a_task_gets_the_same_translated_port() {
+fn reconnect_from_the_same_port_of_a_task_to_the_same_server_gets_the_same_translated_port() {
     let mut world = World::new();
     let from_outside = Link([2; 6], [4; 6]);
     let server = (OUTSIDE, 443);
@@ -203,7 +203,7 @@ fn reconnect_from_the_same_port_of_a_task_gets_the_same_translated_port() {
 }
 
 #[test]
-fn ports_of_the_hosts_own_sockets_are_not_given_to_tasks() {
+fn port_of_a_socket_of_the_host_is_not_given_to_a_tasks_flow_of_the_same_protocol() {
     let mut world = World::new();
     let any = Ipv4Addr::UNSPECIFIED;
     let listener = TcpListener::bind((any, 5061)).unwrap();

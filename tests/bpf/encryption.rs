@@ -161,7 +161,7 @@ fn segment_after_the_syn_is_dropped_without_a_reset_while_the_other_hosts_key_is
 }
 
 #[test]
-fn packet_of_an_unknown_network_is_sent_like_one_of_an_encrypted_network() {
+fn host_that_encrypts_sends_a_packet_of_an_unknown_network_like_one_of_an_encrypted_network() {
     let mut world = World::new();
     world.prepare_encryption();
     let frame = |link| segment(link, (CLIENT, 40_000), (REMOTE, 80), b"secret");

@@ -138,7 +138,7 @@ fn translated_ports_of_open_connections_are_not_reused_when_none_is_free() {
 }
 
 #[test]
-fn task_gets_an_ephemeral_port_of_the_host_when_all_others_are_taken() {
+fn task_gets_a_higher_port_of_the_host_when_all_ports_for_tasks_are_taken() {
     let mut world = World::new();
     let first = syn(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 80));
     world.run("task_ingress", &first);
@@ -277,7 +277,7 @@ fn packets_of_a_sender_without_answers_keep_its_reply_entry_alive() {
 }
 
 #[test]
-fn stale_reply_entry_does_not_divert_packets_between_tasks() {
+fn reply_entry_that_leads_to_another_host_does_not_divert_packets_between_local_tasks() {
     let mut world = World::new();
     world.run(
         "task_ingress",

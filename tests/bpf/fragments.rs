@@ -62,7 +62,7 @@ fn interleaved_fragments_of_two_datagrams_reach_their_own_ports() {
 }
 
 #[test]
-fn later_fragment_that_arrives_first_is_dropped_if_translation_needs_its_ports() {
+fn tasks_later_fragment_that_arrives_first_is_dropped_if_translation_needs_its_ports() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         let backend = [(at.local.into(), None)];

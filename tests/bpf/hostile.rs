@@ -57,7 +57,7 @@ fn mesh(at: &Addresses) -> IpAddr {
     }
 }
 
-/// A world whose services accept every frame of [`samples`], unless a test has damaged it.
+/// A world with a service for the destination of every frame of [`samples`].
 fn world() -> World {
     let mut world = World::new();
     for at in Addresses::BOTH {

@@ -196,7 +196,7 @@ fn icmp_errors_from_outside_that_match_no_flow_of_a_task_pass_to_the_host_unchan
 }
 
 #[test]
-fn icmp_error_from_task_to_task_is_delivered_untranslated() {
+fn icmp_error_about_a_direct_packet_between_tasks_is_delivered_untranslated() {
     let mut world = World::new();
     let met = udp(FROM_CLIENT, (LOCAL, 5000), (CLIENT, 6000), b"x");
     let error = unreachable(FROM_CLIENT, &met, 3);

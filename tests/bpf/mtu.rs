@@ -42,7 +42,7 @@ fn too_big_error(
 }
 
 #[test]
-fn task_gets_an_icmp_error_with_the_mtu_if_its_packet_does_not_fit_the_tunnel() {
+fn task_gets_the_mtu_by_icmp_if_its_packet_is_too_big_for_the_tunnel_and_may_not_be_fragmented() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         world.lead(
@@ -72,7 +72,7 @@ fn task_gets_an_icmp_error_with_the_mtu_if_its_packet_does_not_fit_the_tunnel() 
 }
 
 #[test]
-fn outside_client_gets_the_tunnels_mtu_from_the_host_address_that_it_used() {
+fn outside_client_whose_packet_is_too_big_gets_the_tunnels_mtu_from_the_address_that_it_used() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         let frontend = FrontendKey::published(at.is_v4(), 17, Be16::new(8080));

@@ -36,7 +36,7 @@ fn gone(world: &mut World) {
 }
 
 #[test]
-fn new_flows_to_a_stopping_tasks_address_reach_another_task_of_its_service() {
+fn new_flows_to_a_stopping_task_reach_another_task_if_its_service_has_dns_round_robin() {
     let mut world = world(&[(REMOTE, None)]);
     let opened = world.run("task_ingress", &syn(FROM_CLIENT, CLIENT_SIDE, OLD_SIDE));
     assert_eq!(opened, (REDIRECT, syn(TUNNEL, CLIENT_SIDE, (REMOTE, 6379))));

@@ -51,7 +51,7 @@ fn goes_on(world: &mut World, client: Ipv4Addr) -> bool {
 }
 
 #[test]
-fn idle_connection_survives_while_another_task_fills_the_connection_table() {
+fn idle_connection_survives_while_another_task_tries_to_fill_the_connection_table() {
     let mut world = world();
     let mut shares = FlowShares::open(world.pins(), 1).unwrap();
     connect(&mut world, LIGHT);

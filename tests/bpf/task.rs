@@ -38,7 +38,7 @@ fn unwrap(frame: &[u8]) -> (&[u8], &[u8], &[u8], &[u8]) {
 }
 
 #[test]
-fn packets_to_another_host_are_wrapped_without_the_tunnel_device() {
+fn packets_to_another_host_are_wrapped_without_the_tunnel_device_if_the_route_is_known() {
     let mut world = World::new();
     world.reach_other_node();
     let mut congested = syn(FROM_CLIENT, (CLIENT, 40000), (REMOTE, 80));
@@ -127,7 +127,7 @@ fn packet_to_a_local_task_without_an_interface_does_not_enter_the_tunnel() {
 }
 
 #[test]
-fn packets_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
+fn pings_syns_and_datagrams_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
     let mut world = World::new();
     let unused_address = Ipv4Addr::new(10, 0, 10, 200);
     for frame in [

@@ -36,7 +36,7 @@ fn task_can_send_to_the_tunnels_udp_port_only_of_machines_outside_the_cluster() 
 }
 
 #[test]
-fn bridge_container_can_send_to_the_tunnels_port_only_outside_the_cluster() {
+fn bridge_container_can_send_to_the_tunnels_port_of_an_outside_machine_but_not_of_another_host() {
     let mut world = World::new();
     for host in [OTHER_NODE, SECOND] {
         let key = orch_ebpf_common::EndpointKey {

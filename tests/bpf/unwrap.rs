@@ -145,7 +145,7 @@ fn conversation(node: Ipv4Addr) -> [(FlowKey, Flow); 2] {
 }
 
 #[test]
-fn congestion_mark_of_the_tunnel_reaches_the_task() {
+fn congestion_mark_of_the_tunnel_reaches_the_task_if_the_sender_supports_such_marks() {
     let mut world = world();
     let mut frame = segment(TUNNEL, (REMOTE, 40_000), (LOCAL, 80), b"much");
     let mut expected = segment(TO_LOCAL, (REMOTE, 40_000), (LOCAL, 80), b"much");
@@ -175,7 +175,7 @@ fn congestion_mark_of_the_tunnel_reaches_the_task() {
 }
 
 #[test]
-fn ipv6_packets_are_left_to_the_tunnel_device_on_older_kernels() {
+fn ipv6_packets_in_an_ipv4_tunnel_are_left_to_the_tunnel_device_on_older_kernels() {
     let mut world = world();
     world.change_config(|config| config.flags = 0);
     let frame = wrapped(&syn(TUNNEL, (REMOTE_V6, 40_000), (LOCAL_V6, 80)));
@@ -183,7 +183,7 @@ fn ipv6_packets_are_left_to_the_tunnel_device_on_older_kernels() {
 }
 
 #[test]
-fn packets_that_need_more_than_delivery_are_left_to_the_tunnel_device() {
+fn unusual_or_invalid_tunnel_packets_are_left_to_the_tunnel_device() {
     let mut world = world();
     let gone = Ipv4Addr::new(10, 0, 10, 20);
     let key = EndpointKey {
@@ -258,7 +258,7 @@ fn merged_datagrams_are_left_to_the_tunnel_device() {
 }
 
 #[test]
-fn packets_do_not_overtake_earlier_ones_that_wait_for_the_tunnel_device() {
+fn packet_usually_stays_behind_an_earlier_one_of_its_flow_that_waits_for_the_tunnel_device() {
     let mut world = world();
     let datagram = |link| udp(link, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
     let single = wrapped(&datagram(TUNNEL));

@@ -69,7 +69,8 @@ fn all_reach_all(stage: &Stage) -> Result<()> {
 }
 
 #[test]
-fn managers_stay_in_their_swarm_when_their_addresses_change() -> Result<()> {
+fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_change() -> Result<()>
+{
     in_watched_lab(Options::daemons(3), |stage, watch| {
         // `watch` is the harness's monitor, which keeps connections open between the hosts and
         // fails the test if one breaks. New addresses would break them, so the test ends it first.

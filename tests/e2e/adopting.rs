@@ -85,7 +85,8 @@ impl Terminal<'_> {
 }
 
 #[test]
-fn shop_on_a_docker_swarm_moves_to_orchd_without_a_lost_order_and_can_go_back() -> Result<()> {
+fn shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_go_back()
+-> Result<()> {
     let options = Options::daemons(HOSTS.len().try_into()?);
     in_watched_lab(options, |stage, mut watch| {
         // Tasks that ignore their stop signal are killed when they move back to the Swarm. Lost

@@ -13,7 +13,7 @@ const DISK: u32 = 96;
 const FILLER: u32 = 80;
 
 #[test]
-fn single_manager_refuses_changes_while_its_disk_is_full() -> Result<()> {
+fn single_manager_refuses_changes_while_its_disk_is_nearly_full() -> Result<()> {
     on_hosts(1, |stage| {
         let n1 = stage.host(1)?;
         let state = n1.state().join("orchd");
@@ -43,7 +43,7 @@ fn single_manager_refuses_changes_while_its_disk_is_full() -> Result<()> {
             listed.contains("before") && !listed.contains("while-full"),
             "{listed}"
         );
-        // Although its disk is full, the host still counts as ready.
+        // Although its disk is nearly full, the host still counts as ready.
         let nodes = stage.orchctl(n1, "node ls")?;
         ensure!(nodes.contains("Ready"), "{nodes}");
 
@@ -58,7 +58,7 @@ fn single_manager_refuses_changes_while_its_disk_is_full() -> Result<()> {
 const FILL_UP: &str = "dd if=/dev/zero of=$1/filler bs=4k 2>/dev/null || true";
 
 #[test]
-fn manager_that_cannot_write_its_raft_log_reports_it_and_continues_with_free_space() -> Result<()> {
+fn manager_that_cannot_write_its_raft_log_reports_it_and_recovers_when_it_can() -> Result<()> {
     in_watched_lab(three_managers(), |stage, watch| {
         // `watch` is the harness's monitor, which fails the test if orchd logs an error. A manager
         // that cannot write its raft log logs one, so the test ends the monitor first.

@@ -16,7 +16,8 @@ use crate::names::loses_engine_rules;
 const STEPS_WITH_ENGINES: usize = STEPS.len() - 2;
 
 #[test]
-fn demo_except_for_its_last_two_steps_works_with_every_engine_release() -> Result<()> {
+fn demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases() -> Result<()>
+{
     let options = Options {
         engines: Engine::all(),
         ..Options::daemons(3)

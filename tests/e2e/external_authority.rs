@@ -175,7 +175,8 @@ fn join_again(stage: &Stage, manager: Host, node: Host) -> Result<Output> {
 }
 
 #[test]
-fn external_authority_signs_certificates_and_nodes_wait_while_it_is_down() -> Result<()> {
+fn external_authority_signs_certificates_and_its_outage_delays_rotation_and_fails_joins()
+-> Result<()> {
     in_lab(Options::swarm(3), |stage| {
         let (manager, joining) = (stage.host(1)?, stage.host(2)?);
         let mut authority = Authority::start(&docker(manager, "swarm ca").ok()?)?;

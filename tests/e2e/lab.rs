@@ -79,7 +79,7 @@ fn lab_network_carries_packets_of_its_mtu_over_ipv4_and_ipv6() -> Result<()> {
 }
 
 #[test]
-fn lab_hosts_have_their_own_processes_and_their_own_folders_run_and_etc() -> Result<()> {
+fn lab_hosts_have_their_own_processes_and_their_own_run_and_etc_folders() -> Result<()> {
     in_lab(engines(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         ensure!(n1.cmd("hostname")?.ok()?.trim() == "n1");

@@ -13,7 +13,7 @@ use crate::group::{await_managers, leader, services, three_managers};
 use crate::harness::{in_lab, in_watched_lab};
 
 #[test]
-fn isolated_leader_refuses_writes_and_returns_without_an_election() -> Result<()> {
+fn isolated_leader_refuses_writes_and_its_return_does_not_unseat_the_new_leader() -> Result<()> {
     in_watched_lab(three_managers(), |stage, watch| {
         // The watch checks that connections between the hosts stay open. Cutting a host off breaks
         // them, so the watch ends first.

@@ -83,7 +83,7 @@ fn show_progress(stage: &Stage, host: Host) -> Result<()> {
 }
 
 #[test]
-fn nodes_pull_images_with_the_login_of_the_user() -> Result<()> {
+fn node_pulls_images_with_the_users_login_only_if_with_registry_auth_is_given() -> Result<()> {
     in_swarm(1, |stage: &Stage| {
         let n1 = stage.host(1)?;
         let _registry = start(n1)?;

@@ -72,7 +72,7 @@ fn outside(host: Host, program: &str) -> Result<Cmd> {
 }
 
 #[test]
-fn docker_cli_works_over_tcp_only_with_a_certificate() -> Result<()> {
+fn docker_cli_needs_a_trusted_client_certificate_to_use_the_api_over_tcp() -> Result<()> {
     in_swarm(1, |stage: &Stage| {
         let n1 = stage.host(1)?;
         let folder = n1.state().join("tls");

@@ -125,7 +125,7 @@ fn invalid_endpoint_options_are_refused_with_the_reason() -> Result<()> {
 }
 
 #[test]
-fn address_of_a_stopped_dnsrr_task_leads_to_another_task_of_its_service() -> Result<()> {
+fn address_of_a_recently_stopped_dnsrr_task_leads_to_another_task_of_its_service() -> Result<()> {
     in_swarm(2, |stage| {
         let n1 = stage.host(1)?;
         let create = "network create --driver overlay --subnet 10.0.10.0/24 --attachable sandbox";
@@ -244,7 +244,7 @@ fn service_ps_names_the_process_that_already_holds_a_published_port() -> Result<
 }
 
 #[test]
-fn task_with_a_drain_time_runs_while_a_connection_is_open_and_then_stops() -> Result<()> {
+fn removed_task_with_a_long_drain_time_runs_until_its_last_connection_ends() -> Result<()> {
     in_swarm(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         // The drain time is longer than this test waits. So the task can only end because its last

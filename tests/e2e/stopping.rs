@@ -41,7 +41,7 @@ fn stop(stage: &Stage, host: Host, task: &Task) -> Result<()> {
 }
 
 #[test]
-fn container_stopped_at_the_engine_gets_no_new_clients_while_it_still_runs() -> Result<()> {
+fn container_that_got_its_stop_signal_from_the_engine_gets_no_new_clients() -> Result<()> {
     in_swarm(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;

@@ -21,7 +21,7 @@ use crate::harness::{in_lab, in_watched_lab};
 const SOME: usize = 20;
 /// Size of the disk that a manager's state is on, in MiB.
 const DISK: u32 = 160;
-/// Free space that is left on a full disk, in MiB. orchd needs more than this to accept changes.
+/// Free space that is left on a nearly full disk, in MiB. orchd needs more to accept changes.
 const LEFT: u32 = 16;
 /// Mounts a small disk ($2 MiB) in place of a folder ($1), with a copy of the folder's content.
 pub const MOVE: &str = "mkdir $1.disk && mount -t tmpfs -o size=$2m tmpfs $1.disk \
@@ -125,7 +125,7 @@ fn move_clock(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
     Ok(())
 }
 
-/// Fills the leader's disk: another manager with free space must become the leader.
+/// Nearly fills the leader's disk: another manager with enough free space must become the leader.
 fn fill_disk(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
     let full = leader(stage, all[0])?;
     script(full, FILL, LEFT)?;
@@ -137,7 +137,8 @@ fn fill_disk(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
 }
 
 #[test]
-fn acknowledged_writes_survive_kill_isolation_wrong_clock_and_full_disk_of_a_host() -> Result<()> {
+fn acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk()
+-> Result<()> {
     in_watched_lab(three_managers(), |stage, watch| {
         // The watch checks that connections between the hosts stay open. Cutting hosts off breaks
         // them, so the watch ends first.

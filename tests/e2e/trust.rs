@@ -1,5 +1,5 @@
 //! Replaces the swarm's certificate authority and its join tokens. Nodes must stay in the swarm,
-//! also after all certificates have expired. New hosts need the new tokens.
+//! also after the certificates of all nodes have expired. New hosts need the new tokens.
 
 use std::fs;
 use std::path::Path;
@@ -83,7 +83,7 @@ fn rotate_through_trouble(stage: &Stage, killed: Host, others: &[Host]) -> Resul
 }
 
 #[test]
-fn ca_rotation_completes_despite_an_absent_node_and_a_killed_leader() -> Result<()> {
+fn ca_rotation_survives_a_killed_leader_and_completes_when_an_absent_node_returns() -> Result<()> {
     in_lab(managers_and_a_worker(), |stage| {
         let managers = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         await_managers(stage, managers[0], &managers)?;
@@ -195,7 +195,7 @@ fn docker_cli_rotates_the_ca_and_old_tokens_become_invalid() -> Result<()> {
 }
 
 #[test]
-fn swarm_continues_after_all_certificates_have_expired() -> Result<()> {
+fn swarm_continues_after_the_certificates_of_all_nodes_have_expired() -> Result<()> {
     on_hosts(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         let address = n1.address();

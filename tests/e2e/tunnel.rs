@@ -114,7 +114,7 @@ fn lost(sender: &Place) -> Result<u64> {
 }
 
 #[test]
-fn tcp_stream_loses_nothing_when_its_path_between_hosts_changes() -> Result<()> {
+fn tcp_stream_loses_no_segment_when_it_switches_between_bpf_and_the_tunnel_device() -> Result<()> {
     in_lab(Options::swarm(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
@@ -169,7 +169,7 @@ fn packets_to_a_task_with_the_capability_net_admin_arrive_by_the_tunnel_device()
 }
 
 #[test]
-fn datagram_reaches_a_host_whose_interface_has_a_smaller_mtu_than_the_senders() -> Result<()> {
+fn large_ping_eventually_reaches_a_host_whose_mtu_is_smaller_than_the_senders() -> Result<()> {
     in_lab(Options::swarm(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;

@@ -30,7 +30,7 @@ const SUBNET: &str = "10.99.0.0/27";
 const CREATE: &str = "service create --no-resolve-image --network front";
 
 #[test]
-fn service_updates_interrupt_no_client() -> Result<()> {
+fn updates_of_services_with_a_health_check_lose_no_short_request() -> Result<()> {
     in_swarm(2, |stage| {
         let n1 = stage.host(1)?;
         let network = format!("network create -d overlay --subnet {SUBNET} front");

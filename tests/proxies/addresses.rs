@@ -9,7 +9,8 @@ use xtask::wait::{self, secs};
 use crate::in_swarm;
 
 #[test]
-fn address_of_an_ended_task_answers_only_for_the_time_that_a_service_label_sets() -> Result<()> {
+fn address_of_an_ended_task_of_a_vip_service_answers_for_the_time_that_a_label_sets() -> Result<()>
+{
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(n1, "network create --driver overlay net")?;

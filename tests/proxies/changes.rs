@@ -38,7 +38,8 @@ const AFTERWARDS: usize = 25 * RATE as usize * SERVICES.len();
 const NOTICED: Duration = secs(2);
 
 #[test]
-fn proxies_lose_requests_only_in_the_two_seconds_after_the_loss_of_a_host() -> Result<()> {
+fn proxies_lose_only_requests_that_are_open_in_the_two_seconds_after_a_host_is_lost() -> Result<()>
+{
     in_swarm(3, |stage| {
         let sites = deploy(stage)?;
         let began = Instant::now();

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_target_with_a_missing_or_invalid_field_is_refused() {
+    fn probe_target_without_a_host_or_with_an_invalid_field_is_refused() {
         for word in ["", "tcp", "sctp,a,1", "tcp,a,70000", "tcp,a,1,v5"] {
             assert!(word.parse::<Target>().is_err(), "{word}");
         }

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn root_compressed_and_unterminated_dns_names_are_not_parsed() {
+    fn dns_name_is_not_parsed_if_it_is_the_root_or_compressed_or_unterminated() {
         assert_eq!(name_len(&wire(b"\0")), None, "the root");
         assert_eq!(name_len(&wire(b"\x01a\xc0\x0c")), None, "compressed");
         assert_eq!(name_len(&[1; NAME_BYTES]), None, "no end");
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn dns_answer_has_as_many_address_records_as_fit_into_512_bytes() {
+    fn limit_of_address_records_in_a_dns_answer_is_the_most_that_fit_into_512_bytes() {
         for question_len in 3 + QuestionTail::LEN..=NAME_BYTES + QuestionTail::LEN {
             let used = DnsHeader::LEN + question_len;
             let v4 = AddressRecord::fit(true, question_len);

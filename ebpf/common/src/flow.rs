@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_connection_and_answered_dns_query_count_as_over_after_five_seconds() {
+    fn closed_connection_and_answered_dns_query_count_as_over_after_five_idle_seconds() {
         let later = 11 + Flow::OVER_IDLE_SECONDS;
         assert!(flow(Phase::Closed).is_over(6, later));
         assert!(!flow(Phase::Closed).is_over(6, later - 1));

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_of_clients_in_different_networks_and_of_services_rarely_coincide() {
+    fn no_counter_is_shared_by_more_than_six_of_8192_clients_and_4096_services() {
         let v4 = |last| Address::from_v4(Be32::new(0x0a00_0000 + last));
         let mut seen = [0_u8; PLACES as usize];
         for last in 0..4096 {

@@ -113,7 +113,7 @@ fn try_read_carried(packet: &mut Packet) -> Outcome {
     take_off_headers(packet.skb)?;
     packet.forget_headers();
     packet.read()?;
-    if is_marked && !(congestion::can_tell(packet.ip.class) && congestion::mark(packet)) {
+    if is_marked && !(congestion::may_be_marked(packet.ip.class) && congestion::mark(packet)) {
         return Err(DropReason::RewriteFailed);
     }
     Ok(PASS)

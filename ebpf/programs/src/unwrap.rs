@@ -194,7 +194,9 @@ fn carried(skb: Skb, config: &Config) -> Option<(Vni, bool)> {
 #[inline(always)]
 fn is_plain(packet: &Packet) -> bool {
     let is_whole = packet.kind == Kind::Tcp || packet.skb.gso_size() == 0;
-    packet.has_flow() && is_whole && (!packet.is_marked() || congestion::can_tell(packet.ip.class))
+    packet.has_flow()
+        && is_whole
+        && (!packet.is_marked() || congestion::may_be_marked(packet.ip.class))
 }
 
 /// Finds the task of this host to which a packet from the tunnel must be delivered. Also returns

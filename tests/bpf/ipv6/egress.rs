@@ -63,7 +63,7 @@ fn tasks_packets_to_outside_have_the_hosts_source_address() {
 }
 
 #[test]
-fn ping_to_outside_gets_a_translated_identifier_that_leads_its_answer_back() {
+fn answer_to_a_ping_to_outside_finds_its_task_by_the_pings_identifier() {
     let mut world = World::new();
     let asked = ping(FROM_CLIENT, CLIENT_V6, OUTSIDE_V6, 5);
     let sent = world.run("task_ingress", &asked);
@@ -89,7 +89,7 @@ fn ipv6_packets_to_outside_are_refused_if_the_host_has_no_ipv6_address() {
 }
 
 #[test]
-fn tasks_of_an_internal_network_cannot_send_packets_to_the_host_or_outside() {
+fn tasks_of_an_internal_network_cannot_connect_to_their_host_or_outside() {
     let mut world = World::new();
     let flags = Network::INTERNAL;
     world.set("NETWORKS", VNI, Network { flags });

@@ -45,7 +45,7 @@ fn extended(frame: &[u8], extensions: &[Extension]) -> Vec<u8> {
 }
 
 #[test]
-fn packets_with_up_to_six_ipv6_extension_headers_are_translated() {
+fn packets_with_up_to_six_ipv6_extension_headers_are_translated_to_an_ipv6_backend() {
     let mut world = World::new();
     world.serve_v6(vip_v6(), 1, &[(REMOTE_V6, None)]);
     let chains: [&[Extension]; 5] = [
@@ -144,7 +144,7 @@ fn truncated_ipv6_frames_of_tasks_and_of_the_host_are_dropped() {
 }
 
 #[test]
-fn ipv6_packets_whose_length_field_ends_within_their_headers_are_dropped() {
+fn tasks_ipv6_packets_whose_length_field_ends_within_their_headers_are_dropped() {
     let mut world = World::new();
     world.serve_v6(vip_v6(), 1, &[(REMOTE_V6, None)]);
     let chain: [Extension; 2] = [(HOP_BY_HOP, PADDING), (DESTINATION_OPTIONS, LONG_PADDING)];

@@ -21,7 +21,7 @@ const NODE_SIDE: (Ipv6Addr, u16) = (NODE_V6, 8080);
 const MESH: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7263, 0x6864, 0, 0, 0, 0, 2);
 
 #[test]
-fn published_port_leads_to_a_task_which_sees_the_outside_clients_address() {
+fn published_port_leads_to_an_ipv6_task_which_sees_the_outside_clients_address() {
     let mut world = World::new();
     world.serve_v6(published_v6(8080), 1, &[(REMOTE_V6, Some(80))]);
     let frame = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);

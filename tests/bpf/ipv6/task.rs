@@ -43,7 +43,7 @@ fn task_packets_enter_the_tunnel_between_hosts_with_ipv6_addresses() {
 }
 
 #[test]
-fn packets_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
+fn pings_syns_and_datagrams_to_an_unused_address_of_the_network_are_answered_as_unreachable() {
     let mut world = World::new();
     let unused_address = Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x200);
     for frame in [
@@ -73,7 +73,7 @@ fn gateway_answers_pings_and_refuses_ntp_queries() {
 }
 
 #[test]
-fn tasks_packets_with_a_link_local_or_forged_source_address_are_dropped() {
+fn tasks_pings_with_a_link_local_or_forged_source_address_are_dropped() {
     let mut world = World::new();
     for source in [LOCAL_V6, OUTSIDE_V6, LINK_LOCAL, Ipv6Addr::UNSPECIFIED] {
         let frame = ping(FROM_CLIENT, source, REMOTE_V6, 1);
@@ -91,7 +91,7 @@ fn packet_with_a_source_address_of_the_tasks_other_network_belongs_to_that_netwo
 }
 
 #[test]
-fn tasks_multicast_packets_are_dropped() {
+fn tasks_multicast_udp_datagrams_are_dropped() {
     let mut world = World::new();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
     for source in [CLIENT_V6, LINK_LOCAL] {

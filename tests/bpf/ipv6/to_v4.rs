@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use etherparse::{Ipv4HeaderSlice, Ipv6HeaderSlice};
-use orch_ebpf_common::{Address, Be16, DropReason, Frontend, FrontendKey};
+use orch_ebpf_common::{Address, Be16, DropReason, Flow, Frontend, FrontendKey};
 
 use crate::datagram::{Carries, Datagram};
 use crate::frames::{
@@ -264,15 +264,16 @@ fn direct_return_has_no_effect_between_ipv6_clients_and_ipv4_tasks() {
         flags: Frontend::DIRECT_RETURN,
         ..Frontend::default()
     };
-    world.serve_with(published_v6(8080), 1, &[(CLIENT, Some(80))], options);
-    let stand_in = open(&mut world);
-    let answer = segment(FROM_CLIENT, (CLIENT, 80), stand_in, b"hello");
-    let expected = segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, b"hello");
-    assert_eq!(world.run("task_ingress", &answer), (REDIRECT, expected));
+    world.serve_with(published_v6(8080), 1, &[(REMOTE, Some(80))], options);
+    open(&mut world);
+    let flows = world.flows();
+    assert_eq!(flows.len(), 2, "one flow for each direction");
+    let is_direct = |(_, flow): &(_, Flow)| flow.flags & Flow::DIRECT_RETURN != 0;
+    assert!(!flows.iter().any(is_direct), "{flows:?}");
 }
 
 #[test]
-fn ipv6_packet_to_an_ipv4_task_must_fit_the_tunnel_before_it_is_translated() {
+fn ipv6_packet_to_an_ipv4_task_of_another_host_must_fit_the_tunnel_with_its_ipv6_header() {
     let mut world = world(REMOTE);
     let fits = udp(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE, &[7; 1450 - V6 - 8]);
     let (verdict, met) = world.run("uplink_ingress", &fits);
@@ -324,7 +325,7 @@ fn error<A: Into<IpAddr>>(
 }
 
 #[test]
-fn ipv4_task_gets_the_path_mtu_to_its_ipv6_client() {
+fn ipv4_task_gets_a_routers_packet_too_big_with_an_mtu_that_is_20_bytes_lower() {
     let router = Ipv6Addr::new(0x2001, 0xdb8, 0xee, 0, 0, 0, 0, 1);
     let mut world = world(CLIENT);
     let stand_in = open(&mut world);

@@ -39,7 +39,8 @@ networks:
 
 /// Without a watch, because hosts rightly drop packets while a key or a device is missing.
 #[test]
-fn encrypted_network_is_unreadable_during_a_join_crashes_key_changes_and_node_rm() -> Result<()> {
+fn encrypted_network_leaks_no_plain_text_during_crashes_key_changes_a_join_and_node_rm()
+-> Result<()> {
     in_unwatched_lab(Options::daemons(3), |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         lab::form_cluster(&[n1, n2], 1)?;

@@ -196,7 +196,7 @@ fn makes_sense(cell: &Cell) -> bool {
 }
 
 #[test]
-fn connectivity_matrix_has_ipv4_and_ipv6_cells_for_each_source_and_each_destination() {
+fn each_source_and_each_destination_is_in_some_ipv4_and_some_ipv6_cell_of_the_matrix() {
     let cells = cells();
     for family in [Family::V4, Family::V6] {
         let of_family = || cells.iter().filter(|cell| cell.family == family);

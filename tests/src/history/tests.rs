@@ -52,7 +52,7 @@ fn wrong(writes: &[Write], reads: &[Read]) -> usize {
 use Outcome::{Acknowledged, Refused, Unknown};
 
 #[test]
-fn read_that_misses_an_earlier_acknowledged_write_is_a_contradiction() {
+fn current_read_that_misses_an_earlier_acknowledged_write_is_a_contradiction() {
     let writes = [write(Some(1), (0, 2), Acknowledged)];
     assert_eq!(wrong(&writes, &[read(Some(1), (3, 4))]), 0);
     assert_eq!(wrong(&writes, &[read(None, (3, 4))]), 1, "it is lost");
@@ -62,7 +62,7 @@ fn read_that_misses_an_earlier_acknowledged_write_is_a_contradiction() {
 }
 
 #[test]
-fn later_read_of_an_overwritten_or_removed_value_is_a_contradiction() {
+fn current_read_of_an_overwritten_or_removed_value_is_a_contradiction() {
     let writes = [
         write(Some(1), (0, 1), Acknowledged),
         write(Some(2), (2, 3), Acknowledged),
@@ -105,7 +105,7 @@ fn write_of_unknown_outcome_that_disappears_after_a_read_is_a_contradiction() {
 }
 
 #[test]
-fn read_of_an_older_value_than_an_earlier_read_is_a_contradiction() {
+fn current_read_of_an_older_value_than_an_earlier_read_is_a_contradiction() {
     let writes = [
         write(Some(1), (0, 1), Acknowledged),
         write(Some(2), (2, 9), Acknowledged),

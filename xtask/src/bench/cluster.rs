@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headline_compares_lost_hosts_and_writes_with_docker_swarm() {
+    fn headline_compares_recovery_times_and_the_write_rate_with_those_of_docker_swarm() {
         let medians = [(200.0, 240.0), (13.37, 1.63), (18.68, 4.3), (14.56, 0.52)];
         let lines = medians.map(|pair| Line {
             metric: METRICS[0],

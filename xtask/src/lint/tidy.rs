@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_over_70_lines_and_lines_over_100_columns_are_errors() {
+    fn functions_over_70_lines_and_lines_over_100_columns_except_table_rows_are_errors() {
         assert_eq!(
             findings(&function(71)),
             ["error: a.rs:2: a function of 71 lines; at most 70"]

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn icmp_errors_are_translated_between_ipv4_and_ipv6() {
+    fn icmp_errors_are_translated_between_ipv4_and_ipv6_except_for_some_rare_ones() {
         let translate = |is_v4, kind, code, mtu: u32| {
             let header = IcmpHeader {
                 kind,

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn sctp_data_is_refused_by_an_abort_with_the_same_tag_and_closing_chunks_are_not_answered() {
+    fn sctp_data_gets_an_abort_with_its_tag_but_abort_and_shutdown_complete_get_no_answer() {
         let with = |chunk| SctpHeader {
             chunk,
             tag: Be32::new(5),

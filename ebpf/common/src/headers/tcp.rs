@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn tcp_reset_acknowledges_the_data_and_the_fin_of_the_refused_segment() {
+    fn tcp_reset_acknowledges_the_data_and_the_fin_of_a_refused_segment_without_ack() {
         let segment = TcpHeader {
             flags: TcpHeader::FIN,
             sequence: Be32::new(100),
