@@ -1,4 +1,4 @@
-//! Tells the clients of the API apart, so that each gets its share.
+//! Distinguishes the clients of the API, so that each gets its share.
 
 use std::fmt::{self, Display, Formatter};
 use std::io;

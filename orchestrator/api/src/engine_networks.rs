@@ -59,9 +59,9 @@ impl EngineNetworks {
 }
 
 fn stands_for(network: &Value) -> Option<&str> {
-    let is_ours = network["Driver"] == DRIVER;
+    let has_orchd_driver = network["Driver"] == DRIVER;
     let id = network["Options"][NETWORK_ID_OPTION].as_str();
-    id.filter(|_| is_ours)
+    id.filter(|_| has_orchd_driver)
 }
 
 /// Whether a network of the engine is shown beside the cluster's. Those that stand for a network of
@@ -135,11 +135,11 @@ mod tests {
     fn cluster_and_engine_networks_with_the_same_name_are_distinguished() {
         let network = fixtures::network();
         let id = network.id.as_str();
-        let ours = json!({
+        let of_cluster = json!({
             "Name": "sandbox.1", "Id": "e1", "Driver": DRIVER, "Options": { NETWORK_ID_OPTION: id },
         });
         let other = json!({ "Name": "sandbox", "Id": "e2", "Driver": "bridge", "Scope": "local" });
-        let listed = EngineNetworks(vec![other, ours]);
+        let listed = EngineNetworks(vec![other, of_cluster]);
         assert_eq!(listed.name_of(&network), Some("sandbox.1"));
         assert!(listed.has_own("sandbox") && !listed.has_own("sandbox.1"));
         assert_eq!(listed.cluster_id("sandbox.1", "e1"), Some(id));

@@ -143,8 +143,8 @@ pub async fn events(
         Bytes::new()
     }));
     let end = future::select(Box::pin(reached(until)), engine_ended);
-    let ours = live(reader, wanted).take_until(end);
-    let both = stream::select(engines.map(Ok), ours);
+    let cluster_events = live(reader, wanted).take_until(end);
+    let both = stream::select(engines.map(Ok), cluster_events);
     let all = stream::iter(past).map(|(_, line)| Ok(line)).chain(both);
     let all = all.filter(|line| future::ready(!matches!(line, Ok(line) if line.is_empty())));
     Ok(Response::from_parts(head, Body::from_stream(all)))
@@ -234,8 +234,8 @@ fn dated(line: Bytes) -> Dated {
 
 /// Merges events, each of which come in the order of their times. Removals of the cluster's objects
 /// have the time at which a manager noticed them.
-fn by_time(ours: Vec<Dated>, engines: Vec<Dated>) -> Vec<Dated> {
-    let mut all = ours;
+fn by_time(cluster_events: Vec<Dated>, engines: Vec<Dated>) -> Vec<Dated> {
+    let mut all = cluster_events;
     all.extend(engines);
     all.sort_by_key(|(at, _)| *at);
     all

@@ -35,7 +35,7 @@ pub async fn pin(
 type Platforms = Vec<(String, String)>;
 
 /// The digest and the platforms as (os, architecture). The architecture `arm` is left out, as by
-/// Docker's clients: nodes name theirs with its version, such as `armv7l`, and those of `arm64` run
+/// Docker's clients: nodes report it with its version, such as `armv7l`, and those of `arm64` run
 /// such images too.
 fn read(answer: &Value) -> Option<(String, Platforms)> {
     let digest = answer["Descriptor"]["digest"].as_str()?.to_owned();

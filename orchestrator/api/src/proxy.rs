@@ -149,8 +149,8 @@ pub async fn join_streams(
     }
     to_client.shutdown().await?;
     // Closing a socket with unread input would discard output that the client has not read yet.
-    let mut nobody = tokio::io::sink();
-    let rest = tokio::io::copy(&mut from_client, &mut nobody);
+    let mut discarded = tokio::io::sink();
+    let rest = tokio::io::copy(&mut from_client, &mut discarded);
     drop(tokio::time::timeout(FAREWELL, rest).await);
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! findings about nodes or the changes of reconciliation, or change the raft group towards the
 //! members that the state names. It owns the order of these steps and everything that only a leader
 //! remembers, sessions above all. It must not know how entries are committed, how hosts are asked,
-//! or who else writes.
+//! or which other writers there are.
 
 #[cfg(test)]
 mod tests;
@@ -127,7 +127,7 @@ impl Lead {
         self.sessions.patience()
     }
 
-    /// Call this after every commit, no matter who wrote it.
+    /// Call this after every commit, whichever writer made it.
     pub fn committed(&mut self, state: State) {
         self.sessions.set_patience(patience(&state, self.tick));
         self.dirty |= !self.overlooks(&state);
@@ -219,11 +219,11 @@ impl Lead {
                 address: found.status.address?,
             })
         });
-        let heard = self.live.get(node).map(|(_, heard)| *heard);
+        let last_beat = self.live.get(node).map(|(_, last_beat)| *last_beat);
         let was_contested = self.claims.is_contested(node, now.steady);
         let verdict = self
             .claims
-            .judge(node, claimant, known.as_ref(), heard, now.steady);
+            .judge(node, claimant, known.as_ref(), last_beat, now.steady);
         // Its tasks may run there. Once only, because hosts could take turns to ask.
         if verdict == Verdict::Undecided && !was_contested {
             self.sessions.postpone(node, now.steady + DECISION);
@@ -241,8 +241,10 @@ impl Lead {
     /// A node sent a heartbeat. Returns `false` if it has no such session.
     pub fn beat(&mut self, node: &NodeId, session: &str, now: Moment) -> bool {
         let live = self.live.get_mut(node).filter(|(live, _)| live == session);
-        let Some((_, heard)) = live else { return false };
-        *heard = now.steady;
+        let Some((_, last_beat)) = live else {
+            return false;
+        };
+        *last_beat = now.steady;
         self.sessions.beat(node, now.steady)
     }
 
@@ -256,8 +258,8 @@ impl Lead {
 
     /// The host of a node answered a question, or did not in time.
     pub fn asked(&mut self, node: NodeId, answered: bool, now: Moment) {
-        let news = self.sessions.asked(&node, answered, now.steady);
-        self.findings.extend(news.map(|finding| (node, finding)));
+        let found = self.sessions.asked(&node, answered, now.steady);
+        self.findings.extend(found.map(|finding| (node, finding)));
     }
 
     /// A node left the swarm or was removed.

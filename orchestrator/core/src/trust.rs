@@ -45,7 +45,7 @@ pub enum Step {
 }
 
 /// What every node is sent.
-pub fn told(state: &State) -> Option<Trust> {
+pub fn for_nodes(state: &State) -> Option<Trust> {
     let cluster = state.cluster()?;
     let nodes = u32::try_from(state.nodes().count()).unwrap_or(u32::MAX);
     let mut roots = vec![cluster.root_ca.certificate_pem.clone()];

@@ -136,7 +136,7 @@ impl Owner {
                     None => break,
                 },
                 Some(report) = failures.recv() => self.recover_if_current(report).await,
-                news = news(&mut self.running) => self.hear(news).await,
+                event = next_event(&mut self.running) => self.handle_event(event).await,
                 () = until(self.retry_at) => tokio::select! {
                     () = self.try_again() => {}
                     () = stop.cancelled() => break,
@@ -301,8 +301,8 @@ impl Owner {
         }
     }
 
-    async fn hear(&mut self, news: NodeEvent) {
-        match news {
+    async fn handle_event(&mut self, event: NodeEvent) {
+        match event {
             NodeEvent::Role(role) => self.change_role(role).await,
             NodeEvent::Assignment(assignment) => {
                 self.keep_place(&assignment).await;
@@ -457,9 +457,9 @@ impl Owner {
     }
 }
 
-async fn news(running: &mut Option<(Running, StoredMembership)>) -> NodeEvent {
+async fn next_event(running: &mut Option<(Running, StoredMembership)>) -> NodeEvent {
     match running {
-        Some((running, _)) => running.news().await,
+        Some((running, _)) => running.next_event().await,
         None => std::future::pending().await,
     }
 }

@@ -110,7 +110,7 @@ impl Managing {
         let member_id = myself.id;
         let addresses = ManagerAddresses::new(storage.state());
         // The state has this address only when a leader has received it.
-        addresses.hear(myself.id, address);
+        addresses.record(myself.id, address);
         let (carrier, inbox) = Carrier::new(myself, addresses.clone(), stop.clone());
         let tick = context.options.tick;
         let (raft, member) = Raft::start(storage, carrier, tick, stop.clone())

@@ -316,7 +316,7 @@ impl Running {
     }
 
     /// Waits for the next event of the link. Cancel-safe.
-    pub async fn news(&mut self) -> NodeEvent {
+    pub async fn next_event(&mut self) -> NodeEvent {
         let Some(node) = &mut self.node else {
             return std::future::pending().await;
         };
@@ -394,17 +394,17 @@ impl Running {
 
     /// Whether the managers know this node as a worker. Its certificate may be older.
     pub fn is_demoted(&self) -> bool {
-        let told = self.node.as_ref().map(|node| node.assignments.borrow());
-        told.is_some_and(|told| told.as_ref().is_some_and(is_of_worker))
+        let latest = self.node.as_ref().map(|node| node.assignments.borrow());
+        latest.is_some_and(|latest| latest.as_ref().is_some_and(is_of_worker))
     }
 
     /// Waits until this manager is demoted. Returns whether that happened within `patience`.
     pub async fn dismissed(&self, patience: Duration) -> bool {
         let Some(node) = &self.node else { return false };
         let mut assignments = node.assignments.clone();
-        let demoted = assignments.wait_for(|told| told.as_ref().is_some_and(is_of_worker));
-        let told = tokio::time::timeout(patience, demoted).await;
-        matches!(told, Ok(Ok(_)))
+        let demoted = assignments.wait_for(|latest| latest.as_ref().is_some_and(is_of_worker));
+        let waited = tokio::time::timeout(patience, demoted).await;
+        matches!(waited, Ok(Ok(_)))
     }
 
     /// Stops all tasks. Containers and the data plane stay as they are.

@@ -113,8 +113,8 @@ impl StoredMembership {
 
     /// Possible addresses of managers, the latest first.
     pub fn known_managers(&self) -> Vec<SocketAddr> {
-        let told = self.managers.iter().map(|(_, address)| *address);
-        told.chain(self.joined_at).collect()
+        let latest = self.managers.iter().map(|(_, address)| *address);
+        latest.chain(self.joined_at).collect()
     }
 
     /// The same, and the managers that the user named.

@@ -96,7 +96,7 @@ pub struct DataPlane {
     /// Names of the services, for readers of flows and events.
     names: watch::Sender<Names>,
     /// Whether the programs send events of single connections.
-    tells: bool,
+    sends_events: bool,
     /// Whether this daemon's programs handle the packets, and not those of an earlier one.
     in_charge: bool,
 }
@@ -156,13 +156,13 @@ impl DataPlane {
             led: None,
             services: ServiceNumbers::default(),
             names: watch::Sender::default(),
-            tells: false,
+            sends_events: false,
             in_charge: false,
         };
         // If an earlier daemon's maps could not be taken over, its programs continue with them
         // until the first `apply` has filled the new ones.
-        let ours = plane.held != Tables::default() && plane.pins.other_maps()?.is_empty();
-        let wait = !ours && !plane.pins.all_link_names()?.is_empty();
+        let took_over_maps = plane.held != Tables::default() && plane.pins.other_maps()?.is_empty();
+        let wait = !took_over_maps && !plane.pins.all_link_names()?.is_empty();
         plane.configure()?;
         plane.sync()?;
         if !wait {

@@ -174,12 +174,12 @@ impl ManagerClient {
     pub async fn name_attachment(
         &self,
         endpoint: String,
-        told: AttachmentNames,
+        attachment: AttachmentNames,
     ) -> Result<(), RpcError> {
         let request = NameAttachmentRequest {
             endpoint,
-            names: told.names,
-            of_swarm: told.of_swarm,
+            names: attachment.names,
+            of_swarm: attachment.of_swarm,
         };
         self.call(
             request,

@@ -7,12 +7,13 @@ use std::time::{Duration, SystemTime};
 pub struct ClockOffset(pub i64);
 
 impl ClockOffset {
-    /// From a call: `sent` and `received` are this host's time before and after it, and `theirs` is
-    /// the manager's in its answer. Assumes that the manager read its clock half-way.
-    pub fn of_call(sent: SystemTime, received: SystemTime, theirs: u64) -> Self {
+    /// From a call: `sent` and `received` are this host's time before and after it, and
+    /// `manager_time` is the manager's in its answer. Assumes that the manager read its clock
+    /// half-way.
+    pub fn of_call(sent: SystemTime, received: SystemTime, manager_time: u64) -> Self {
         let took = received.duration_since(sent).unwrap_or_default();
-        let ours = milliseconds(sent + took / 2);
-        let ahead = i128::from(theirs) - i128::from(ours);
+        let own_time = milliseconds(sent + took / 2);
+        let ahead = i128::from(manager_time) - i128::from(own_time);
         Self(i64::try_from(ahead).unwrap_or(if ahead < 0 { i64::MIN } else { i64::MAX }))
     }
 
@@ -35,7 +36,7 @@ mod tests {
     #[test]
     fn clock_offset_assumes_that_the_manager_answers_halfway_through_the_call() {
         let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
-        let offset = |theirs| ClockOffset::of_call(at(10_000), at(10_200), theirs);
+        let offset = |manager_time| ClockOffset::of_call(at(10_000), at(10_200), manager_time);
         assert_eq!(offset(10_100), ClockOffset(0));
         assert_eq!(offset(12_100), ClockOffset(2000));
         assert_eq!(offset(9_100), ClockOffset(-1000));

@@ -14,7 +14,7 @@ use tokio_rustls::{TlsConnector, client};
 use tonic::transport::{Channel, Endpoint};
 
 use super::RpcError;
-use super::last_heard::{Heard, Listening};
+use super::last_arrival::{LastArrival, Listening};
 
 /// Time limit for connecting, and for a client's TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub struct Connected {
     /// The certificates that the manager showed.
     pub shown: Vec<CertificateDer<'static>>,
     /// When the manager last sent something.
-    pub heard: Heard,
+    pub last_arrival: LastArrival,
     /// The manager, as `host:port`.
     pub manager: String,
 }
@@ -68,8 +68,9 @@ impl Timeouts {
         }
     }
 
-    /// For a node's session, which notices the manager's probes (see [`Heard`]). So the node's own
-    /// probes only have to find a manager whose kernel answers and whose daemon does not.
+    /// For a node's session, which notices the manager's probes (see [`LastArrival`]). So the
+    /// node's own probes only have to find a manager whose kernel answers and whose daemon does
+    /// not.
     pub fn of_session(tick: Duration) -> Self {
         Self {
             keep_alive: PATIENCE.keep_alive,
@@ -96,7 +97,7 @@ pub async fn connect_within(
     };
     let seconds = patience.connect.as_secs();
     let opening = open(manager, config, patience.answer);
-    let (stream, heard) = tokio::time::timeout(patience.connect, opening)
+    let (stream, last_arrival) = tokio::time::timeout(patience.connect, opening)
         .await
         .map_err(|_| {
             let reason = format!("no answer within {seconds} s");
@@ -132,7 +133,7 @@ pub async fn connect_within(
     Ok(Connected {
         channel,
         shown,
-        heard,
+        last_arrival,
         manager: manager.to_owned(),
     })
 }
@@ -141,15 +142,15 @@ async fn open(
     manager: &str,
     config: ClientConfig,
     patience: Duration,
-) -> io::Result<(client::TlsStream<Listening>, Heard)> {
+) -> io::Result<(client::TlsStream<Listening>, LastArrival)> {
     let stream = TcpStream::connect(manager).await?;
     stream.set_nodelay(true)?;
     let patience = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
     setsockopt(&stream, TcpUserTimeout, &patience)?;
-    let (stream, heard) = Listening::to(stream);
+    let (stream, last_arrival) = Listening::to(stream);
     let name = tls::manager_name().map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::new(config))
         .connect(name, stream)
         .await?;
-    Ok((stream, heard))
+    Ok((stream, last_arrival))
 }

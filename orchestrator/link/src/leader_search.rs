@@ -28,8 +28,8 @@ impl LeaderSearch {
 
     /// The manager to ask next, or the last error if none is left.
     pub fn next_manager(&mut self) -> Result<SocketAddr, RpcError> {
-        let nobody = || std::mem::replace(&mut self.last, RpcError::NoManager);
-        self.queue.pop_front().ok_or_else(nobody)
+        let last_error = || std::mem::replace(&mut self.last, RpcError::NoManager);
+        self.queue.pop_front().ok_or_else(last_error)
     }
 
     /// Records why a manager could not help. Returns the error if another manager could not either.

@@ -3,7 +3,7 @@
 //! | Module | Subject |
 //! |---|---|
 //! | [`admission`], [`leader_search`] | how a host becomes a node |
-//! | [`session`], `search`, `last_heard` | the session through which a node gets its work |
+//! | [`session`], `search`, `last_arrival` | the session through which a node gets its work |
 //! | [`client`], [`reported`], `limits` | a node's calls to its manager |
 //! | [`renewal`], [`replacement`] | a node's certificate |
 //! | [`standing`] | whether a host is a copy of another one |
@@ -18,7 +18,7 @@ pub mod call_back;
 pub mod client;
 pub mod clock;
 pub mod connection;
-mod last_heard;
+mod last_arrival;
 pub mod leader_search;
 mod limits;
 pub mod log_block;

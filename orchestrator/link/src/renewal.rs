@@ -26,7 +26,7 @@ const LATEST: f64 = 0.8;
 /// leaves at least ten attempts.
 const RETRY: Duration = Duration::from_secs(60);
 /// Pause before the next request for a certificate that the managers wait for.
-const TOLD_RETRY: Duration = Duration::from_secs(1);
+const REQUIRED_RETRY: Duration = Duration::from_secs(1);
 /// Pause before the next request for a certificate that replaces an invalid one.
 const REPLACE_RETRY: Duration = Duration::from_secs(3);
 /// Time that a manager without a valid certificate gives the others to answer, before it signs its
@@ -112,10 +112,10 @@ impl Renewer {
         let known = Arc::clone(&self.credentials.borrow());
         let (step, retry) = tokio::select! {
             () = until(due, &known) => (Step::Renew, RETRY),
-            step = self.told() => (step?, TOLD_RETRY),
+            step = self.required_step() => (step?, REQUIRED_RETRY),
         };
         if step == Step::Trust {
-            if let Err(error) = self.trust_as_told().await {
+            if let Err(error) = self.trust_assigned_roots().await {
                 // Such as a full disk.
                 tracing::warn!(%error, "cannot trust another authority yet; will retry");
                 tokio::time::sleep(RETRY).await;
@@ -131,14 +131,14 @@ impl Renewer {
             tokio::time::sleep(retry).await;
         } else if let Some((Step::Renew, _)) = self.next_step()? {
             // The certificate is newer than the assignment: wait for the next one.
-            tokio::time::sleep(TOLD_RETRY).await;
+            tokio::time::sleep(REQUIRED_RETRY).await;
         }
         Ok(renewed.is_ok())
     }
 
     /// Waits until the assignment requires a step, and then a random time, so that nodes take
     /// turns.
-    async fn told(&self) -> Result<Step, PkiError> {
+    async fn required_step(&self) -> Result<Step, PkiError> {
         let mut assignments = self.assignments.clone();
         loop {
             assignments.borrow_and_update();
@@ -156,14 +156,14 @@ impl Renewer {
     /// The step that the latest assignment requires, and the time over which the nodes spread it.
     fn next_step(&self) -> Result<Option<(Step, Duration)>, PkiError> {
         let credentials = self.credentials.borrow();
-        let told = self.assignments.borrow();
-        let Some(told) = told.as_ref() else {
+        let assignment = self.assignments.borrow();
+        let Some(assignment) = assignment.as_ref() else {
             return Ok(None);
         };
-        if told.role != credentials.identity().role {
+        if assignment.role != credentials.identity().role {
             return Ok(Some((Step::Renew, Duration::ZERO)));
         }
-        let Some(Trust { roots, spread }) = &told.trust else {
+        let Some(Trust { roots, spread }) = &assignment.trust else {
             return Ok(None);
         };
         let roots = roots.iter().map(|pem| RootCertificate::from_pem(pem));
@@ -174,13 +174,15 @@ impl Renewer {
     }
 
     /// Trusts the roots of the latest assignment and no others.
-    async fn trust_as_told(&self) -> Result<(), PkiError> {
+    async fn trust_assigned_roots(&self) -> Result<(), PkiError> {
         // The assignment may have changed meanwhile.
         let Some((Step::Trust, _)) = self.next_step()? else {
             return Ok(());
         };
-        let told = self.assignments.borrow().clone();
-        let roots = told.and_then(|told| told.trust).map(|trust| trust.roots);
+        let assignment = self.assignments.borrow().clone();
+        let roots = assignment
+            .and_then(|assignment| assignment.trust)
+            .map(|trust| trust.roots);
         let roots = roots.unwrap_or_default();
         let roots = roots.iter().map(|pem| RootCertificate::from_pem(pem));
         let roots = roots.collect::<Result<_, _>>()?;
@@ -196,10 +198,10 @@ impl Renewer {
         let old = Arc::clone(&self.credentials.borrow());
         let renewed = self.client.renew(&old).await?;
         let role = renewed.identity().role;
-        let news = renewed.tls_info() != old.tls_info();
+        let tls_changed = renewed.tls_info() != old.tls_info();
         self.use_from_now_on(renewed)?;
         tracing::info!(?role, "the certificate was renewed");
-        if news {
+        if tls_changed {
             self.report().await;
         }
         Ok(())
@@ -261,8 +263,10 @@ impl Renewer {
     }
 
     async fn known_managers(&self) -> Vec<SocketAddr> {
-        let told = self.assignments.borrow().clone();
-        let latest = told.iter().flat_map(|told| told.managers.values().copied());
+        let assignment = self.assignments.borrow().clone();
+        let latest = assignment
+            .iter()
+            .flat_map(|assignment| assignment.managers.values().copied());
         let mut known: Vec<SocketAddr> = latest.collect();
         let found = join_all(self.managers.iter().map(|manager| look_up(manager)));
         known.extend(found.await.into_iter().flatten());
@@ -283,7 +287,7 @@ impl Renewer {
         let latest = self.credentials.borrow().tls_info().clone();
         while let Err(error) = self.client.report_tls(&latest).await {
             tracing::debug!(%error, "the managers do not know yet whom this node trusts");
-            tokio::time::sleep(TOLD_RETRY).await;
+            tokio::time::sleep(REQUIRED_RETRY).await;
         }
     }
 }

@@ -35,10 +35,10 @@ pub type LocalManager = watch::Receiver<Option<Arc<dyn Manager>>>;
 
 /// A node's search for the leader. It asks the managers in turn, and each may name the leader.
 pub(super) struct Search {
-    /// Raft tells this manager about a new leader before others know.
+    /// This manager gets a new leader from raft before others know it.
     local: LocalManager,
     ask_local: bool,
-    told: Option<SocketAddr>,
+    referred_to: Option<SocketAddr>,
     turn: usize,
     pause: Duration,
 }
@@ -48,7 +48,7 @@ impl Search {
         Self {
             local,
             ask_local: true,
-            told: None,
+            referred_to: None,
             turn: 0,
             pause: MIN_PAUSE,
         }
@@ -56,7 +56,7 @@ impl Search {
 
     /// A manager has answered that it does not lead, and named the leader if it knows it.
     pub(super) fn refer(&mut self, leader: Option<SocketAddr>) {
-        self.told = leader;
+        self.referred_to = leader;
         self.pause = MIN_PAUSE;
     }
 
@@ -78,7 +78,7 @@ impl Search {
         let local = self.local.borrow().clone();
         let leader = local.as_ref().and_then(|manager| manager.leader());
         let leader = leader.filter(|_| std::mem::take(&mut self.ask_local));
-        if let Some(leader) = self.told.take().or(leader) {
+        if let Some(leader) = self.referred_to.take().or(leader) {
             return leader.to_string();
         }
         self.ask_local = true;

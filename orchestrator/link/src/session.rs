@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use super::client::{ManagerClient, dispatcher};
 use super::clock::ClockOffset;
 use super::connection::{Connected, Timeouts};
-use super::last_heard::Heard;
+use super::last_arrival::LastArrival;
 use super::limits::in_time;
 use super::search::{MAX_PAUSE, Search};
 use super::{LocalManager, RpcError, connection, standing, wire};
@@ -166,8 +166,8 @@ where
             let mut opened = false;
             let error = match self.hold(&manager, &search, &mut opened).await {
                 Ok(()) => "the manager ended it".to_owned(),
-                Err(RpcError::NotLeader { leader: told }) => {
-                    search.refer(told);
+                Err(RpcError::NotLeader { leader }) => {
+                    search.refer(leader);
                     "it does not lead".to_owned()
                 }
                 Err(error) if standing::is_copy(&error) => {
@@ -223,9 +223,9 @@ where
 
     /// Possible addresses of managers, the latest first.
     fn known(&self) -> Vec<String> {
-        let told = self.managers.borrow();
-        let told = told.iter().map(|(_, address)| address.to_string());
-        told.chain(self.config.managers.iter().cloned()).collect()
+        let latest = self.managers.borrow();
+        let latest = latest.iter().map(|(_, address)| address.to_string());
+        latest.chain(self.config.managers.iter().cloned()).collect()
     }
 
     /// One session, from the connection to its end.
@@ -260,7 +260,7 @@ where
         self.take(first, &mut receiver)?;
         tracing::info!(manager, session, "session with the manager");
         *opened = true;
-        let heard = connected.heard.clone();
+        let arrival = connected.last_arrival.clone();
         self.connection.send_replace(Some(connected));
         let reading = async {
             while let Some(message) = stream.message().await? {
@@ -271,7 +271,7 @@ where
         tokio::select! {
             ended = reading => ended,
             error = self.beat(session.clone()) => Err(error),
-            error = self.listen(manager, heard, session) => Err(error),
+            error = self.listen(manager, arrival, session) => Err(error),
             // The manager may be dead or partitioned.
             () = search.another_leads(manager) => Err(RpcError::NotLeader { leader: None }),
         }
@@ -305,13 +305,17 @@ where
     }
 
     /// Takes one piece of a manager's message. After an error, a new session is needed.
-    fn take(&self, message: SessionMessage, heard: &mut SessionReceiver) -> Result<(), RpcError> {
+    fn take(
+        &self,
+        message: SessionMessage,
+        receiver: &mut SessionReceiver,
+    ) -> Result<(), RpcError> {
         let SessionMessage { data, last, .. } = message;
         if data.is_empty() {
             let words = "the manager's orchd is too old for this node's: upgrade it";
             return Err(RpcError::BadAnswer(words.to_owned()));
         }
-        let assignment = heard.take(Piece { data, last });
+        let assignment = receiver.take(Piece { data, last });
         let Some(assignment) = assignment.map_err(|e| RpcError::BadAnswer(e.to_string()))? else {
             return Ok(());
         };
@@ -331,8 +335,8 @@ where
     /// once, because it may be overdue if the period is shorter.
     async fn another_period(&self, known: Option<Duration>) {
         let mut assignments = self.assignments.subscribe();
-        let told = assignments.wait_for(|told| told.as_ref().map(period) != known);
-        if told.await.is_err() {
+        let changed = assignments.wait_for(|changed| changed.as_ref().map(period) != known);
+        if changed.await.is_err() {
             std::future::pending().await
         }
     }
@@ -355,11 +359,11 @@ where
 
     /// Fails when the manager is gone. This node asks it only when its probes stop: they come twice
     /// as often as the node would ask.
-    async fn listen(&self, manager: &str, heard: Heard, session: String) -> RpcError {
+    async fn listen(&self, manager: &str, arrival: LastArrival, session: String) -> RpcError {
         let patience = Timeouts::of_call(self.config.tick);
         loop {
-            tokio::time::sleep_until(heard.last() + patience.keep_alive).await;
-            if heard.last().elapsed() < patience.keep_alive {
+            tokio::time::sleep_until(arrival.last() + patience.keep_alive).await;
+            if arrival.last().elapsed() < patience.keep_alive {
                 continue;
             }
             let asked = self.client.heartbeat(session.clone());

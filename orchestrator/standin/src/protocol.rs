@@ -19,7 +19,7 @@ pub fn orchd_socket(plugin_dir: &Path) -> PathBuf {
 }
 
 /// The answer to a call whose answer never changes. The engine must get these ones even if orchd is
-/// down: it asks for a driver's abilities once, and ignores a driver that did not tell them.
+/// down: it asks for a driver's abilities once, and ignores a driver that did not report them.
 pub fn fixed_answer(path: &str) -> Option<&'static str> {
     Some(match path {
         "/Plugin.Activate" => r#"{"Implements":["NetworkDriver","IpamDriver"]}"#,

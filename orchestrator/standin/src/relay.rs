@@ -161,8 +161,8 @@ impl Relay {
         known.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn learn(&self, news: Known) {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = news;
+    fn learn(&self, latest: Known) {
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = latest;
     }
 
     /// Whether a call has taken too long lately.

@@ -208,10 +208,10 @@ mod tests {
     async fn host(limits: Limits) -> (tempfile::TempDir, Relay) {
         let folder = tempfile::tempdir().unwrap();
         let plugins = folder.path().to_owned();
-        let (tell, ready) = tokio::sync::oneshot::channel();
+        let (sender, ready) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             let relay = Relay::new(protocol::orchd_socket(&plugins), limits);
-            let ready = move || tell.send(()).unwrap();
+            let ready = move || sender.send(()).unwrap();
             serve(&plugins, relay, ready, std::future::pending()).await
         });
         ready.await.unwrap();

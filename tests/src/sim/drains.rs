@@ -23,16 +23,17 @@ use super::{Violation, clockwork, ensure};
 /// order and pace. Tasks that can run on no other node get no replacement.
 pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Violation> {
     for task in before.tasks().filter(|t| t.is_serving()) {
-        let told = after.task(&task.id);
+        let later = after.task(&task.id);
         // Leaves out tasks that ended by themselves, because these do not wait for a replacement.
-        let told = told.is_some_and(|t| t.is_leaving() && t.desired == DesiredState::Shutdown);
+        let is_stopping =
+            later.is_some_and(|t| t.is_leaving() && t.desired == DesiredState::Shutdown);
         let drained = node_of(after, task).filter(|node| {
             let draining = node.spec.availability == Availability::Drain;
             draining && node.status.state != NodeState::Down
         });
         let service = task.service().and_then(|id| after.service(id));
         let movable = !matches!(task.slot(), Some(SlotId::Node(_)));
-        let (true, Some(node), Some(service)) = (told && movable, drained, service) else {
+        let (true, Some(node), Some(service)) = (is_stopping && movable, drained, service) else {
             continue;
         };
         let replaced = slot_of(after, task).any(|other| is_settled(after, other));

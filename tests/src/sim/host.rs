@@ -48,7 +48,7 @@ pub(super) struct Host {
     pub session: u64,
     /// The arrival time of the last message that was sent to the host in a session. A later message
     /// never gets an earlier time, so that messages arrive in order.
-    pub told_by: Timestamp,
+    pub last_arrival: Timestamp,
     /// The manager with which the host has a session: its index, and the number of its process
     /// (`Manager::life`).
     pub connected: Option<(usize, u64)>,
@@ -60,7 +60,7 @@ pub(super) struct Host {
     pub containers: BTreeMap<TaskId, Container>,
     /// Tasks that ever ran here.
     started: BTreeSet<TaskId>,
-    heard: SessionReceiver,
+    receiver: SessionReceiver,
     assignment: Option<Assignment>,
     statuses: BTreeMap<TaskId, TaskStatus>,
     busy: BTreeSet<TaskId>,
@@ -78,13 +78,13 @@ impl Host {
             gone: false,
             daemon: 0,
             session: 0,
-            told_by: Timestamp::default(),
+            last_arrival: Timestamp::default(),
             connected: None,
             enrolling: false,
             endpoints: BTreeSet::new(),
             containers: BTreeMap::new(),
             started: BTreeSet::new(),
-            heard: SessionReceiver::default(),
+            receiver: SessionReceiver::default(),
             assignment: None,
             statuses: BTreeMap::new(),
             busy: BTreeSet::new(),
@@ -105,10 +105,10 @@ impl Host {
 
     /// Handles a message that the manager sent in the current session, and takes the assignment
     /// that results from it, if any. Returns the reports to send and the engine actions to begin.
-    pub(super) fn hear(&mut self, message: &Message) -> Result<Vec<Wish>, SessionError> {
+    pub(super) fn receive(&mut self, message: &Message) -> Result<Vec<Wish>, SessionError> {
         let mut wishes = Vec::new();
         for piece in message.pieces() {
-            let assignment = self.heard.take(piece)?;
+            let assignment = self.receiver.take(piece)?;
             wishes.extend(assignment.into_iter().flat_map(|a| self.assign(a)));
         }
         Ok(wishes)
@@ -118,12 +118,12 @@ impl Host {
     /// Returns the reports to send and the engine actions to begin.
     pub(super) fn assign(&mut self, assignment: Assignment) -> Vec<Wish> {
         for task in &assignment.tasks {
-            let ours = self
+            let own = self
                 .statuses
                 .remove(&task.id)
                 .unwrap_or_else(|| task.status.clone());
             self.statuses
-                .insert(task.id.clone(), agent::furthest(ours, &task.status));
+                .insert(task.id.clone(), agent::furthest(own, &task.status));
         }
         let mut concerned: BTreeSet<TaskId> = self.statuses.keys().cloned().collect();
         concerned.extend(self.containers.keys().cloned());
@@ -243,10 +243,10 @@ impl Host {
 
     /// A secret or config that a task mounts, but that this host's assignment lacks.
     fn missing_file(&self, id: &TaskId) -> Option<&FileMount> {
-        let told = self.assignment.as_ref()?;
-        let task = told.tasks.iter().find(|task| task.id == *id)?;
+        let assignment = self.assignment.as_ref()?;
+        let task = assignment.tasks.iter().find(|task| task.id == *id)?;
         let mut mounts = task.spec.container.files.iter();
-        mounts.find(|mount| !told.files.iter().any(|file| file.id == mount.file))
+        mounts.find(|mount| !assignment.files.iter().any(|file| file.id == mount.file))
     }
 
     /// Ends a container's process, as if the process ended by itself. Returns `false` if the
@@ -288,7 +288,7 @@ impl Host {
     /// Begins a new session, and forgets the assignment of the old one. Returns reports of the
     /// statuses of all tasks, because managers may have missed earlier reports.
     pub(super) fn register(&mut self) -> Vec<TaskReport> {
-        self.heard = SessionReceiver::default();
+        self.receiver = SessionReceiver::default();
         self.assignment = None;
         let known = self.statuses.iter();
         known
@@ -309,8 +309,8 @@ impl Host {
     /// one than `member`. This happens if the host was demoted and promoted again. Assignments from
     /// before the log entry `since`, which gave the host the id `member`, do not count.
     pub(super) fn is_disowned(&self, member: u64, since: u64) -> bool {
-        let told = self.assignment.as_ref();
-        told.is_some_and(|assignment| assignment.disowns(member, since))
+        let assignment = self.assignment.as_ref();
+        assignment.is_some_and(|assignment| assignment.disowns(member, since))
     }
 
     /// The tasks whose processes run on this host at the moment, whatever the managers know.

@@ -308,7 +308,7 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
             }
         }
     }
-    retired_addresses_are_nobodys(state, &desired)?;
+    retired_addresses_have_no_live_task(state, &desired)?;
     for backend in desired.frontends.values().flat_map(|pool| &pool.backends) {
         let reachable = desired
             .endpoints
@@ -322,7 +322,10 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
 /// must not, unless its host is lost. With DNS round robin or behind a proxy, the address of a
 /// stopping task must, because clients may still have this address in their caches. A
 /// global task stands for its host, so without a proxy it keeps its address when the host is lost.
-fn retired_addresses_are_nobodys(state: &State, desired: &DesiredNetwork) -> Result<(), Violation> {
+fn retired_addresses_have_no_live_task(
+    state: &State,
+    desired: &DesiredNetwork,
+) -> Result<(), Violation> {
     let retired = |vni, address| {
         let pool = desired.frontends.get(&Frontend::Vip { vni, address });
         pool.is_some_and(|pool| pool.retired)

@@ -40,7 +40,7 @@ pub(super) struct Manager {
     /// with any other manager counts too.
     pub seen: Timestamp,
     /// Whether an event that sends changed assignments to the nodes is already scheduled.
-    pub telling: bool,
+    pub send_scheduled: bool,
 }
 
 impl Manager {

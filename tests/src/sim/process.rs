@@ -292,13 +292,13 @@ impl Process {
                     );
                     self.applied = index;
                 }
-                let ours = self.flight.as_ref().is_some_and(|f| Some(f.tag) == tag);
+                let is_in_flight = self.flight.as_ref().is_some_and(|f| Some(f.tag) == tag);
                 out.push(Effect::Applied {
                     index,
                     term,
                     data: data.clone(),
                 });
-                if ours {
+                if is_in_flight {
                     self.land(Outcome::Committed, Some(data), out);
                     if let Some(lead) = &mut self.lead {
                         lead.committed(self.state.clone());
@@ -323,11 +323,11 @@ impl Process {
             return;
         };
         for (intent, decided) in flight.intents {
-            let told = match outcome {
+            let result = match outcome {
                 Outcome::Committed => decided,
                 Outcome::Refused | Outcome::NotLeader | Outcome::Unknown => outcome,
             };
-            out.push(Effect::Done(intent, told, data.clone()));
+            out.push(Effect::Done(intent, result, data.clone()));
         }
     }
 

@@ -40,7 +40,7 @@ const REPLICAS: u64 = 100;
 const LOST: usize = 100;
 /// Only one host in 500 decodes the messages that it gets. If all hosts did, that would take too
 /// much memory.
-const HEARING: usize = 500;
+const RECEIVER_EVERY: usize = 500;
 /// Virtual time within which a chapter must end.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -89,8 +89,8 @@ impl Chapter {
 /// Both ends of a session: the manager's and the host's.
 #[derive(Default)]
 struct Session {
-    told: SessionSender,
-    heard: Option<SessionReceiver>,
+    sender: SessionSender,
+    receiver: Option<SessionReceiver>,
     begun: bool,
 }
 
@@ -200,9 +200,9 @@ impl Crowd {
 
     /// Opens a host's session with the current leader.
     fn open(&mut self, index: usize) {
-        let hears = index.is_multiple_of(HEARING);
+        let has_receiver = index.is_multiple_of(RECEIVER_EVERY);
         self.sessions[index] = Session {
-            heard: hears.then(SessionReceiver::default),
+            receiver: has_receiver.then(SessionReceiver::default),
             ..Session::default()
         };
         let (node, now) = (self.hosts[index].id.clone(), self.moment());
@@ -275,7 +275,7 @@ impl Crowd {
             self.take_reports()?;
             self.decide()?;
         }
-        self.tell()
+        self.send_assignments()
     }
 
     /// Carries out the leader's own decisions.
@@ -324,7 +324,7 @@ impl Crowd {
     }
 
     /// Sends each reachable host the changes of its assignment.
-    fn tell(&mut self) -> Result<(), Violation> {
+    fn send_assignments(&mut self) -> Result<(), Violation> {
         let began = Instant::now();
         let concerned = self.publication.follow(&self.state).map_err(wrong)?;
         self.chapter.leading += began.elapsed();
@@ -332,13 +332,13 @@ impl Crowd {
             let host = &self.hosts[index];
             let first = !std::mem::replace(&mut self.sessions[index].begun, true);
             if host.reachable() && (first || concerned.includes(&host.id)) {
-                self.tell_host(index)?;
+                self.send_assignment(index)?;
             }
         }
         Ok(())
     }
 
-    fn tell_host(&mut self, index: usize) -> Result<(), Violation> {
+    fn send_assignment(&mut self, index: usize) -> Result<(), Violation> {
         let (host, session) = (&mut self.hosts[index], &mut self.sessions[index]);
         let publication = &self.publication;
         let assignment = || {
@@ -346,11 +346,14 @@ impl Crowd {
             publication.assignment(&host.id).ok_or_else(unknown)
         };
         let began = Instant::now();
-        let (next, message) = if session.told.lacks_only_common(&host.id, publication) {
-            (None, session.told.tell_common(publication))
+        let (next, message) = if session.sender.lacks_only_common(&host.id, publication) {
+            (None, session.sender.next_common_message(publication))
         } else {
             let next = assignment()?;
-            (Some(next.clone()), session.told.tell(next, publication))
+            (
+                Some(next.clone()),
+                session.sender.next_message(next, publication),
+            )
         };
         self.chapter.leading += began.elapsed();
         let Some(message) = message.map_err(wrong)? else {
@@ -359,10 +362,10 @@ impl Crowd {
         self.chapter.messages += 1;
         self.chapter.bytes += message.len() as u64;
         self.chapter.largest = self.chapter.largest.max(message.len());
-        if let Some(heard) = &mut session.heard {
+        if let Some(receiver) = &mut session.receiver {
             let mut known = None;
             for piece in message.pieces() {
-                known = heard.take(piece).map_err(wrong)?;
+                known = receiver.take(piece).map_err(wrong)?;
             }
             let sent = assignment()?;
             let same = known.is_some_and(|known| known.same_content(&sent));

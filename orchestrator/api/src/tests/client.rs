@@ -231,10 +231,10 @@ async fn connect(address: &str, client: &TlsConnector) -> std::io::Result<TlsStr
 
 #[tokio::test]
 async fn tcp_clients_need_a_certificate_of_the_configured_authority() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
+    let (authority, foreign) = (Authority::new(), Authority::new());
     let mut setup = Setup::new();
-    let address = setup.listen_tls(&ours.server()).await;
-    for stranger in [ours.client(None), ours.client(Some(&foreign))] {
+    let address = setup.listen_tls(&authority.server()).await;
+    for stranger in [authority.client(None), authority.client(Some(&foreign))] {
         // With TLS 1.3 a client learns only when it reads that it was refused.
         if let Ok(mut stream) = connect(&address, &stranger).await {
             drop(stream.write_all(PING.as_bytes()).await);
@@ -248,7 +248,9 @@ async fn tcp_clients_need_a_certificate_of_the_configured_authority() {
     let words = read_until(&mut plain, "HTTPS server.\n").await;
     assert!(words.starts_with("HTTP/1.0 400"), "{words}");
 
-    let mut client = connect(&address, &ours.client(Some(&ours))).await.unwrap();
+    let mut client = connect(&address, &authority.client(Some(&authority)))
+        .await
+        .unwrap();
     write(&mut client, PING).await;
     read_until(&mut client, "OK").await;
     // A hijacked stream continues after its client has ended its input.
@@ -271,10 +273,12 @@ async fn tcp_clients_need_a_certificate_of_the_configured_authority() {
 /// `docker exec -i` does this with input from a file, if the client does not ask for an upgrade.
 #[tokio::test]
 async fn tcp_client_may_end_its_input_before_its_connection_is_hijacked() {
-    let ours = Authority::new();
+    let authority = Authority::new();
     let mut setup = Setup::new();
-    let address = setup.listen_tls(&ours.server()).await;
-    let mut client = connect(&address, &ours.client(Some(&ours))).await.unwrap();
+    let address = setup.listen_tls(&authority.server()).await;
+    let mut client = connect(&address, &authority.client(Some(&authority)))
+        .await
+        .unwrap();
     let start = "POST /exec/x/start HTTP/1.1\r\nHost: d\r\nTransfer-Encoding: chunked\r\n\r\n\
         2\r\n{}\r\n0\r\n\r\ninput";
     write(&mut client, start).await;
@@ -289,18 +293,18 @@ async fn tcp_client_may_end_its_input_before_its_connection_is_hijacked() {
 
 #[test]
 fn unusable_tls_files_are_refused_with_their_option_or_the_reason() {
-    let ours = Authority::new();
+    let authority = Authority::new();
     let message = |files: TlsFiles| {
         let bound = crate::listener::acceptor(&files, false);
         format!("{:#}", bound.err().expect("it is refused"))
     };
-    let mut files = ours.server();
-    files.ca = Some(ours.file("nosuch"));
+    let mut files = authority.server();
+    files.ca = Some(authority.file("nosuch"));
     assert!(message(files).starts_with("--tlscacert: cannot read"));
-    let mut files = ours.server();
-    files.certificate = ours.file("server-key");
+    let mut files = authority.server();
+    files.certificate = authority.file("server-key");
     assert!(message(files).starts_with("--tlscert: "));
-    let mut files = ours.server();
-    files.key = ours.file("client-key");
+    let mut files = authority.server();
+    files.key = authority.file("client-key");
     assert!(message(files).contains("do not go together"));
 }

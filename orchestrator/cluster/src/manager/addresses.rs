@@ -12,19 +12,19 @@ use tokio::sync::watch;
 #[derive(Debug, Clone)]
 pub struct ManagerAddresses {
     state: watch::Receiver<State>,
-    heard: Arc<Mutex<BTreeMap<u64, Heard>>>,
+    reports: Arc<Mutex<BTreeMap<u64, ReportedAddress>>>,
 }
 
 /// An address that a manager reported for itself.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct ReportedAddress {
     address: SocketAddr,
     /// The manager's address in the state at that time. If the state has another one now, that is
     /// newer.
-    told: Option<SocketAddr>,
+    in_state: Option<SocketAddr>,
 }
 
-fn told(state: &State, id: u64) -> Option<SocketAddr> {
+fn address_in_state(state: &State, id: u64) -> Option<SocketAddr> {
     let mut managers = state.nodes().filter_map(|node| node.manager.as_ref());
     managers.find(|m| m.raft_id == id).map(|m| m.address)
 }
@@ -34,23 +34,24 @@ impl ManagerAddresses {
     pub fn new(state: watch::Receiver<State>) -> Self {
         Self {
             state,
-            heard: Arc::default(),
+            reports: Arc::default(),
         }
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<u64, Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, ReportedAddress>> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the address that a manager reported for itself.
-    pub fn hear(&self, id: u64, address: SocketAddr) {
-        let told = told(&self.state.borrow(), id);
-        self.heard().insert(id, Heard { address, told });
+    pub fn record(&self, id: u64, address: SocketAddr) {
+        let in_state = address_in_state(&self.state.borrow(), id);
+        self.reports()
+            .insert(id, ReportedAddress { address, in_state });
     }
 
     /// The latest known address of a manager.
     pub fn find(&self, id: u64) -> Option<SocketAddr> {
-        self.latest(id, told(&self.state.borrow(), id))
+        self.latest(id, address_in_state(&self.state.borrow(), id))
     }
 
     /// The latest known addresses of all managers.
@@ -62,10 +63,10 @@ impl ManagerAddresses {
             .collect()
     }
 
-    fn latest(&self, id: u64, told: Option<SocketAddr>) -> Option<SocketAddr> {
-        let heard = self.heard().get(&id).copied();
-        let heard = heard.filter(|heard| heard.told == told);
-        heard.map(|heard| heard.address).or(told)
+    fn latest(&self, id: u64, in_state: Option<SocketAddr>) -> Option<SocketAddr> {
+        let report = self.reports().get(&id).copied();
+        let report = report.filter(|report| report.in_state == in_state);
+        report.map(|report| report.address).or(in_state)
     }
 }
 
@@ -111,12 +112,12 @@ mod tests {
     fn latest_known_address_of_a_manager_is_used() {
         let at = |last: u8| SocketAddr::from(([192, 0, 2, last], 2377));
         let with = |address| with_manager(1, address);
-        let (state, told) = watch::channel(with(at(1)));
-        let addresses = ManagerAddresses::new(told);
+        let (state, receiver) = watch::channel(with(at(1)));
+        let addresses = ManagerAddresses::new(receiver);
         assert_eq!((addresses.find(1), addresses.find(2)), (Some(at(1)), None));
         // The manager's own report counts while the state is unchanged, ...
-        addresses.hear(1, at(2));
-        addresses.hear(2, at(9));
+        addresses.record(1, at(2));
+        addresses.record(2, at(9));
         assert_eq!(
             (addresses.find(1), addresses.find(2)),
             (Some(at(2)), Some(at(9)))
@@ -125,7 +126,7 @@ mod tests {
         // ... and then the state does, until the manager reports again.
         state.send_replace(with(at(3)));
         assert_eq!(addresses.find(1), Some(at(3)));
-        addresses.hear(1, at(4));
+        addresses.record(1, at(4));
         assert_eq!(addresses.find(1), Some(at(4)));
     }
 }

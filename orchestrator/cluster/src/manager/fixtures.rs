@@ -94,9 +94,9 @@ impl TestManager {
         storage.disk_reserve = DiskReserve::by(move || Some(left.load(Ordering::Relaxed)));
         let addresses = ManagerAddresses::new(storage.state());
         let (raft, task) = Raft::start(storage, SoleManager, tick, stop.clone()).unwrap();
-        let (silent, told) = watch::channel(BTreeSet::new());
+        let (silent, silent_hosts) = watch::channel(BTreeSet::new());
         let ask: AskHosts = Arc::new(move |hosts, patience| {
-            let silent = &hosts & &*told.borrow();
+            let silent = &hosts & &*silent_hosts.borrow();
             Box::pin(async move {
                 if !silent.is_empty() {
                     tokio::time::sleep(patience).await;

@@ -279,7 +279,7 @@ impl Leader {
             changes.extend(lead.follow_up(&working, self.now(), &mut self.entropy));
         }
         let outcome = self.commit(lead, &changes).await;
-        let told = match &outcome {
+        let write_result = match &outcome {
             Ok(None) => Ok(()),
             // Raft did not accept it, so it can be tried again, here or at another manager.
             Err(ProposeError::NotLeader) => Err(WriteError::NotLeader),
@@ -287,7 +287,7 @@ impl Leader {
             Err(error) => Err(WriteError::Unavailable(error.to_string())),
         };
         for complete in completions {
-            complete(told.clone());
+            complete(write_result.clone());
         }
         outcome.map(drop)
     }

@@ -101,8 +101,8 @@ pub(super) async fn receive(callers: &Callers, mut stream: NodeStream) -> io::Re
     let certificate = certificate.ok_or_else(|| io::Error::other("it has no certificate"))?;
     let node = Identity::of(certificate).map_err(io::Error::other)?.node;
     notice_loss(socket)?;
-    // Closing resets the connection, so that the node can tell that from the end of a shell's
-    // input.
+    // Closing resets the connection, so that the node can distinguish that from the end of a
+    // shell's input.
     let reset = nix::libc::linger {
         l_onoff: 1,
         l_linger: 0,

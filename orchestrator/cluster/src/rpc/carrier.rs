@@ -63,7 +63,7 @@ pub struct Inbound {
 /// Takes the messages of other managers from the server.
 pub type Inbox = mpsc::Sender<Inbound>;
 
-/// What a manager tells the others about itself.
+/// What a manager reports to the others about itself.
 #[derive(Clone)]
 pub struct LocalManager {
     /// Its raft id.
@@ -186,12 +186,12 @@ impl Carrier {
                 Ok(Err(error)) => tracing::warn!(to, %address, %error, "cannot send a snapshot"),
                 Err(_) => tracing::warn!(to, %address, "cannot send a snapshot in time"),
             }
-            tell(&events, Input::SnapshotSent { to, arrived }).await;
+            send_event(&events, Input::SnapshotSent { to, arrived }).await;
         });
     }
 }
 
-async fn tell(events: &mpsc::Sender<Input>, event: Input) {
+async fn send_event(events: &mpsc::Sender<Input>, event: Input) {
     if events.send(event).await.is_err() {
         tracing::debug!("dropped an event: the manager has stopped");
     }
@@ -225,7 +225,7 @@ impl Transport for Carrier {
                     // A manager of an older group may still send to the member that had this
                     // address then.
                     if message.to == self.myself.id {
-                        self.addresses.hear(from, address);
+                        self.addresses.record(from, address);
                         return Input::Receive(Box::new(message));
                     }
                 }
@@ -265,7 +265,7 @@ impl PeerSender {
                 true => Input::Ended(self.to),
                 false => Input::Unreachable(self.to),
             };
-            tell(&events, event).await;
+            send_event(&events, event).await;
             tokio::time::sleep(PAUSE).await;
             // Raft has repeated these old messages if they matter.
             while messages.try_recv().is_ok() {}

@@ -247,11 +247,11 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         tracing::debug!(%node, version = said.version, "data plane in force");
         self.acknowledged.send_if_modified(|known| {
             let known = known.entry(node).or_default();
-            let news = said.version >= known.version && said != *known;
-            if news {
+            let is_newer = said.version >= known.version && said != *known;
+            if is_newer {
                 *known = said;
             }
-            news
+            is_newer
         });
         Ok(Response::new(AcknowledgeResponse {}))
     }
@@ -300,10 +300,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             names,
             of_swarm,
         } = request.into_inner();
-        let told = AttachmentNames { names, of_swarm };
+        let attachment_names = AttachmentNames { names, of_swarm };
         self.manager
             .write(move |tx| {
-                control::name_attachment(tx, &node, &endpoint, &told);
+                control::name_attachment(tx, &node, &endpoint, &attachment_names);
                 Ok(())
             })
             .await

@@ -31,7 +31,7 @@ const QUEUE: usize = 10_000;
 /// A feed that is to be woken when a change affects its node, for as long as the feed exists.
 struct Subscription {
     node: NodeId,
-    news: Weak<Notify>,
+    wakeup: Weak<Notify>,
 }
 
 /// Where feeds get what they send.
@@ -92,11 +92,11 @@ impl Publisher {
         let mut pace = Pace::new(CREDIT, Instant::now());
         loop {
             let mut fresh = Vec::new();
-            let heard = !self.subscribers.is_empty();
+            let has_subscribers = !self.subscribers.is_empty();
             tokio::select! {
                 Some(subscription) = self.subscriptions.recv() => fresh.push(subscription),
-                Ok(()) = states.changed(), if heard => {}
-                Ok(()) = self.acknowledged.changed(), if heard => {}
+                Ok(()) = states.changed(), if has_subscribers => {}
+                Ok(()) = self.acknowledged.changed(), if has_subscribers => {}
                 else => return,
             }
             while let Ok(subscription) = self.subscriptions.try_recv() {
@@ -113,9 +113,9 @@ impl Publisher {
             let said = InForce::among(&state, &self.acknowledged.borrow_and_update());
             self.published.send_replace(self.publication.clone());
             self.in_force.send_if_modified(|known| {
-                let news = *known != said;
+                let changed = *known != said;
                 *known = said;
-                news
+                changed
             });
             let woken = self.wake(&concerned, fresh);
             let next = pace.next(Instant::now(), DEBOUNCE + PER_HOST * woken);
@@ -126,20 +126,20 @@ impl Publisher {
     /// Wakes the affected feeds and the new ones. Returns their number.
     fn wake(&mut self, concerned: &Affected, fresh: Vec<Subscription>) -> u32 {
         let mut woken = 0;
-        self.subscribers.retain(|node, news| {
-            let news = news.upgrade();
-            if let Some(news) = news.as_ref().filter(|_| concerned.includes(node)) {
-                news.notify_one();
+        self.subscribers.retain(|node, wakeup| {
+            let wakeup = wakeup.upgrade();
+            if let Some(wakeup) = wakeup.as_ref().filter(|_| concerned.includes(node)) {
+                wakeup.notify_one();
                 woken += 1;
             }
-            news.is_some()
+            wakeup.is_some()
         });
-        for Subscription { node, news } in fresh {
-            if let Some(news) = news.upgrade() {
-                news.notify_one();
+        for Subscription { node, wakeup } in fresh {
+            if let Some(wakeup) = wakeup.upgrade() {
+                wakeup.notify_one();
                 woken += 1;
             }
-            self.subscribers.insert(node, news);
+            self.subscribers.insert(node, wakeup);
         }
         woken
     }
@@ -152,11 +152,11 @@ pub(super) struct Feed {
     manager: ManagerHandle,
     out: mpsc::Sender<Result<SessionMessage, Status>>,
     source: Source,
-    news: Arc<Notify>,
+    wakeup: Arc<Notify>,
     drain: Drain,
     /// When tasks that are held back may stop without any other change. Set while there are some.
     held_until: Option<Timestamp>,
-    told: SessionSender,
+    sender: SessionSender,
 }
 
 /// Waits until the moment, or for ever if there is none.
@@ -180,10 +180,10 @@ impl Feed {
             manager,
             out,
             source,
-            news: Arc::default(),
+            wakeup: Arc::default(),
             drain: Drain::default(),
             held_until: None,
-            told: SessionSender::default(),
+            sender: SessionSender::default(),
         }
     }
 
@@ -191,17 +191,17 @@ impl Feed {
     pub(super) async fn run(mut self) {
         let subscription = Subscription {
             node: self.node.clone(),
-            news: Arc::downgrade(&self.news),
+            wakeup: Arc::downgrade(&self.wakeup),
         };
         let mut leadership = self.manager.leadership();
         let mut goes_on = self.source.subscriptions.send(subscription).await.is_ok();
         while goes_on && leadership.borrow_and_update().established {
             goes_on = tokio::select! {
-                () = self.news.notified() => self.tell().await,
+                () = self.wakeup.notified() => self.send_changes().await,
                 Ok(()) = self.source.in_force.changed(), if self.held_until.is_some() => {
-                    self.tell().await
+                    self.send_changes().await
                 }
-                () = until(self.held_until) => self.tell().await,
+                () = until(self.held_until) => self.send_changes().await,
                 () = self.out.closed() => false,
                 changed = leadership.changed() => changed.is_ok(),
             };
@@ -213,7 +213,7 @@ impl Feed {
     }
 
     /// Sends the node what has changed, if anything. Returns `false` when the session is over.
-    async fn tell(&mut self) -> bool {
+    async fn send_changes(&mut self) -> bool {
         // A slow node only delays its own feed, and then gets the latest state.
         let out = self.out.clone();
         let Ok(permit) = out.reserve().await else {
@@ -249,8 +249,11 @@ impl Feed {
     fn next(&mut self) -> Result<Option<Message>, Status> {
         let publication = self.source.published.borrow().clone();
         let unencodable = |error: EncodeError| Status::internal(error.to_string());
-        if self.held_until.is_none() && self.told.lacks_only_common(&self.node, &publication) {
-            return self.told.tell_common(&publication).map_err(unencodable);
+        if self.held_until.is_none() && self.sender.lacks_only_common(&self.node, &publication) {
+            return self
+                .sender
+                .next_common_message(&publication)
+                .map_err(unencodable);
         }
         let mut assignment = publication.assignment(&self.node).ok_or_else(|| {
             Status::permission_denied(format!("node {} was removed from this swarm", self.node))
@@ -258,8 +261,8 @@ impl Feed {
         let said = self.source.in_force.borrow_and_update().clone();
         let state = publication.state();
         self.held_until = self.drain.hold_back(&mut assignment, state, &said, now());
-        self.told
-            .tell(assignment, &publication)
+        self.sender
+            .next_message(assignment, &publication)
             .map_err(unencodable)
     }
 }

@@ -92,10 +92,12 @@ impl Logs {
         let first = lines.message().await?.unwrap_or_default();
         let expected = {
             let mut expected = lock(&self.expected);
-            let is_theirs = expected
+            let is_from_asked_node = expected
                 .get(&first.request)
                 .is_some_and(|e| e.node == *node);
-            is_theirs.then(|| expected.remove(&first.request)).flatten()
+            is_from_asked_node
+                .then(|| expected.remove(&first.request))
+                .flatten()
         };
         let Some(Expected { reader, .. }) = expected else {
             return Err(Status::not_found("nobody reads this log any more"));
@@ -129,11 +131,11 @@ impl Logs {
         loop {
             let state = states.borrow_and_update().clone();
             for log in to_read(&wanted, &seen, &state, &known) {
-                let heard = match known.insert(log.task.clone(), Progress::Reading) {
-                    Some(Progress::Interrupted(heard)) => heard,
-                    _ => Heard::default(),
+                let delivered = match known.insert(log.task.clone(), Progress::Reading) {
+                    Some(Progress::Interrupted(delivered)) => delivered,
+                    _ => Delivered::default(),
                 };
-                reading.spawn(log.read(self.clone(), wanted.clone(), heard, out.clone()));
+                reading.spawn(log.read(self.clone(), wanted.clone(), delivered, out.clone()));
             }
             let follow = wanted.options.as_ref().is_some_and(|o| o.follow);
             if reading.is_empty() && (!follow || is_complete(&wanted, &state, &known)) {
@@ -217,11 +219,11 @@ fn to_read(
     let changed = state.changed_tasks(seen).filter_map(|change| change.new);
     let changed = changed.filter(|task| is_wanted(wanted, task) && !known.contains_key(&task.id));
     let interrupted = known.iter().filter_map(|(id, progress)| {
-        let Progress::Interrupted(heard) = progress else {
+        let Progress::Interrupted(delivered) = progress else {
             return None;
         };
         let log = TaskLog::of(state, state.task(id)?)?;
-        log.is_news(*heard).then_some(log)
+        log.has_more_to_send(*delivered).then_some(log)
     });
     let new = changed.filter_map(|task| TaskLog::of(state, task));
     new.chain(interrupted).collect()
@@ -236,7 +238,7 @@ async fn finish(
     let is_cut = |progress: &Progress| match progress {
         Progress::Cut => true,
         // The task was removed before its log could go on.
-        Progress::Interrupted(heard) => heard.until.is_some(),
+        Progress::Interrupted(delivered) => delivered.until.is_some(),
         Progress::Reading | Progress::Read => false,
     };
     let cut = known.iter().filter(|(_, progress)| is_cut(progress));
@@ -270,7 +272,7 @@ fn is_complete(
 
 /// What a reader has received of a task's log so far.
 #[derive(Debug, Clone, Copy, Default)]
-struct Heard {
+struct Delivered {
     /// `None` before the first line.
     until: Option<LogPosition>,
     /// Whether the reader was notified that there are no more lines at the moment.
@@ -281,7 +283,7 @@ struct Heard {
 enum Progress {
     Reading,
     /// The node was lost, and may come back.
-    Interrupted(Heard),
+    Interrupted(Delivered),
     /// The node was lost in the middle, and the reader does not wait for it.
     Cut,
     Read,
@@ -296,11 +298,11 @@ fn read_before(wanted: &ReadLogsRequest) -> BTreeMap<TaskId, Progress> {
             time: *time,
             lines: lines.unwrap_or(u32::MAX),
         };
-        let heard = Heard {
+        let delivered = Delivered {
             until: Some(position),
             noticed: false,
         };
-        Some((TaskId::parse(task).ok()?, Progress::Interrupted(heard)))
+        Some((TaskId::parse(task).ok()?, Progress::Interrupted(delivered)))
     });
     before.collect()
 }
@@ -334,20 +336,20 @@ impl TaskLog {
     }
 
     /// Whether there is anything to send after an interruption: lines, or a first notice.
-    fn is_news(&self, heard: Heard) -> bool {
-        self.missing.is_none() || !heard.noticed
+    fn has_more_to_send(&self, delivered: Delivered) -> bool {
+        self.missing.is_none() || !delivered.noticed
     }
 
     async fn read(
         self,
         logs: Logs,
         wanted: ReadLogsRequest,
-        mut heard: Heard,
+        mut delivered: Delivered,
         out: mpsc::Sender<Result<LogLine, Status>>,
     ) -> (TaskId, Progress) {
         let mut options = wanted.options.unwrap_or_default();
         let mut patience = PATIENCE;
-        let begun = heard.until;
+        let begun = delivered.until;
         if let Some(position) = begun {
             options.since = position.time;
             options.skip = position.lines;
@@ -365,11 +367,11 @@ impl TaskLog {
         let mut answer = match answer {
             Ok(answer) => answer,
             Err(reason) => {
-                if !std::mem::replace(&mut heard.noticed, true) {
+                if !std::mem::replace(&mut delivered.noticed, true) {
                     drop(out.send(Ok(self.notice(reason))).await);
                 }
                 let progress = match (follow, begun) {
-                    (true, _) => Progress::Interrupted(heard),
+                    (true, _) => Progress::Interrupted(delivered),
                     (false, Some(_)) => Progress::Cut,
                     (false, None) => Progress::Read,
                 };
@@ -383,21 +385,21 @@ impl TaskLog {
                 Ok(None) => return (self.task, Progress::Read),
                 Err(error) => {
                     tracing::debug!(task = %self.task, %error, "a log broke off");
-                    if heard.until == begun {
+                    if delivered.until == begun {
                         tokio::time::sleep(PAUSE).await;
                     }
-                    return (self.task, Progress::Interrupted(heard));
+                    return (self.task, Progress::Interrupted(delivered));
                 }
             };
             if repeated.has(&message) {
                 continue;
             }
-            heard = Heard {
-                until: heard
+            delivered = Delivered {
+                until: delivered
                     .until
                     .unwrap_or_default()
                     .behind(&message)
-                    .or(heard.until),
+                    .or(delivered.until),
                 noticed: false,
             };
             for message in readable(message, wanted.takes_blocks) {

@@ -93,17 +93,17 @@ impl Managers {
 
     /// The sender of a stream's messages: its raft id and address. If that id is known here, it
     /// must be the caller's own.
-    fn sender(&self, who: &Identity, said: &MetadataMap) -> Result<(u64, SocketAddr), Status> {
+    fn sender(&self, caller: &Identity, said: &MetadataMap) -> Result<(u64, SocketAddr), Status> {
         let id = parse::<u64>(said, FROM_ID)?;
         let address = parse::<SocketAddr>(said, FROM_ADDRESS)?;
         let state = self.manager.state();
         let holder = state
             .nodes()
             .find(|node| node.manager.as_ref().is_some_and(|m| m.raft_id == id));
-        if holder.is_some_and(|node| node.id != who.node) {
+        if holder.is_some_and(|node| node.id != caller.node) {
             return Err(Status::permission_denied(format!(
                 "node {} is not the member {id} of the raft group",
-                who.node
+                caller.node
             )));
         }
         Ok((id, address))

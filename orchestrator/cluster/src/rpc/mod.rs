@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `access` | which callers may make which calls: one table, enforced in one place |
 //! | `accept` | TLS on accepted connections |
-//! | `places` | how many connections an address may have before it shows who it is |
+//! | `places` | how many connections an address may have before it authenticates |
 //! | `server`, `ca`, `dispatcher`, `feed`, `logs`, `managers` | the calls that a manager takes |
 //! | `control`, `log_reader`, `carrier` | a manager's calls to the other managers |
 //! | `call_back` | a manager's connections to nodes, which the nodes open |

@@ -268,11 +268,11 @@ pub fn refused(
 }
 
 /// The further one of two statuses of a task.
-pub fn furthest(ours: TaskStatus, theirs: &TaskStatus) -> TaskStatus {
-    if theirs.state > ours.state {
-        theirs.clone()
+pub fn furthest(own: TaskStatus, other: &TaskStatus) -> TaskStatus {
+    if other.state > own.state {
+        other.clone()
     } else {
-        ours
+        own
     }
 }
 

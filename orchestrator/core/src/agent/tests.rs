@@ -313,10 +313,10 @@ fn running_task_serves_no_clients_while_a_user_pauses_or_restarts_its_container(
 
 #[test]
 fn task_status_further_along_in_its_life_cycle_wins_over_the_other() {
-    let ours = at(TaskState::Running);
-    assert_eq!(furthest(ours.clone(), &at(TaskState::Starting)), ours);
+    let own = at(TaskState::Running);
+    assert_eq!(furthest(own.clone(), &at(TaskState::Starting)), own);
     assert_eq!(
-        furthest(ours, &at(TaskState::Orphaned)),
+        furthest(own, &at(TaskState::Orphaned)),
         at(TaskState::Orphaned)
     );
 }

@@ -273,22 +273,22 @@ fn unspecified_published_port_is_chosen_from_30000_and_kept() {
 #[test]
 fn port_of_another_service_is_refused_unless_both_publish_it_in_host_mode() {
     use PublishMode::{Host, Ingress};
-    for (theirs, ours, words) in [
+    for (first_mode, second_mode, words) in [
         (Ingress, Ingress, Some("an ingress port")),
         (Ingress, Host, Some("an ingress port")),
         (Host, Ingress, Some("a host-published port")),
         (Host, Host, None),
     ] {
         let mut bench = Bench::with_nodes(1);
-        let id = bench.create(publishing("first", Some(6379), theirs));
-        let spec = publishing("second", Some(6379), ours);
+        let id = bench.create(publishing("first", Some(6379), first_mode));
+        let spec = publishing("second", Some(6379), second_mode);
         let result = bench.write(|tx| control::create_service(tx, spec));
         let expected = words
             .map(|how| format!("port '6379' is already in use by service 'first' ({id}) as {how}"));
         assert_eq!(
             result.err().map(|e| e.to_string()),
             expected,
-            "{theirs:?} {ours:?}"
+            "{first_mode:?} {second_mode:?}"
         );
     }
 }

@@ -119,14 +119,14 @@ impl Group {
 
 /// When each member last sent a message, in ticks.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct LastContact {
     now: u64,
     last: BTreeMap<u64, u64>,
     /// Members to which a message could not be sent since they last sent one.
     unreachable: BTreeSet<u64>,
 }
 
-impl Heard {
+impl LastContact {
     pub(super) fn tick(&mut self) {
         self.now += 1;
         let (now, patience) = (self.now, u64::from(ELECTION_TICK) * SILENT_ELECTIONS);
@@ -231,35 +231,35 @@ mod tests {
 
     #[test]
     fn member_that_is_silent_for_long_is_not_active() {
-        let mut heard = Heard::default();
-        heard.from(5);
+        let mut contact = LastContact::default();
+        contact.from(5);
         for _ in 0..u64::from(ELECTION_TICK) * SILENT_ELECTIONS {
-            heard.tick();
+            contact.tick();
         }
-        assert_eq!(heard.lately(1), set(&[1, 5]));
-        heard.tick();
-        assert_eq!(heard.lately(1), set(&[1]));
+        assert_eq!(contact.lately(1), set(&[1, 5]));
+        contact.tick();
+        assert_eq!(contact.lately(1), set(&[1]));
     }
 
     #[test]
     fn learner_needs_recent_contact_to_get_a_vote() {
-        let mut heard = Heard::default();
-        assert!(!heard.answers(5));
-        heard.from(5);
+        let mut contact = LastContact::default();
+        assert!(!contact.answers(5));
+        contact.from(5);
         for _ in 0..ELECTION_TICK {
-            heard.tick();
+            contact.tick();
         }
-        assert!(heard.answers(5));
-        heard.unreachable(5);
-        assert!(!heard.answers(5));
-        heard.from(5);
-        assert!(heard.answers(5));
+        assert!(contact.answers(5));
+        contact.unreachable(5);
+        assert!(!contact.answers(5));
+        contact.from(5);
+        assert!(contact.answers(5));
         for _ in 0..=ELECTION_TICK {
-            heard.tick();
+            contact.tick();
         }
-        assert!(!heard.answers(5));
-        assert!(heard.lately(1).contains(&5), "others may wait longer");
-        heard.unreachable(5);
-        assert!(!heard.lately(1).contains(&5), "it is known to be gone");
+        assert!(!contact.answers(5));
+        assert!(contact.lately(1).contains(&5), "others may wait longer");
+        contact.unreachable(5);
+        assert!(!contact.lately(1).contains(&5), "it is known to be gone");
     }
 }

@@ -12,7 +12,7 @@ use raft::{Config, LightReady, RawNode, Ready, SnapshotStatus, StateRole};
 use super::ConsensusError;
 use super::ELECTION_TICK;
 use super::exchange::{Committed, Effects, Input};
-use super::group::{Group, Heard};
+use super::group::{Group, LastContact};
 use super::store::{Adapter, Batch, EntryId, LogStore};
 use crate::planted::{self, Fault};
 use crate::store::Entropy;
@@ -67,7 +67,7 @@ pub struct Member<L: LogStore> {
     in_flight: Option<(Ready, Vec<Message>)>,
     refused: Vec<u64>,
     members: ConfState,
-    heard: Heard,
+    contact: LastContact,
     /// A change of the members is applied, but the disk does not have it as committed yet: after a
     /// restart, this member would vote and lead with the old members.
     unsaved: bool,
@@ -112,7 +112,7 @@ impl<L: LogStore> Member<L> {
             in_flight: None,
             refused: Vec::new(),
             members,
-            heard: Heard::default(),
+            contact: LastContact::default(),
             unsaved: false,
             outside: false,
             withdrawn: false,
@@ -254,7 +254,7 @@ impl<L: LogStore> Member<L> {
         // the log is.
         let nearly = |id: &u64| {
             leads
-                && self.heard.answers(*id)
+                && self.contact.answers(*id)
                 && raft.prs().get(*id).is_some_and(|progress| {
                     progress.matched > 0 && progress.matched.saturating_add(NEARLY_ALL) >= last
                 })
@@ -269,7 +269,7 @@ impl<L: LogStore> Member<L> {
                 .copied()
                 .filter(nearly)
                 .collect(),
-            active: self.heard.lately(raft.id),
+            active: self.contact.lately(raft.id),
             changing: raft.has_pending_conf(),
         }
     }
@@ -329,12 +329,12 @@ impl<L: LogStore> Member<L> {
                 Ok(())
             }
             Input::Unreachable(id) => {
-                self.heard.unreachable(id);
+                self.contact.unreachable(id);
                 self.raw.report_unreachable(id);
                 Ok(())
             }
             Input::Ended(id) => {
-                self.heard.unreachable(id);
+                self.contact.unreachable(id);
                 self.raw.report_unreachable(id);
                 self.lose_leader(id);
                 Ok(())
@@ -353,7 +353,7 @@ impl<L: LogStore> Member<L> {
     }
 
     fn receive(&mut self, message: Message) -> raft::Result<()> {
-        self.heard.from(message.from);
+        self.contact.from(message.from);
         let (kind, raft) = (message.get_msg_type(), &self.raw.raft);
         // A leader names only what this member has acknowledged. Raft would panic.
         let is_lacking = message.commit > raft.raft_log.last_index() && message.term >= raft.term;
@@ -366,7 +366,7 @@ impl<L: LogStore> Member<L> {
     }
 
     fn tick(&mut self) {
-        self.heard.tick();
+        self.contact.tick();
         if self.withdrawn {
             // Long enough without a leader to vote for another one, but too short to start an
             // election.

@@ -112,16 +112,19 @@ pub struct AttachmentNames {
 
 /// Stores the names of an attachment's container. Names that DNS does not allow are left out, and
 /// an unknown endpoint is ignored.
-pub fn name_attachment(tx: &mut Tx<'_>, node: &NodeId, endpoint: &str, told: &AttachmentNames) {
+pub fn name_attachment(tx: &mut Tx<'_>, node: &NodeId, endpoint: &str, reported: &AttachmentNames) {
     let Some(known) = of_endpoint(tx, node, endpoint) else {
         return;
     };
-    let fit = told.names.iter().filter(|name| validate::is_dns_name(name));
+    let fit = reported
+        .names
+        .iter()
+        .filter(|name| validate::is_dns_name(name));
     let fit: Vec<String> = fit.cloned().collect();
     let mut task = known.clone();
     task.owner = TaskOwner::Attachment {
         endpoint: endpoint.to_owned(),
-        of_swarm: told.of_swarm,
+        of_swarm: reported.of_swarm,
     };
     for attachment in &mut task.attachments {
         attachment.aliases.clone_from(&fit);

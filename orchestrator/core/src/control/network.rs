@@ -86,7 +86,7 @@ pub fn network_warnings(state: &State, of: Option<&NodeId>) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_asked = |node: &&Arc<Node>| of.is_none_or(|of| *of == node.id);
     for node in state.nodes().filter(is_asked) {
-        let ranges = node.description.iter().flat_map(|told| told.ranges.iter());
+        let ranges = node.description.iter().flat_map(|host| host.ranges.iter());
         let ranges: Vec<_> = ranges.collect();
         for network in state.networks() {
             for subnet in &network.subnets {

@@ -322,10 +322,10 @@ pub fn service_warnings(state: &State, service: &Service) -> Vec<String> {
     for node in state.nodes().filter(|n| n.may_serve()) {
         for taken in &node.taken_ports {
             let ports = service.endpoint.ports.iter();
-            let ours = ports
+            let is_published = ports
                 .filter(|p| p.mode == PublishMode::Ingress && p.protocol == taken.protocol)
                 .any(|p| p.published == Some(taken.port));
-            if ours {
+            if is_published {
                 let TakenPort {
                     protocol,
                     port,

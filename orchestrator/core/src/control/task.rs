@@ -32,10 +32,10 @@ fn advanced(mut task: Task, status: &TaskStatus, now: crate::time::Timestamp) ->
     // A report without a container does not mean that there is none.
     let container = status.container.clone().or_else(|| old.container.clone());
     if status.state == old.state {
-        let news = status.message != old.message
+        let changed = status.message != old.message
             || status.error != old.error
             || container != old.container;
-        if !news || old.state.is_terminal() {
+        if !changed || old.state.is_terminal() {
             return None;
         }
         task.status = TaskStatus {

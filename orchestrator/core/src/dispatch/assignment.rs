@@ -213,8 +213,8 @@ impl Assignment {
     }
 
     /// Applies a difference that a manager sent.
-    pub(super) fn follow(&mut self, told: AssignmentDifference) {
-        if let Some(tasks) = &told.tasks {
+    pub(super) fn follow(&mut self, difference: AssignmentDifference) {
+        if let Some(tasks) = &difference.tasks {
             let readable = |id: &TaskId| tasks.put.readable.iter().any(|task| task.id == *id);
             self.unreadable
                 .retain(|id, _| !tasks.gone.contains(id) && !readable(id));
@@ -226,7 +226,7 @@ impl Assignment {
                 Some((id, format!("{words} ({reason})")))
             }));
         }
-        self.apply(told);
+        self.apply(difference);
     }
 
     /// What the node's data plane must hold.
@@ -251,7 +251,7 @@ impl Common {
             network: Arc::new(network::common(state)),
             attachable: Arc::new(attachable(state)),
             managers: Arc::new(managers(state)),
-            trust: trust::told(state),
+            trust: trust::for_nodes(state),
         }
     }
 }

@@ -71,28 +71,30 @@ struct Waiting {
 }
 
 impl Claims {
-    /// Decides about a host. `known` is the node's host as it is stored, and `heard` the time of
-    /// the last heartbeat in its present session.
+    /// Decides about a host. `known` is the node's host as it is stored, and `last_beat` the time
+    /// of the last heartbeat in its present session.
     pub fn judge(
         &mut self,
         node: &NodeId,
         claimant: Claimant,
         known: Option<&Claimant>,
-        heard: Option<Timestamp>,
+        last_beat: Option<Timestamp>,
         now: Timestamp,
     ) -> Verdict {
         let last = self.accepted.get(node);
         // A host that was accepted may need a while until it has a session.
         let was_accepted = last.is_some_and(|last| last.is(&claimant));
-        let heard = heard.filter(|_| last.is_some());
+        let last_beat = last_beat.filter(|_| last.is_some());
         let is_other = || known.is_some_and(|known| known.may_be_copied_by(&claimant));
-        let differs = !was_accepted && (heard.is_some() || is_other());
-        let verdict = match (differs, heard) {
+        let differs = !was_accepted && (last_beat.is_some() || is_other());
+        let verdict = match (differs, last_beat) {
             (false, _) => Verdict::Accepted,
-            (true, Some(heard)) => match heard > self.since(node, &claimant, now) + ON_THE_WAY {
-                true => Verdict::Copy,
-                false => Verdict::Undecided,
-            },
+            (true, Some(last_beat)) => {
+                match last_beat > self.since(node, &claimant, now) + ON_THE_WAY {
+                    true => Verdict::Copy,
+                    false => Verdict::Undecided,
+                }
+            }
             (true, None) => match now >= self.since(node, &claimant, now) + RETURN {
                 true => Verdict::Accepted,
                 false => Verdict::Undecided,
@@ -150,12 +152,12 @@ mod tests {
         claims: &mut Claims,
         claimant: &Claimant,
         known: &Claimant,
-        heard: Option<u64>,
+        beat: Option<u64>,
         now: u64,
     ) -> Verdict {
         let node = NodeId::from_random(1);
-        let heard = heard.map(at);
-        claims.judge(&node, claimant.clone(), Some(known), heard, at(now))
+        let beat = beat.map(at);
+        claims.judge(&node, claimant.clone(), Some(known), beat, at(now))
     }
 
     #[test]
@@ -164,7 +166,7 @@ mod tests {
         let mut claims = Claims::default();
         assert_eq!(ask(&mut claims, &own, &own, None, 0), Verdict::Accepted);
         let verdicts = [(0, 1), (5, 6), (10, 11)]
-            .map(|(heard, now)| ask(&mut claims, &copy, &own, Some(heard), now));
+            .map(|(beat, now)| ask(&mut claims, &copy, &own, Some(beat), now));
         assert_eq!(verdicts, [Verdict::Undecided, Verdict::Copy, Verdict::Copy]);
         let again = ask(&mut claims, &own, &own, Some(10), 12);
         assert_eq!(again, Verdict::Accepted, "the node's host connects again");
@@ -195,7 +197,7 @@ mod tests {
         assert_eq!(ask(&mut claims, &copy, &own, None, 0), Verdict::Undecided);
         assert_eq!(ask(&mut claims, &own, &own, None, 5), Verdict::Accepted);
         let verdicts =
-            [(9, 10), (14, 15)].map(|(heard, now)| ask(&mut claims, &copy, &own, Some(heard), now));
+            [(9, 10), (14, 15)].map(|(beat, now)| ask(&mut claims, &copy, &own, Some(beat), now));
         assert_eq!(verdicts, [Verdict::Undecided, Verdict::Copy]);
     }
 

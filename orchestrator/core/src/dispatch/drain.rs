@@ -1,4 +1,4 @@
-//! Exact drain: a task is told to stop only when no node sends new clients to it any more and, if
+//! Exact drain: a task is asked to stop only when no node sends new clients to it any more and, if
 //! its service gives it time for that, when its connections are over.
 //!
 //! A task that is no longer wanted disappears from backends and names at once, but each node
@@ -74,7 +74,7 @@ impl InForce {
 /// What a node's session remembers about tasks that must stop.
 #[derive(Debug, Default)]
 pub struct Drain {
-    /// `None` if the node was already told to stop the task.
+    /// `None` if the node was already asked to stop the task.
     leaving: BTreeMap<TaskId, Option<Leaving>>,
 }
 
@@ -219,14 +219,14 @@ mod tests {
         }
 
         /// The desired state that the task's node gets, and when to look again.
-        fn told(&mut self) -> (DesiredState, Option<Timestamp>) {
+        fn desired(&mut self) -> (DesiredState, Option<Timestamp>) {
             let Self { bench, .. } = self;
-            let mut told = assignment(&bench.state, &self.host).unwrap();
+            let mut assigned = assignment(&bench.state, &self.host).unwrap();
             let said = InForce::among(&bench.state, &self.acknowledged);
             let next = self
                 .drain
-                .hold_back(&mut told, &bench.state, &said, bench.now);
-            let task = told.tasks.iter().find(|t| t.id == self.task).unwrap();
+                .hold_back(&mut assigned, &bench.state, &said, bench.now);
+            let task = assigned.tasks.iter().find(|t| t.id == self.task).unwrap();
             (task.desired, next)
         }
 
@@ -255,10 +255,10 @@ mod tests {
         let mut scene = Scene::new();
         let until = scene.bench.now + PATIENCE;
         for node in 0..3 {
-            assert_eq!(scene.told(), (GOES_ON, Some(until)), "{node}");
+            assert_eq!(scene.desired(), (GOES_ON, Some(until)), "{node}");
             scene.acknowledge(node);
         }
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     #[test]
@@ -266,7 +266,7 @@ mod tests {
         let mut scene = Scene::new();
         scene.acknowledge(0);
         let until = scene.bench.now + PATIENCE;
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
         // Other changes of the task do not prolong the wait.
         let task = scene.bench.task(&scene.task);
         scene.bench.now = scene.bench.now + PATIENCE / 2;
@@ -284,9 +284,9 @@ mod tests {
         };
         scene.bench.write(reported).unwrap();
         assert_eq!(scene.bench.task(&scene.task).meta.updated_at, now);
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
         scene.bench.now = until;
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     #[test]
@@ -296,9 +296,9 @@ mod tests {
         for node in (0..3).filter(|n| *n != silent) {
             scene.acknowledge(node);
         }
-        assert_eq!(scene.told().0, GOES_ON);
+        assert_eq!(scene.desired().0, GOES_ON);
         scene.bench.set_node(silent, NodeState::Down);
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     #[test]
@@ -307,14 +307,14 @@ mod tests {
         for node in 0..3 {
             scene.acknowledge(node);
         }
-        assert_eq!(scene.told().0, STOPS);
+        assert_eq!(scene.desired().0, STOPS);
         // As when a node joins that has not acknowledged anything yet.
         scene.acknowledged.clear();
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
         // Nor does a new session wait again after the time is over.
         scene.drain = Drain::default();
         scene.bench.now = scene.bench.now + PATIENCE;
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     const DRAIN: Duration = Duration::from_secs(30);
@@ -325,13 +325,17 @@ mod tests {
         let until = scene.bench.now + DRAIN;
         scene.acknowledge_with(0, 2);
         scene.acknowledge_with(1, 1);
-        assert_eq!(scene.told(), (GOES_ON, Some(until)), "one has not answered");
+        assert_eq!(
+            scene.desired(),
+            (GOES_ON, Some(until)),
+            "one has not answered"
+        );
         scene.acknowledge(2);
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
         scene.acknowledge(0);
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
         scene.acknowledge(1);
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     #[test]
@@ -340,7 +344,7 @@ mod tests {
             let mut scene = Scene::with_labels(Labels::new(), mode);
             let until = scene.bench.now + Duration::from_secs(1);
             (0..3).for_each(|node| scene.acknowledge_with(node, 1));
-            assert_eq!(scene.told(), (GOES_ON, Some(until)), "{mode:?}");
+            assert_eq!(scene.desired(), (GOES_ON, Some(until)), "{mode:?}");
         }
     }
 
@@ -349,7 +353,7 @@ mod tests {
         let mut scene = Scene::with_drain("30s", EndpointMode::Vip);
         (0..3).for_each(|node| scene.acknowledge_with(node, 1));
         scene.bench.now = scene.bench.now + DRAIN;
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     #[test]
@@ -357,7 +361,7 @@ mod tests {
         let mut scene = Scene::with_drain("30s", EndpointMode::DnsRoundRobin);
         let until = scene.bench.now + DRAIN;
         (0..3).for_each(|node| scene.acknowledge(node));
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
     }
 
     #[test]
@@ -370,7 +374,7 @@ mod tests {
             let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned()));
             let mut scene = Scene::with_labels(labels.into(), EndpointMode::Vip);
             (0..3).for_each(|node| scene.acknowledge(node));
-            assert_eq!(scene.told().0 == GOES_ON, goes_on, "{value}");
+            assert_eq!(scene.desired().0 == GOES_ON, goes_on, "{value}");
         }
     }
 
@@ -382,9 +386,9 @@ mod tests {
         let removed = scene.bench.write(|tx| control::remove_service(tx, &id));
         removed.unwrap();
         (0..3).for_each(|node| scene.acknowledge_with(node, 1));
-        assert_eq!(scene.told(), (GOES_ON, Some(until)));
+        assert_eq!(scene.desired(), (GOES_ON, Some(until)));
         (0..3).for_each(|node| scene.acknowledge(node));
-        assert_eq!(scene.told(), (STOPS, None));
+        assert_eq!(scene.desired(), (STOPS, None));
     }
 
     proptest! {
@@ -407,8 +411,8 @@ mod tests {
                 let over = conversations == [Some(0); 3];
                 let drains = !over && passed < Duration::from_secs(drain);
                 stopped |= !waits && !drains;
-                let (told, next) = scene.told();
-                prop_assert_eq!(told, if stopped { STOPS } else { GOES_ON });
+                let (desired, next) = scene.desired();
+                prop_assert_eq!(desired, if stopped { STOPS } else { GOES_ON });
                 prop_assert_eq!(next.is_none(), stopped);
                 prop_assert!(next.is_none_or(|at| at > scene.bench.now));
             }

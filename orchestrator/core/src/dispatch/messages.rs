@@ -110,7 +110,7 @@ pub struct SessionSender {
 impl SessionSender {
     /// The message that brings the node to `next`, an assignment of this publication; `None` if it
     /// is there already. A node that is behind gets one message for everything that it missed.
-    pub fn tell(
+    pub fn next_message(
         &mut self,
         mut next: Assignment,
         publication: &Publication,
@@ -126,9 +126,10 @@ impl SessionSender {
         is_known && !publication.has_changed_for(node, self.own.version)
     }
 
-    /// Like [`Self::tell`] for a node that [lacks only the common part](Self::lacks_only_common).
-    /// Takes no longer if the node has many tasks.
-    pub fn tell_common(
+    /// Like [`Self::next_message`] for a node that
+    /// [lacks only the common part](Self::lacks_only_common). Takes no longer if the node has many
+    /// tasks.
+    pub fn next_common_message(
         &mut self,
         publication: &Publication,
     ) -> Result<Option<Message>, EncodeError> {

@@ -142,7 +142,7 @@ impl Publication {
             effects.all = true;
         }
         if is_any || effects.all {
-            self.common.trust = trust::told(&self.state);
+            self.common.trust = trust::for_nodes(&self.state);
         }
     }
 

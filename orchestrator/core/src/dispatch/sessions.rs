@@ -296,26 +296,26 @@ mod tests {
         until: u64,
         silent: std::ops::Range<u64>,
     ) -> Vec<(u64, Finding)> {
-        let mut told = Vec::new();
+        let mut findings = Vec::new();
         let mut questions: Vec<(u64, NodeId)> = Vec::new();
         let mut now = sessions.looked.since(at(0)).as_millis() as u64;
         while now < until && sessions.next_deadline().is_some() {
             let due = sessions.due(at(now));
-            told.extend(due.down.iter().map(|(_, finding)| (now, *finding)));
+            findings.extend(due.down.iter().map(|(_, finding)| (now, *finding)));
             questions.extend(due.ask.into_iter().map(|node| (now, node)));
             let patience = PATIENCE.answer().as_millis() as u64;
             questions.retain(|(asked, node)| {
                 let answers = !silent.contains(asked);
                 let over = answers || now >= asked + patience;
                 if over {
-                    let news = sessions.asked(node, answers, at(now));
-                    told.extend(news.map(|finding| (now, finding)));
+                    let found = sessions.asked(node, answers, at(now));
+                    findings.extend(found.map(|finding| (now, finding)));
                 }
                 !over
             });
             now += 1;
         }
-        told
+        findings
     }
 
     #[test]
@@ -370,10 +370,10 @@ mod tests {
         let mut sessions = new();
         sessions.opened(node(1), at(0));
         sessions.broken(&node(1), at(0));
-        let told = play(&mut sessions, 2_900, 0..2_400);
-        let reachable = told[1].0;
-        assert_eq!(told[0], (452, Finding::Unreachable));
-        assert_eq!(told[1..], [(reachable, Finding::Reachable)]);
+        let findings = play(&mut sessions, 2_900, 0..2_400);
+        let reachable = findings[1].0;
+        assert_eq!(findings[0], (452, Finding::Unreachable));
+        assert_eq!(findings[1..], [(reachable, Finding::Reachable)]);
         assert!((2_400..2_600).contains(&reachable), "{reachable}");
         sessions.opened(node(1), at(2_900));
         assert_eq!(sessions.asked(&node(1), false, at(2_900)), None);
@@ -392,11 +392,11 @@ mod tests {
         });
         sessions.opened(node(1), at(0));
         sessions.broken(&node(1), at(0));
-        let told = play(&mut sessions, 70_000, 0..40_000);
-        let again = told[1].0;
+        let findings = play(&mut sessions, 70_000, 0..40_000);
+        let again = findings[1].0;
         let late = [(452, Finding::Unreachable), (again, Finding::Reachable)];
-        assert_eq!(told[..2], late);
-        assert_eq!(told[2..], [(again + 15_000, Finding::MissedBeats)]);
+        assert_eq!(findings[..2], late);
+        assert_eq!(findings[2..], [(again + 15_000, Finding::MissedBeats)]);
     }
 
     #[test]

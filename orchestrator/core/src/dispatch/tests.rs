@@ -13,8 +13,8 @@ use crate::task_state::TaskState;
 /// One node, and both ends of its session.
 #[derive(Default)]
 struct Session {
-    told: SessionSender,
-    heard: SessionReceiver,
+    sender: SessionSender,
+    receiver: SessionReceiver,
     knows: Assignment,
     /// Whether it did not get the last change that concerned it.
     behind: bool,
@@ -22,18 +22,18 @@ struct Session {
 
 impl Session {
     /// Sends the node what is new; returns `false` if nothing is.
-    fn tell(&mut self, publication: &Publication, node: &NodeId) -> bool {
-        let message = if self.told.lacks_only_common(node, publication) {
-            self.told.tell_common(publication)
+    fn send_changes(&mut self, publication: &Publication, node: &NodeId) -> bool {
+        let message = if self.sender.lacks_only_common(node, publication) {
+            self.sender.next_common_message(publication)
         } else {
             let next = publication.assignment(node).unwrap();
-            self.told.tell(next, publication)
+            self.sender.next_message(next, publication)
         };
         let Some(message) = message.unwrap() else {
             return false;
         };
         for piece in message.pieces() {
-            if let Some(assignment) = self.heard.take(piece).unwrap() {
+            if let Some(assignment) = self.receiver.take(piece).unwrap() {
                 self.knows = assignment;
             }
         }
@@ -93,9 +93,9 @@ proptest! {
                         session.behind |= concerned.includes(node);
                         continue;
                     }
-                    let news = session.tell(&publication, node);
+                    let sent = session.send_changes(&publication, node);
                     let due = concerned.includes(node) || std::mem::take(&mut session.behind);
-                    prop_assert!(due || !news, "{node} is told what does not concern it");
+                    prop_assert!(due || !sent, "{node} is told what does not concern it");
                     let whole = assignment(&bench.state, node).unwrap();
                     prop_assert!(session.knows.same_content(&whole));
                 }
@@ -119,7 +119,7 @@ proptest! {
             }
             publication.follow(&bench.state).unwrap();
             for (node, session) in &mut sessions {
-                session.tell(&publication, node);
+                session.send_changes(&publication, node);
                 let whole = assignment(&bench.state, node).unwrap();
                 prop_assert!(session.knows.same_content(&whole));
             }
@@ -157,14 +157,17 @@ fn node_without_tasks_of_a_changed_service_lacks_only_the_common_part() {
     publication.follow(&bench.state).unwrap();
     let mut sessions = sessions(&bench);
     for (node, session) in &mut sessions {
-        assert!(session.tell(&publication, node));
+        assert!(session.send_changes(&publication, node));
     }
     let host = bench.state.tasks().next().unwrap().node.clone().unwrap();
     bench.scale(&service, 0);
     publication.follow(&bench.state).unwrap();
     for (node, session) in &sessions {
         let is_other = *node != host;
-        assert_eq!(session.told.lacks_only_common(node, &publication), is_other);
+        assert_eq!(
+            session.sender.lacks_only_common(node, &publication),
+            is_other
+        );
     }
 }
 
@@ -210,25 +213,29 @@ fn node_notices_that_it_has_missed_a_message() {
     let mut publication = Publication::default();
     publication.follow(&bench.state).unwrap();
     let (node, mut session) = sessions(&bench).remove(0);
-    assert!(session.tell(&publication, &node));
-    assert!(!session.tell(&publication, &node), "nothing is new");
-    let mut heard = Vec::new();
+    assert!(session.send_changes(&publication, &node));
+    assert!(!session.send_changes(&publication, &node), "nothing is new");
+    let mut pieces = Vec::new();
     for name in ["a", "b"] {
         bench.network(name, None);
         publication.follow(&bench.state).unwrap();
         let next = publication.assignment(&node).unwrap();
-        let message = session.told.tell(next, &publication).unwrap().unwrap();
-        heard.extend(message.pieces());
+        let message = session
+            .sender
+            .next_message(next, &publication)
+            .unwrap()
+            .unwrap();
+        pieces.extend(message.pieces());
     }
     let gap = SessionError::Gap {
         number: 3,
         builds_on: 2,
         known: 1,
     };
-    assert_eq!(session.heard.take(heard.remove(1)), Err(gap));
+    assert_eq!(session.receiver.take(pieces.remove(1)), Err(gap));
     // Its next session begins with the whole assignment.
     session = Session::default();
-    assert!(session.tell(&publication, &node));
+    assert!(session.send_changes(&publication, &node));
     assert_eq!(session.knows, assignment(&bench.state, &node).unwrap());
 }
 
@@ -238,33 +245,37 @@ fn task_that_a_node_cannot_read_is_reported_and_the_others_arrive() {
     let service = bench.create(service_spec("web", 2));
     let (node, mut session) = sessions(&bench).remove(0);
     let mut publication = Publication::default();
-    let mut tell = |bench: &Bench, session: &mut Session, from: &[u8], to: &[u8]| {
+    let mut send_altered = |bench: &Bench, session: &mut Session, from: &[u8], to: &[u8]| {
         publication.follow(&bench.state).unwrap();
         let next = publication.assignment(&node).unwrap();
-        let message = session.told.tell(next, &publication).unwrap().unwrap();
+        let message = session
+            .sender
+            .next_message(next, &publication)
+            .unwrap()
+            .unwrap();
         let pieces = message.pieces().map(|piece| piece.data);
         let mut data = pieces.collect::<Vec<_>>().concat();
         let at = data.windows(from.len()).position(|part| part == from);
         data[at.unwrap()..][..to.len()].copy_from_slice(to);
         let whole = Piece { data, last: true };
-        session.heard.take(whole).unwrap().unwrap()
+        session.receiver.take(whole).unwrap().unwrap()
     };
     // The first task gets a state that this orchd does not know.
-    let told = tell(&bench, &mut session, b"Assigned", b"Hovering");
-    let unreadable: Vec<_> = told.unreadable.iter().collect();
+    let received = send_altered(&bench, &mut session, b"Assigned", b"Hovering");
+    let unreadable: Vec<_> = received.unreadable.iter().collect();
     let [(id, reason)] = unreadable[..] else {
         panic!("{unreadable:?}")
     };
     assert!(reason.contains("Hovering"), "{reason}");
-    let [task] = &told.tasks[..] else {
-        panic!("{:?}", told.tasks)
+    let [task] = &received.tasks[..] else {
+        panic!("{:?}", received.tasks)
     };
     assert_ne!(task.id, *id);
     let tasks = bench.tasks(&service);
     let first = tasks.iter().find(|task| task.id == *id).unwrap();
     bench.report(first, TaskState::Accepted);
-    let told = tell(&bench, &mut session, b"Accepted", b"Accepted");
-    assert_eq!((told.tasks.len(), told.unreadable.len()), (2, 0));
+    let received = send_altered(&bench, &mut session, b"Accepted", b"Accepted");
+    assert_eq!((received.tasks.len(), received.unreadable.len()), (2, 0));
 }
 
 #[test]

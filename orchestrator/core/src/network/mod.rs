@@ -125,7 +125,7 @@ pub struct DesiredNetwork {
     #[serde(default)]
     pub down: BTreeSet<IpAddr>,
     /// Largest IP packet, in bytes, that every host takes, as far as they have reported it. On one
-    /// LAN, no router tells a sender that a packet is too big for its receiver.
+    /// LAN, no router reports to a sender that a packet is too big for its receiver.
     #[serde(default)]
     pub packet_bytes: Option<u32>,
     /// Whether a network needs the encrypted tunnel.

@@ -1,4 +1,4 @@
-//! Secrets and configs, which containers get as files. They differ in who may read them.
+//! Secrets and configs, which containers get as files. They differ in their read access.
 
 use std::fmt;
 

@@ -59,7 +59,7 @@ fn is_link_local(range: IpNet) -> bool {
 mod tests {
     use super::*;
 
-    fn told(ranges: &[&str]) -> Vec<String> {
+    fn reported(ranges: &[&str]) -> Vec<String> {
         let ranges: Vec<IpNet> = ranges.iter().map(|range| range.parse().unwrap()).collect();
         HostRanges::from(ranges)
             .iter()
@@ -76,13 +76,13 @@ mod tests {
             "169.254.0.0/16",
             "fe80::/64",
         ];
-        assert_eq!(told(&everywhere), [""; 0]);
+        assert_eq!(reported(&everywhere), [""; 0]);
     }
 
     #[test]
     fn neighbouring_and_contained_ranges_are_merged() {
         let ranges = ["10.0.1.7/24", "10.0.1.7/32", "10.0.0.0/24", "fd00::7/64"];
-        assert_eq!(told(&ranges), ["10.0.0.0/23", "fd00::/64"]);
+        assert_eq!(reported(&ranges), ["10.0.0.0/23", "fd00::/64"]);
     }
 
     #[test]
@@ -91,8 +91,11 @@ mod tests {
         ranges.extend((0..200).map(|n| format!("fd00:{n}::/64")));
         ranges.push("192.168.0.0/16".to_owned());
         let ranges: Vec<&str> = ranges.iter().map(String::as_str).collect();
-        let told = told(&ranges);
-        assert_eq!(told.len(), HostRanges::MOST);
-        assert!(told.contains(&"192.168.0.0/16".to_owned()), "{told:?}");
+        let reported = reported(&ranges);
+        assert_eq!(reported.len(), HostRanges::MOST);
+        assert!(
+            reported.contains(&"192.168.0.0/16".to_owned()),
+            "{reported:?}"
+        );
     }
 }

@@ -114,7 +114,7 @@ impl Task {
             && !container.is_some_and(|container| container.is_away)
     }
 
-    /// Whether it served clients until it was told to stop, and has not stopped yet.
+    /// Whether it served clients until it was asked to stop, and has not stopped yet.
     pub fn is_leaving(&self) -> bool {
         !self.is_wanted() && self.status.state == TaskState::Running
     }

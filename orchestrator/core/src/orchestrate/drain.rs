@@ -47,7 +47,7 @@ pub(super) fn move_away(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
     }
 }
 
-/// The tasks of a slot that run on drained nodes and were not told to stop.
+/// The tasks of a slot that run on drained nodes and were not asked to stop.
 fn staying(state: &State, slot: &Slot) -> Vec<Arc<Task>> {
     let running = slot
         .wanted()

@@ -62,21 +62,21 @@ fn note_completions(tx: &mut Tx<'_>, mut service: Arc<Service>, slots: &mut Slot
     let Some(job) = &service.job else {
         return service;
     };
-    let mut news = Vec::new();
+    let mut newly_done = Vec::new();
     for (id, slot) in &mut slots.0 {
         if slot.history().any(|task| task.is_done()) {
             if !job.is_done(id) {
-                news.push(id.clone());
+                newly_done.push(id.clone());
             }
             slot.stop(tx, DesiredState::Shutdown, |t| {
                 t.is_wanted() && !t.status.state.is_terminal()
             });
         }
     }
-    if !news.is_empty()
+    if !newly_done.is_empty()
         && let Some(job) = &mut Arc::make_mut(&mut service).job
     {
-        for id in &news {
+        for id in &newly_done {
             job.complete(id);
         }
         tx.put(Object::Service(Arc::clone(&service)));

@@ -113,7 +113,7 @@ pub(super) fn start_waiting(tx: &mut Tx<'_>, slots: &mut Slots, alarm: &mut Alar
     }
 }
 
-/// Whether a task was told to stop, has not stopped, and its node may still report.
+/// Whether a task was asked to stop, has not stopped, and its node may still report.
 fn is_stopping(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
     !task.is_wanted()

@@ -1,7 +1,7 @@
 //! The replicated store: all objects of the cluster, and nothing else.
 //!
 //! The store owns lookups, versions and the deterministic application of committed changes. It must
-//! not know who decides, how entries are replicated or where they are stored: a [`Tx`] turns a
+//! not know what decides, how entries are replicated or where they are stored: a [`Tx`] turns a
 //! decision into [`Change`]s, consensus commits them, and [`State::apply`] applies them in the same
 //! way on every manager. A `State` is a persistent value: cloning it is cheap and gives a snapshot.
 

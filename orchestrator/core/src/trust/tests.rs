@@ -36,7 +36,7 @@ struct World {
     bench: Bench,
     held: BTreeMap<NodeId, Held>,
     /// What each node was sent last, which may be outdated.
-    told: BTreeMap<NodeId, Trust>,
+    last_sent: BTreeMap<NodeId, Trust>,
     made: u64,
 }
 
@@ -68,7 +68,7 @@ impl World {
         let mut world = Self {
             bench,
             held: BTreeMap::new(),
-            told: BTreeMap::new(),
+            last_sent: BTreeMap::new(),
             made: 0,
         };
         for index in 0..NODES {
@@ -85,7 +85,7 @@ impl World {
 
     /// Gives a node a certificate, as a manager does on request.
     fn renew(&mut self, node: &NodeId) {
-        let roots = told(&self.bench.state).unwrap().roots;
+        let roots = for_nodes(&self.bench.state).unwrap().roots;
         let cluster = self.cluster();
         let signed = cluster.rotation.as_ref();
         let held = Held {
@@ -105,14 +105,14 @@ impl World {
         self.bench.write(report).unwrap();
     }
 
-    fn tell(&mut self, node: &NodeId) {
-        let trust = told(&self.bench.state).unwrap();
-        self.told.insert(node.clone(), trust);
+    fn send_trust(&mut self, node: &NodeId) {
+        let trust = for_nodes(&self.bench.state).unwrap();
+        self.last_sent.insert(node.clone(), trust);
     }
 
     /// Lets a node take its next step.
     fn act(&mut self, node: &NodeId) {
-        let Some(trust) = self.told.get(node) else {
+        let Some(trust) = self.last_sent.get(node) else {
             return;
         };
         match next(&self.held[node].tls, &trust.roots) {
@@ -154,7 +154,7 @@ impl World {
                 self.rotate(&format!("root{}", self.made));
             }
             Happening::GoBack => self.rotate(&self.cluster().root_ca.certificate_pem),
-            Happening::Tell(index) => self.tell(&node(index)),
+            Happening::SendTrust(index) => self.send_trust(&node(index)),
             Happening::Act(index) => self.act(&node(index)),
             Happening::RenewInTime(index) => self.renew(&node(index)),
             Happening::Report(index) => self.report(&node(index)),
@@ -188,7 +188,7 @@ impl World {
         let nodes: Vec<NodeId> = self.held.keys().cloned().collect();
         for _ in 0..3 {
             for node in &nodes {
-                self.tell(node);
+                self.send_trust(node);
                 self.act(node);
                 self.report(node);
                 self.bench.step();
@@ -201,7 +201,7 @@ impl World {
 enum Happening {
     Rotate,
     GoBack,
-    Tell(usize),
+    SendTrust(usize),
     Act(usize),
     RenewInTime(usize),
     Report(usize),
@@ -216,7 +216,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         2 => Just(H::Rotate),
         1 => Just(H::GoBack),
         1 => Just(H::Join),
-        12 => node().prop_map(H::Tell),
+        12 => node().prop_map(H::SendTrust),
         12 => node().prop_map(H::Act),
         2 => node().prop_map(H::RenewInTime),
         12 => node().prop_map(H::Report),

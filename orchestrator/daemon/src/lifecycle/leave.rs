@@ -27,7 +27,7 @@ impl Owner {
                 let running = self.running.as_ref().map(|(running, _)| running);
                 return Err(LifecycleError::IsManager(consequence(running)));
             }
-            // A damaged file does not tell the role: only force may remove it.
+            // A damaged file does not show the role: only force may remove it.
             Err(error) if !force => return Err(LifecycleError::Failed(format!("{error:#}"))),
             Ok(Some(_)) | Err(_) => {}
         }
@@ -82,8 +82,8 @@ fn is_last(managing: &Managing) -> bool {
     group.voters == BTreeSet::from([managing.member])
 }
 
-/// Tells the managers that this node leaves. A manager waits until the others have removed it from
-/// the raft group. The last manager has no other one to tell.
+/// Notifies the managers that this node leaves. A manager waits until the others have removed it
+/// from the raft group. The last manager has no other one to notify.
 async fn say_goodbye(running: &Running, stored: &StoredMembership) {
     let last = !running.is_demoted() && running.managing.as_ref().is_some_and(is_last);
     let Some(client) = running.client().filter(|_| !last) else {

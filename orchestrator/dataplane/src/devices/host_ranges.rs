@@ -14,7 +14,7 @@ use crate::{Error, devices};
 pub async fn host_ranges() -> Result<Vec<IpNet>, Error> {
     let netlink = Netlink::open()?;
     let mut others = netlink.devices().await?;
-    others.retain(|device| !devices::is_ours(device));
+    others.retain(|device| !devices::is_made_by_orchd(device));
     let addresses = netlink.addresses().await?.into_iter();
     let own = addresses.filter(|address| others.iter().any(|other| other.index == address.device));
     let routes = netlink.routes_of_all_tables(&others).await?.into_iter();

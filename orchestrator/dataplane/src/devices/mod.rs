@@ -65,7 +65,7 @@ pub(crate) fn wireguard_name(lane: Lane) -> &'static str {
 }
 
 /// Whether orchd made a device, in this run or an earlier one.
-pub(crate) fn is_ours(device: &Device) -> bool {
+pub(crate) fn is_made_by_orchd(device: &Device) -> bool {
     let veth = matches!(device.kind, DeviceKind::Veth { .. });
     match device.name.as_str() {
         TUNNEL => matches!(device.kind, DeviceKind::Vxlan { .. }),
@@ -79,7 +79,7 @@ pub(crate) fn is_ours(device: &Device) -> bool {
 /// Removes every device that orchd made in this namespace.
 pub(crate) async fn remove_all(netlink: &Netlink) -> Result<(), Error> {
     let devices = netlink.devices().await?;
-    for device in devices.iter().filter(|device| is_ours(device)) {
+    for device in devices.iter().filter(|device| is_made_by_orchd(device)) {
         netlink.delete(device.index).await?;
     }
     Ok(())
@@ -109,8 +109,8 @@ pub(crate) mod tests {
 
     #[test]
     fn orchd_devices_are_recognised_by_name_and_kind() {
-        assert!(is_ours(&device(2, "ov0123456789a", VETH)));
-        assert!(is_ours(&device(
+        assert!(is_made_by_orchd(&device(2, "ov0123456789a", VETH)));
+        assert!(is_made_by_orchd(&device(
             3,
             TUNNEL,
             DeviceKind::Vxlan {
@@ -118,7 +118,11 @@ pub(crate) mod tests {
                 external: true
             }
         )));
-        assert!(!is_ours(&device(4, "ov0123456789a", DeviceKind::Other)));
-        assert!(!is_ours(&device(5, "orch1", VETH)));
+        assert!(!is_made_by_orchd(&device(
+            4,
+            "ov0123456789a",
+            DeviceKind::Other
+        )));
+        assert!(!is_made_by_orchd(&device(5, "orch1", VETH)));
     }
 }

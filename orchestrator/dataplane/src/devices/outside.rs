@@ -10,7 +10,7 @@ use nix::sys::socket::sockopt::BindToDevice;
 
 use crate::Error;
 use crate::attachment;
-use crate::devices::is_ours;
+use crate::devices::is_made_by_orchd;
 use crate::devices::ports::PortRange;
 use crate::netlink::{Device, DeviceAddress, Netlink};
 
@@ -154,7 +154,10 @@ fn find_outside(devices: Vec<Device>, addresses: &[DeviceAddress]) -> Outside {
         attached: attached.collect(),
         ..Outside::default()
     };
-    for device in devices.into_iter().filter(|device| !is_ours(device)) {
+    for device in devices
+        .into_iter()
+        .filter(|device| !is_made_by_orchd(device))
+    {
         let of_device = || {
             addresses
                 .iter()

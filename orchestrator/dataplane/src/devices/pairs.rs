@@ -6,7 +6,7 @@ use orch_ebpf_common::MacAddress;
 use rtnetlink::packet_route::link::{InfoData, InfoVeth};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 
-use super::is_ours;
+use super::is_made_by_orchd;
 use super::sysctl::Sysctl;
 use crate::Error;
 use crate::attachment::{self, Attachment};
@@ -96,7 +96,7 @@ pub(crate) async fn attachments(
         devices.extend(netlink.device_at(*index).await?);
     }
     for device in devices {
-        if !(attachment::is_host_end(&device.name) && is_ours(&device)) {
+        if !(attachment::is_host_end(&device.name) && is_made_by_orchd(&device)) {
             continue;
         }
         let Some(alias) = &device.alias else {

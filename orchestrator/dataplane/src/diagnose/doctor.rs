@@ -272,11 +272,11 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
     let netlink = Netlink::open()?;
     // Two tunnel devices of this kind cannot share a port. If orchd's own tunnel exists, in use or
     // left by a daemon that crashed, this is proof enough, and the tunnel will be used.
-    let ours = netlink.devices().await?.into_iter().any(|device| {
-        devices::is_ours(&device)
+    let has_own_tunnel = netlink.devices().await?.into_iter().any(|device| {
+        devices::is_made_by_orchd(&device)
             && matches!(device.kind, DeviceKind::Vxlan { port, .. } if port == vxlan_port)
     });
-    let tunnel = if ours {
+    let tunnel = if has_own_tunnel {
         Ok("orchd's own tunnel is there".to_owned())
     } else {
         let made = devices::add_tunnel(&netlink, PROBE[0], vxlan_port).await;
@@ -290,12 +290,12 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
     let made = |made: Result<(), Error>| made.map(|()| "can be made".into()).map_err(text);
     let outside = outside::look(&netlink, Ipv4Addr::UNSPECIFIED.into()).await?;
     let mut others = netlink.devices().await?;
-    others.retain(|device| !devices::is_ours(device));
+    others.retain(|device| !devices::is_made_by_orchd(device));
     let routes = netlink.routes(&others).await?;
     let mut checks = vec![
         Check::new("VXLAN", tunnel, "load or build in kernel module vxlan"),
         Check::new("veth", made(pair), "load or build in kernel module veth"),
-        tunnel_port(vxlan_port, ours),
+        tunnel_port(vxlan_port, has_own_tunnel),
         surroundings::packet_sizes(outside.uplinks.values()),
         order::check(&netlink, outside.uplinks.values()).await?,
         surroundings::address_ranges(purpose.ranges, &routes),
@@ -309,9 +309,9 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
     Ok(checks)
 }
 
-fn tunnel_port(port: u16, ours: bool) -> Check {
+fn tunnel_port(port: u16, has_own_tunnel: bool) -> Check {
     let name = "UDP port of the tunnels";
-    if ours {
+    if has_own_tunnel {
         let found = format!("{port} is in use by orchd's own tunnel");
         return Check::new(name, Ok(found), "");
     }

@@ -146,14 +146,14 @@ mod tests {
 
         let inspection = Inspection::new(&found, &wanted, &repairs(&found, &wanted));
 
-        let mut told: Vec<_> = inspection
+        let mut differences: Vec<_> = inspection
             .differences
             .iter()
             .map(|found| (found.map, found.kind(), found.key.as_str()))
             .collect();
-        told.sort_unstable();
+        differences.sort_unstable();
         assert_eq!(
-            told,
+            differences,
             [
                 ("NETWORKS", "altered", "4096"),
                 ("PEERS", "missing", "192.0.2.1"),

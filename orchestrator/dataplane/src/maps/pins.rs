@@ -92,9 +92,9 @@ impl Pins {
 
     /// Removes a link's pin under every layout. Returns whether there was one.
     pub fn unpin_link(&self, name: &str) -> Result<bool, Error> {
-        let ours = self.link(name);
+        let own = self.link(name);
         let mut pins = self.links_elsewhere(name)?;
-        pins.extend(ours.exists().then_some(ours));
+        pins.extend(own.exists().then_some(own));
         for path in &pins {
             Self::unpin(path)?;
         }

@@ -97,8 +97,8 @@ impl FlowShares {
         })
     }
 
-    /// Tells the programs how much room there is, and counts and removes entries if that is due. To
-    /// be called every second.
+    /// Writes for the programs how much room there is, and counts and removes entries if that is
+    /// due. To be called every second.
     ///
     /// # Errors
     ///
@@ -132,8 +132,8 @@ impl FlowShares {
             free,
             seed: self.seed,
         };
-        let told = self.sharing.set(0, sharing, 0);
-        told.map_err(Error::map("change", "SHARING"))
+        let written = self.sharing.set(0, sharing, 0);
+        written.map_err(Error::map("change", "SHARING"))
     }
 
     /// Counts the entries, removes those that are over if the others need room, and returns for how
@@ -172,13 +172,13 @@ impl FlowShares {
         Ok(free)
     }
 
-    /// Tells the programs which owners have many conversations.
+    /// Writes for the programs which owners have many conversations.
     fn name(&mut self, held: BTreeMap<u32, u32>) -> Result<(), Error> {
         let gone = self.named.iter().filter(|place| !held.contains_key(place));
         let gone: Vec<_> = gone.map(|place| (*place, 0)).collect();
         for (place, count) in held.iter().map(|(p, c)| (*p, *c)).chain(gone) {
-            let told = self.held.set(place, count, 0);
-            told.map_err(Error::map("change", "HELD"))?;
+            let written = self.held.set(place, count, 0);
+            written.map_err(Error::map("change", "HELD"))?;
         }
         self.named = held.into_keys().collect();
         Ok(())

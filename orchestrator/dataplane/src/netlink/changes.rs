@@ -39,19 +39,19 @@ impl Changes {
         let (connection, handle, mut messages) = rtnetlink::new_multicast_connection(&groups)
             .map_err(Error::io("subscribe to changes of devices"))?;
         let notify = Arc::new(Notify::new());
-        let told = Arc::clone(&notify);
+        let notifier = Arc::clone(&notify);
         // Any number of events between two calls is one notification, so nothing queues up.
         let listen = async move {
             // The connection ends when its last handle goes.
             let _handle = handle;
             while messages.next().await.is_some() {
-                told.notify_one();
+                notifier.notify_one();
             }
         };
         let mut tasks = vec![tokio::spawn(connection), tokio::spawn(listen)];
         // Without IPsec in the kernel, there are no such notifications.
         if let Ok(policies) = ipsec_policies() {
-            tasks.push(tokio::spawn(hear(policies, Arc::clone(&notify))));
+            tasks.push(tokio::spawn(watch_policies(policies, Arc::clone(&notify))));
         }
         Ok(Self { notify, tasks })
     }
@@ -69,7 +69,7 @@ fn ipsec_policies() -> io::Result<TokioSocket> {
     Ok(socket)
 }
 
-async fn hear(policies: TokioSocket, notify: Arc<Notify>) {
+async fn watch_policies(policies: TokioSocket, notify: Arc<Notify>) {
     // Any message means a change. If there were too many, the kernel reports an error, which means
     // a change too.
     loop {

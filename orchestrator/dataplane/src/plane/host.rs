@@ -53,8 +53,8 @@ impl HostState {
             return Err(Error::NoNodeAddress(node));
         }
         let packet_bytes = desired.and_then(|desired| desired.packet_bytes);
-        let nobody = BTreeSet::new();
-        let peers = desired.map_or(&nobody, |desired| &desired.peers);
+        let no_peers = BTreeSet::new();
+        let peers = desired.map_or(&no_peers, |desired| &desired.peers);
         let known = before.map(|before| before.underlay);
         let ways = devices::ways(netlink, peers, node).await?;
         let underlay = Underlay::find(netlink, &found, (peers, &ways), node, known).await?;
@@ -177,7 +177,7 @@ impl DataPlane {
             || self.held.encrypted_networks().next().is_some();
         let flags = [
             (encrypts, HostConfig::ENCRYPTS),
-            (self.tells, HostConfig::EVENTS),
+            (self.sends_events, HostConfig::EVENTS),
             (changes_family, HostConfig::CHANGES_FAMILY),
         ];
         let set = flags.into_iter().filter(|(is_set, _)| *is_set);

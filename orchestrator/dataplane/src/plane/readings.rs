@@ -91,7 +91,7 @@ impl DataPlane {
     }
 
     /// The events of connections from now on. There may be only one reader. Events come while
-    /// [`Self::tell_events`] has switched them on.
+    /// [`Self::switch_events`] has switched them on.
     ///
     /// # Errors
     ///
@@ -106,8 +106,8 @@ impl DataPlane {
     /// # Errors
     ///
     /// When the programs' configuration cannot be written.
-    pub fn tell_events(&mut self, tells: bool) -> Result<(), Error> {
-        self.tells = tells;
+    pub fn switch_events(&mut self, sends_events: bool) -> Result<(), Error> {
+        self.sends_events = sends_events;
         self.configure()
     }
 

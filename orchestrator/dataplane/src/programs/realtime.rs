@@ -38,7 +38,7 @@ fn is_realtime(build: &str) -> bool {
     build.split_whitespace().any(|word| word == "PREEMPT_RT")
 }
 
-/// Whether softirqs are locked. If the build options do not tell, the kernel's age does.
+/// Whether softirqs are locked. If the build options do not show it, the kernel's age does.
 fn has_lock(options: Option<&str>, is_new: bool) -> bool {
     let mut lines = options.unwrap_or_default().lines();
     let value = lines.find_map(|line| match line.strip_prefix(LOCK) {

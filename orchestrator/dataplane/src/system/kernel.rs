@@ -282,7 +282,7 @@ const CONNECT_RETRIES: u32 = 20;
 const CONNECT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Connects a UDP socket of another process again to where it is connected, so that the programs
-/// for sockets see that address. `number` is its descriptor there, and `inode` tells whether that
+/// for sockets see that address. `number` is its descriptor there, and `inode` shows whether that
 /// is still the same socket. For an instant it is not connected, and unless the process has chosen
 /// its source port, it gets another one.
 pub(crate) fn connect_again(process: u32, number: i32, inode: u64) -> io::Result<()> {

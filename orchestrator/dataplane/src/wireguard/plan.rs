@@ -70,11 +70,11 @@ impl<'a> Plan<'a> {
         let working = self.others().filter(|(_, host)| !host.has_fault);
         working.map(move |(address, host)| {
             // Two detours cannot reach each other, because neither has a known port.
-            let theirs = match lane {
+            let peer_lane = match lane {
                 Lane::Main => lane_of(&host.keys),
                 Lane::Detour => Lane::Main,
             };
-            (address, theirs.address(host.number))
+            (address, peer_lane.address(host.number))
         })
     }
 

@@ -22,9 +22,9 @@ fn give_up(host: &Host) -> BTreeSet<IpAddr> {
 }
 
 /// Waits for data from the other end, which sends none any more.
-fn assert_reset(who: &str, mut waiting: &TcpStream) {
+fn assert_reset(label: &str, mut waiting: &TcpStream) {
     let ended = waiting.read(&mut [0]).map_err(|error| error.kind());
-    assert_eq!(ended, Err(ErrorKind::ConnectionReset), "{who}");
+    assert_eq!(ended, Err(ErrorKind::ConnectionReset), "{label}");
 }
 
 /// With direct return, outside clients never see packets of their ingress host.
@@ -65,8 +65,8 @@ fn clients_are_led_elsewhere(direct_return: bool) {
             to(&one.namespace, overlay(VIP), PORT),
         ),
     ];
-    for (who, stream) in &waiting {
-        assert!(greeting(stream).starts_with("lost "), "{who}");
+    for (label, stream) in &waiting {
+        assert!(greeting(stream).starts_with("lost "), "{label}");
         talk(stream, "hello");
     }
 
@@ -83,8 +83,8 @@ fn clients_are_led_elsewhere(direct_return: bool) {
 
     two.namespace.ip("link set eth0 down");
     assert_eq!(give_up(one), BTreeSet::from([two.address]));
-    for (who, stream) in &waiting {
-        assert_reset(who, stream);
+    for (label, stream) in &waiting {
+        assert_reset(label, stream);
     }
     drop(waiting);
     assert!(greeting(&again()).starts_with("other "));
@@ -127,17 +127,17 @@ fn connections_of_clients_on_a_lost_host_are_reset() {
         ("by IPv6", inside, task.address_v6, PORT),
         ("the host", &two.namespace, two.address, PUBLISHED),
     ]
-    .map(|(who, namespace, address, port)| {
+    .map(|(label, namespace, address, port)| {
         let client = connect(namespace, address, port).unwrap();
         let (served, _) = server.accept().unwrap();
         served.set_read_timeout(Some(PATIENCE)).unwrap();
-        (who, client, served)
+        (label, client, served)
     });
 
     two.namespace.ip("link set eth0 down");
     cluster.down(two).apply_on(one);
     assert_eq!(give_up(one), BTreeSet::from([two.address]));
-    for (who, _client, served) in &served {
-        assert_reset(who, served);
+    for (label, _client, served) in &served {
+        assert_reset(label, served);
     }
 }

@@ -211,7 +211,7 @@ fn flow_event_of_a_published_port_names_its_service_and_backend() {
     let mut events = host.run(|runtime, plane| {
         let _runtime = runtime.enter();
         let plane = plane.as_mut().unwrap();
-        plane.tell_events(true).unwrap();
+        plane.switch_events(true).unwrap();
         plane.flow_events().unwrap()
     });
 

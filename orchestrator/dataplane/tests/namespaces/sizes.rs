@@ -172,11 +172,11 @@ fn from_outside(lab: &Lab, task: &Container, address: IpAddr, (mtu, fits): (usiz
         echo(&client, &server, to, len).unwrap();
     }
     client.send(&vec![0; fits + 1 - headers(address)]).unwrap();
-    let told = client.recv(&mut [0; 9]).unwrap_err();
+    let error = client.recv(&mut [0; 9]).unwrap_err();
     assert_eq!(
-        told.raw_os_error(),
+        error.raw_os_error(),
         Some(libc::EMSGSIZE),
-        "{told} from {to}"
+        "{error} from {to}"
     );
     if address.is_ipv4() {
         assert_eq!(usize::try_from(learned_mtu(&client)).unwrap(), fits);

@@ -81,10 +81,10 @@ impl Datagrams {
         let pace = Duration::from_millis(1);
         socket.set_read_timeout(Some(pace)).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&stop);
+        let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
             let (mut sent, mut answered) = (0, 0);
-            while !told.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) {
                 socket.send(b"?").unwrap();
                 sent += 1;
                 let next = Instant::now() + pace;
@@ -124,14 +124,14 @@ fn layouts(host: &Host) -> Vec<PathBuf> {
 }
 
 /// The directory of this build's layout.
-fn ours(host: &Host) -> PathBuf {
+fn layout_dir(host: &Host) -> PathBuf {
     host.bpf_dir.join(format!("v{LAYOUT_VERSION}"))
 }
 
 /// The kernel's id of the program that handles a host's connecting sockets. Links of devices are
 /// not of the same kind on all kernels.
 fn program(host: &Host) -> u32 {
-    let link = ours(host).join("links/connect4");
+    let link = layout_dir(host).join("links/connect4");
     let link = FdLink::from(PinnedLink::from_pin(link).unwrap());
     link.info().unwrap().program_id()
 }
@@ -184,7 +184,7 @@ fn upgrade_to_another_build_loses_no_packet_and_no_connection() {
 #[test]
 fn connections_survive_a_change_of_the_table_size() {
     let entries = |host: &Host| {
-        let map = ours(host).join("maps/FLOWS");
+        let map = layout_dir(host).join("maps/FLOWS");
         MapInfo::from_pin(map).unwrap().max_entries()
     };
     let flows = TableSizes::default().flows;
@@ -205,7 +205,7 @@ fn connections_survive_a_change_of_the_table_size() {
 #[test]
 fn connections_survive_a_change_of_the_map_layout() {
     upgrade(
-        |host| fs::rename(ours(host), host.bpf_dir.join("v1")).unwrap(),
+        |host| fs::rename(layout_dir(host), host.bpf_dir.join("v1")).unwrap(),
         Host::open,
     );
 }

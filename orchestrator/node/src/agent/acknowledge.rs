@@ -18,16 +18,16 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// plane's owner.
 pub async fn acknowledge(plane: NetPlane, client: ManagerClient) {
     let mut applied = plane.applied();
-    let mut told = None;
+    let mut last_sent = None;
     loop {
         let now = applied.borrow_and_update().clone();
         let mut again = false;
         if let Some(now) = now {
             let said = look(&plane, &now).await;
             again = !now.draining.is_empty();
-            if told.as_ref() != Some(&said) {
+            if last_sent.as_ref() != Some(&said) {
                 match client.acknowledge(&said).await {
-                    Ok(()) => told = Some(said),
+                    Ok(()) => last_sent = Some(said),
                     Err(error) => {
                         tracing::debug!(version = now.version, %error, "not acknowledged yet");
                         again = true;
@@ -38,7 +38,7 @@ pub async fn acknowledge(plane: NetPlane, client: ManagerClient) {
         tokio::select! {
             changed = applied.changed() => match changed {
                 // Another manager may lead now, which has no report yet.
-                Ok(()) => told = None,
+                Ok(()) => last_sent = None,
                 Err(_) => return,
             },
             () = tokio::time::sleep(PAUSE), if again => {}

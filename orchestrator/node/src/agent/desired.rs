@@ -10,7 +10,7 @@ use crate::plugin::Published;
 /// Combines the two parts whenever one of them changes.
 pub struct Desired {
     plane: NetPlane,
-    told: Option<DesiredNetwork>,
+    assigned: Option<DesiredNetwork>,
     published: watch::Receiver<Published>,
 }
 
@@ -18,12 +18,12 @@ impl Desired {
     /// Begins with the last state that this node received, if that is known.
     pub fn new(
         plane: NetPlane,
-        told: Option<DesiredNetwork>,
+        assigned: Option<DesiredNetwork>,
         published: watch::Receiver<Published>,
     ) -> Self {
         let mut desired = Self {
             plane,
-            told,
+            assigned,
             published,
         };
         desired.apply();
@@ -31,8 +31,8 @@ impl Desired {
     }
 
     /// Takes a new state from the managers.
-    pub fn tell(&mut self, told: DesiredNetwork) {
-        self.told = Some(told);
+    pub fn set_assigned(&mut self, assigned: DesiredNetwork) {
+        self.assigned = Some(assigned);
         self.apply();
     }
 
@@ -45,18 +45,19 @@ impl Desired {
 
     fn apply(&mut self) {
         let published = self.published.borrow_and_update().clone();
-        if let Some(told) = &self.told {
-            self.plane.set_desired(with_ports(told.clone(), published));
+        if let Some(assigned) = &self.assigned {
+            self.plane
+                .set_desired(with_ports(assigned.clone(), published));
         }
     }
 }
 
 /// A port that a service publishes on all hosts stays the service's.
-fn with_ports(mut told: DesiredNetwork, published: Published) -> DesiredNetwork {
+fn with_ports(mut assigned: DesiredNetwork, published: Published) -> DesiredNetwork {
     for (frontend, pool) in published {
-        told.frontends.entry(frontend).or_insert(pool);
+        assigned.frontends.entry(frontend).or_insert(pool);
     }
-    told
+    assigned
 }
 
 #[cfg(test)]
@@ -78,12 +79,12 @@ mod tests {
             service: service.to_owned(),
             ..Pool::default()
         };
-        let told = DesiredNetwork {
+        let assigned = DesiredNetwork {
             frontends: [(port(80), pool("web"))].into_iter().collect(),
             ..DesiredNetwork::default()
         };
         let published = Published::from([(port(80), pool("")), (port(81), pool(""))]);
-        let desired = with_ports(told, published).frontends;
+        let desired = with_ports(assigned, published).frontends;
         assert_eq!(
             desired,
             [(port(80), pool("web")), (port(81), pool(""))]

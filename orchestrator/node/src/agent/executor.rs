@@ -108,13 +108,15 @@ impl Executor {
         let new = new_container(&task, &self.node, &networks)?;
         let credentials = assignment.credentials.get(&task.id);
         let image = &task.spec.container.image;
-        let tell = |words| {
+        let report_progress = |words| {
             // If the receiver is busy, it gets the next message.
             if self.progress.try_send((task.id.clone(), words)).is_err() {
                 tracing::debug!(task = %task.id, "skipped a report of progress");
             }
         };
-        self.engine.ensure_image(image, credentials, &tell).await?;
+        self.engine
+            .ensure_image(image, credentials, &report_progress)
+            .await?;
         self.create(&task, new).await
     }
 

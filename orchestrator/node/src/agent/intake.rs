@@ -14,14 +14,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// What an assignment changes for this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum News {
+enum Change {
     Nothing,
     /// Only the traffic between tasks, which the data plane carries.
     Traffic,
     Tasks,
 }
 
-impl News {
+impl Change {
     fn of(last: Option<&Assignment>, next: &Assignment) -> Self {
         let Some(last) = last else {
             return Self::Tasks;
@@ -63,8 +63,8 @@ pub async fn take_in(
         let last = outgoing.borrow().clone();
         let last = last.as_deref();
         let network = (!is_retry).then(|| assignment.data_plane());
-        let mut news = News::of(last, &assignment);
-        if is_unsaved || news != News::Nothing {
+        let mut change = Change::of(last, &assignment);
+        if is_unsaved || change != Change::Nothing {
             let saving = move || {
                 let saved = kept.save(&assignment);
                 (kept, assignment, saved)
@@ -80,18 +80,18 @@ pub async fn take_in(
                     tracing::error!(reason, "this host rejects new tasks until that works");
                 }
                 assignment.reject_new_tasks(last, &reason);
-                news = News::of(last, &assignment);
+                change = Change::of(last, &assignment);
             }
             is_unsaved = saved.is_err();
         }
         if let Some(network) = network {
-            desired.tell(network);
+            desired.set_assigned(network);
         }
-        if news != News::Nothing {
+        if change != Change::Nothing {
             // The others need not look at their tasks again when only the data plane has changed.
             outgoing.send_if_modified(|known| {
                 *known = Some(Arc::new(assignment));
-                news == News::Tasks
+                change == Change::Tasks
             });
         }
     }

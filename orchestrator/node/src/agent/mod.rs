@@ -117,8 +117,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), seal);
     let last = last_assignment(&mut kept);
     let ledger = Ledger::open(&folder.join("attachments"))?;
-    let told = last.as_ref().map(Assignment::data_plane);
-    let desired = Desired::new(plane.clone(), told, ledger.published());
+    let last_network = last.as_ref().map(Assignment::data_plane);
+    let desired = Desired::new(plane.clone(), last_network, ledger.published());
     let (assignment, assigned) = watch::channel(last.map(Arc::new));
     open_plane.send_replace(Some(plane.clone()));
     let engine = Engine::new(&options.engine_socket);
@@ -141,7 +141,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     background.spawn(keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     background.spawn(observing);
-    let (tell, progress) = mpsc::channel(64);
+    let (progress_sender, progress) = mpsc::channel(64);
     let executor = executor::Executor {
         engine,
         node: node_id,
@@ -152,7 +152,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
             api: options.api_socket(),
         },
         allows_privileges: options.allow_privileges,
-        progress: tell,
+        progress: progress_sender,
     };
     background.spawn(swarm::Connector::new(&executor, node, assigned.clone()).run());
     let tasks = tasks::Tasks::new(executor, observer, progress, assigned, link.reports);
@@ -302,7 +302,7 @@ async fn shortage(options: &Options, mut folders: Vec<PathBuf>) -> Option<String
 
 /// Removes everything of the cluster from this host: containers of tasks, networks of the engine,
 /// the data plane and the agent's files. Call it when the agent has ended. Without `node`, because
-/// the membership cannot be read, the saved assignment tells which node the containers belong to.
+/// the membership cannot be read, the saved assignment shows which node the containers belong to.
 ///
 /// # Errors
 ///

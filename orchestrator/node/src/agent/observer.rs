@@ -151,7 +151,7 @@ impl Watcher {
                 (task, seen) = inspections.next() => {
                     let container = seen.filter(|seen| seen.task == task);
                     let container = container.map(|seen| seen.container);
-                    self.tell(Observation::One(task, container)).await?;
+                    self.send(Observation::One(task, container)).await?;
                 }
             }
         }
@@ -160,7 +160,7 @@ impl Watcher {
     /// Lists all containers, and begins to inspect them.
     async fn list(&self, inspections: &mut Looks, engine_is_back: bool) -> Result<(), Stop> {
         let containers = self.engine.task_containers(&self.node).await?;
-        self.tell(Observation::All {
+        self.send(Observation::All {
             containers: containers.clone(),
             engine_is_back,
         })
@@ -183,11 +183,11 @@ impl Watcher {
     async fn report(&self, event: ContainerEvent, inspections: &mut Looks) -> Result<(), Stop> {
         let (task, container) = (event.task, event.container);
         if let Some(signal) = event.signal {
-            return self.tell(Observation::Signalled(task, signal)).await;
+            return self.send(Observation::Signalled(task, signal)).await;
         }
         // Inspecting the container takes until the engine has cleaned up.
         if let Some(code) = event.exit_code {
-            self.tell(Observation::Exited(task.clone(), code)).await?;
+            self.send(Observation::Exited(task.clone(), code)).await?;
         }
         self.inspect(Look { task, container }, inspections);
         Ok(())
@@ -201,7 +201,7 @@ impl Watcher {
         });
     }
 
-    async fn tell(&self, observation: Observation) -> Result<(), Stop> {
+    async fn send(&self, observation: Observation) -> Result<(), Stop> {
         self.found
             .send(observation)
             .await

@@ -25,14 +25,14 @@ pub async fn watch(
     client: ManagerClient,
 ) {
     // The reports of an earlier run of orchd are not known, so the first one is always sent.
-    let mut told: Option<BTreeSet<TakenPort>> = None;
+    let mut last_sent: Option<BTreeSet<TakenPort>> = None;
     loop {
         let wanted = published(assignment.borrow_and_update().as_deref());
         if let Some(taken) = look(wanted.clone()).await
-            && told.as_ref() != Some(&taken)
+            && last_sent.as_ref() != Some(&taken)
         {
             match client.report_ports(&taken).await {
-                Ok(()) => told = Some(taken),
+                Ok(()) => last_sent = Some(taken),
                 Err(error) => tracing::debug!(%error, "taken ports are not reported yet"),
             }
         }

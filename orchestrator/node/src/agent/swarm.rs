@@ -168,11 +168,14 @@ impl Connector {
 /// Lets the Swarm's containers ask their engine for names while no orchd runs. Otherwise, they
 /// would not even find each other.
 pub async fn part(plane: &NetPlane, ledger: &Ledger) {
-    let theirs = ledger.records().of_swarm();
-    if theirs.is_empty() {
+    let swarm_endpoints = ledger.records().of_swarm();
+    if swarm_endpoints.is_empty() {
         return;
     }
-    if let Err(error) = plane.look(move |plane| plane.part_from(theirs)).await {
+    if let Err(error) = plane
+        .look(move |plane| plane.part_from(swarm_endpoints))
+        .await
+    {
         tracing::warn!(%error, "containers of the Swarm find nobody by name until orchd runs again");
     }
 }

@@ -124,18 +124,18 @@ impl Tasks {
         };
         let mut gone: BTreeSet<TaskId> = self.jobs.keys().cloned().collect();
         // The engine runs attached containers; the cluster only lends them addresses.
-        let ours = assignment
+        let service_tasks = assignment
             .tasks
             .iter()
             .filter(|t| matches!(t.owner, TaskOwner::Service { .. }));
-        for task in ours {
+        for task in service_tasks {
             gone.remove(&task.id);
             let job = self
                 .jobs
                 .entry(task.id.clone())
                 .or_insert_with(|| Job::new(None));
-            let ours = std::mem::replace(&mut job.status, unknown());
-            job.status = agent::furthest(ours, &task.status);
+            let own = std::mem::replace(&mut job.status, unknown());
+            job.status = agent::furthest(own, &task.status);
             job.task = Some(Task::clone(task));
         }
         // Tasks that this orchd cannot read continue if they run.

@@ -1,4 +1,4 @@
-//! Reports to the managers which volumes this host has, so that tasks find theirs again.
+//! Reports to the managers which volumes this host has, so that tasks find their own again.
 
 use std::time::Duration;
 

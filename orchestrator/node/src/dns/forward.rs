@@ -252,12 +252,12 @@ mod tests {
     #[tokio::test]
     async fn client_gets_servfail_when_no_server_answers() {
         let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let nobody = UdpSocket::bind("127.0.0.1:0")
+        let closed_port = UdpSocket::bind("127.0.0.1:0")
             .await
             .unwrap()
             .local_addr()
             .unwrap();
-        let servers = [nobody, silent.local_addr().unwrap()];
+        let servers = [closed_port, silent.local_addr().unwrap()];
         let limit = Duration::from_millis(20);
         for servers in [servers.as_slice(), &[]] {
             let reply = ask_in_turn(&question(), servers, Transport::Udp, limit)

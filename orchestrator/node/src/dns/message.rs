@@ -235,13 +235,13 @@ mod tests {
 
     #[test]
     fn dns_replies_with_a_wrong_id_or_question_or_a_failure_are_not_passed_on() {
-        let ours = ask("example.org.");
+        let query = ask("example.org.");
         let none = |bytes: &[u8]| assert_eq!(question().answer(7, bytes), None);
-        none(&reply(8, &ours, ResponseCode::NoError));
+        none(&reply(8, &query, ResponseCode::NoError));
         none(&reply(7, &ask("evil.example."), ResponseCode::NoError));
-        none(&reply(7, &ours, ResponseCode::ServFail));
-        none(&reply(7, &ours, ResponseCode::Refused));
-        none(&ours.to_vec().unwrap());
+        none(&reply(7, &query, ResponseCode::ServFail));
+        none(&reply(7, &query, ResponseCode::Refused));
+        none(&query.to_vec().unwrap());
         none(b"");
     }
 

@@ -95,10 +95,10 @@ mod tests {
                 (DropReason::NoRoute, routes),
             ]
         };
-        let told = dropped(&counts(3, 0).into(), &counts(3, 2).into());
+        let text = dropped(&counts(3, 0).into(), &counts(3, 2).into());
         assert!(
-            told.starts_with("no-route (") && !told.contains("spoofed"),
-            "{told}"
+            text.starts_with("no-route (") && !text.contains("spoofed"),
+            "{text}"
         );
         let bad = Check::new("a way", Err("silence".into()), "open it");
         assert_eq!(

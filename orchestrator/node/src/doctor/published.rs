@@ -67,11 +67,11 @@ fn listeners(trial: &Trial, port: &Port) -> io::Result<(TcpListener, TcpListener
     Ok((TcpListener::from_std(container)?, host))
 }
 
-/// Sends `who` to every client that connects.
-async fn greet(listener: TcpListener, who: u8) -> io::Result<Infallible> {
+/// Sends `greeting` to every client that connects.
+async fn greet(listener: TcpListener, greeting: u8) -> io::Result<Infallible> {
     loop {
         let (mut client, _) = listener.accept().await?;
-        client.write_u8(who).await?;
+        client.write_u8(greeting).await?;
     }
 }
 

@@ -18,13 +18,13 @@ impl Engine {
         &self,
         reference: &str,
         credentials: Option<&RegistryCredentials>,
-        tell: &(dyn Fn(String) + Send + Sync),
+        report_progress: &(dyn Fn(String) + Send + Sync),
     ) -> Result<(), EngineError> {
         let docker = self.docker(CALL_TIMEOUT)?;
         let local = docker.inspect_image(reference).await;
         match found(local.map_err(self.error()))? {
             Some(_) => Ok(()),
-            None => self.pull(reference, credentials, tell).await,
+            None => self.pull(reference, credentials, report_progress).await,
         }
     }
 
@@ -32,7 +32,7 @@ impl Engine {
         &self,
         reference: &str,
         credentials: Option<&RegistryCredentials>,
-        tell: &(dyn Fn(String) + Send + Sync),
+        report_progress: &(dyn Fn(String) + Send + Sync),
     ) -> Result<(), EngineError> {
         tracing::info!(image = reference, "pulling");
         let mut docker = self.docker(PULL_TIMEOUT)?;
@@ -55,9 +55,9 @@ impl Engine {
             .create_image(Some(options), None, None)
             .map_err(self.error());
         let mut layers = Layers::default();
-        let said = progress.try_for_each(|news| {
-            if let Some(share) = layers.take(&news) {
-                tell(format!("pulling image: {share} %"));
+        let said = progress.try_for_each(|update| {
+            if let Some(share) = layers.take(&update) {
+                report_progress(format!("pulling image: {share} %"));
             }
             std::future::ready(Ok(()))
         });
@@ -70,24 +70,24 @@ impl Engine {
 struct Layers {
     /// Received bytes and total bytes, by the layer's id.
     known: BTreeMap<String, (i64, i64)>,
-    told: i64,
+    last_reported: i64,
 }
 
 impl Layers {
     /// The received share of the image in percent, if it has grown by a step.
-    fn take(&mut self, news: &CreateImageInfo) -> Option<i64> {
+    fn take(&mut self, update: &CreateImageInfo) -> Option<i64> {
         const STEP: i64 = 10;
-        let detail = news.progress_detail.as_ref()?;
-        let (id, current, total) = (news.id.clone()?, detail.current?, detail.total?);
-        if news.status.as_deref() != Some("Downloading") || total <= 0 {
+        let detail = update.progress_detail.as_ref()?;
+        let (id, current, total) = (update.id.clone()?, detail.current?, detail.total?);
+        if update.status.as_deref() != Some("Downloading") || total <= 0 {
             return None;
         }
         self.known.insert(id, (current, total));
         let sum = |pick: fn(&(i64, i64)) -> i64| self.known.values().map(pick).sum::<i64>();
         let share = sum(|layer| layer.0).saturating_mul(100) / sum(|layer| layer.1).max(1);
         let step = share / STEP * STEP;
-        (step > self.told).then(|| {
-            self.told = step;
+        (step > self.last_reported).then(|| {
+            self.last_reported = step;
             step
         })
     }

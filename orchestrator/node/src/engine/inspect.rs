@@ -184,11 +184,11 @@ fn named_container(answer: ContainerInspectResponse, is_stopping: bool) -> Optio
             Some(names) => names.split(',').map(str::to_owned).collect(),
             None => settings.aliases.clone().unwrap_or_default(),
         };
-        let told = AttachmentNames {
+        let attachment = AttachmentNames {
             names: own.iter().cloned().chain(further).collect(),
             of_swarm: in_swarm.is_some(),
         };
-        Some((used_endpoint(settings)?, told))
+        Some((used_endpoint(settings)?, attachment))
     });
     let host = answer.host_config.unwrap_or_default();
     let added = host.cap_add.unwrap_or_default();
@@ -338,15 +338,15 @@ mod tests {
         });
         let named = named_container(serde_json::from_value(answer).unwrap(), false).unwrap();
         assert_eq!((named.name.as_str(), named.may_route), ("tool", true));
-        let [(endpoint, told)] = named.endpoints.as_slice() else {
+        let [(endpoint, attachment)] = named.endpoints.as_slice() else {
             panic!("one endpoint, not {:?}", named.endpoints);
         };
         assert_eq!(
             (endpoint.id.as_str(), endpoint.network.as_str()),
             ("e", "n")
         );
-        assert_eq!(told.names, ["tool", "0123456789ab", "kafka-1", "db"]);
-        assert!(!told.of_swarm);
+        assert_eq!(attachment.names, ["tool", "0123456789ab", "kafka-1", "db"]);
+        assert!(!attachment.of_swarm);
     }
 
     #[test]
@@ -360,9 +360,9 @@ mod tests {
                 }}},
             });
             let named = named_container(serde_json::from_value(answer).unwrap(), is_stopping);
-            let (_, told) = named.unwrap().endpoints.remove(0);
-            assert!(told.of_swarm);
-            told.names
+            let (_, attachment) = named.unwrap().endpoints.remove(0);
+            assert!(attachment.of_swarm);
+            attachment.names
         };
         let all = ["web.1", "c0ffee", "web", "tasks.web"];
         let running = || json!({"Status": "running", "Running": true});

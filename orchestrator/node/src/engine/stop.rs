@@ -21,7 +21,7 @@ use super::{CALL_TIMEOUT, Engine, EngineError};
 /// Time between the stop signal and SIGKILL when the spec names none, on engines without an option
 /// for it (`default-stop-timeout`, since 29.7).
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
-/// The longest value of that option that counts here. The engine does not tell the value.
+/// The longest value of that option that counts here. The engine does not report the value.
 const LONGEST_DEFAULT: Duration = Duration::from_secs(3600);
 /// The minor version of the API since which a stop can name its signal.
 const NAMED_SIGNAL: u16 = 42;
@@ -122,9 +122,9 @@ fn after(first: Option<Duration>, event: &EventMessage, signal: i32) -> Option<D
 /// When a container got that signal, since 1970, if this event reports it.
 fn sent(event: &EventMessage, signal: i32) -> Option<Duration> {
     let attributes = event.actor.as_ref()?.attributes.as_ref()?;
-    let told: i32 = attributes.get("signal")?.parse().ok()?;
+    let reported: i32 = attributes.get("signal")?.parse().ok()?;
     let at = Duration::from_nanos(event.time_nano?.try_into().ok()?);
-    (told == signal).then_some(at)
+    (reported == signal).then_some(at)
 }
 
 /// The number of the signal that stops a container with this configuration; `None` if there is no
@@ -175,7 +175,7 @@ mod tests {
         let socket = folder.path().join("docker.sock");
         let listener = tokio::net::UnixListener::bind(&socket).unwrap();
         let calls = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&calls);
+        let recorded = Arc::clone(&calls);
         let at = SystemTime::now() - passed;
         let at = at.duration_since(SystemTime::UNIX_EPOCH).unwrap();
         let answer = async move |uri: Uri| {
@@ -201,7 +201,7 @@ mod tests {
                     let query = uri
                         .query()
                         .map_or(String::new(), |query| format!("?{query}"));
-                    heard.lock().unwrap().push(format!("{call}{query}"));
+                    recorded.lock().unwrap().push(format!("{call}{query}"));
                     Json(json!({ "StatusCode": 0 }))
                 }
             }

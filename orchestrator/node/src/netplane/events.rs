@@ -17,17 +17,17 @@ const BACKLOG: usize = 1024;
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The running reader.
-pub(super) struct Telling {
+pub(super) struct EventReader {
     events: broadcast::Sender<FlowEvent>,
     _reader: AbortOnDropHandle<()>,
 }
 
-impl Telling {
+impl EventReader {
     /// Switches the programs' events on and starts the reader. Without listeners, the reader asks
     /// the owner to end it through `commands`.
     pub fn start(plane: &mut DataPlane, commands: mpsc::Sender<Command>) -> Result<Self, Error> {
         let ring = plane.flow_events()?;
-        plane.tell_events(true)?;
+        plane.switch_events(true)?;
         let (events, _) = broadcast::channel(BACKLOG);
         let reader = tokio::spawn(read(ring, events.clone(), commands));
         Ok(Self {
@@ -42,7 +42,7 @@ impl Telling {
     }
 
     /// Whether there are listeners.
-    pub fn is_heard(&self) -> bool {
+    pub fn has_listeners(&self) -> bool {
         self.events.receiver_count() > 0
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! [`NetPlane`] is a handle. Behind it, one task on a thread of its own holds the [`DataPlane`]
 //! value, applies the newest desired state and attaches endpoints, one thing after the other. It
-//! decides when the kernel is changed; it must not know why something is desired or for whom an
-//! endpoint is.
+//! decides when the kernel is changed; it must not know why something is desired or what an
+//! endpoint is for.
 //!
 //! Ending the task leaves everything in the kernel as it is; a new daemon takes it over.
 
@@ -35,7 +35,7 @@ pub use inspection::log_healed;
 pub use names::{Asked, Asker};
 
 use debounce::Debounce;
-use events::Telling;
+use events::EventReader;
 use lost::Asking;
 
 /// Maximum number of waiting requests. Each belongs to a container that is started or stopped.
@@ -121,7 +121,7 @@ impl NetPlane {
         let owner = Owner {
             plane,
             commands: commands.downgrade(),
-            telling: None,
+            event_reader: None,
             requests,
             wanted,
             done,
@@ -293,7 +293,7 @@ struct Owner {
     plane: DataPlane,
     commands: mpsc::WeakSender<Command>,
     /// The reader of flow events, while there are listeners.
-    telling: Option<Telling>,
+    event_reader: Option<EventReader>,
     requests: mpsc::Receiver<Command>,
     wanted: watch::Receiver<Option<DesiredNetwork>>,
     done: watch::Sender<Option<Applied>>,

@@ -7,7 +7,7 @@ use orch_dataplane::{Error, FlowEvent};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-use super::events::Telling;
+use super::events::EventReader;
 use super::{Applied, Command, NetPlaneError, Owner, every, inspection, lost};
 
 /// Time between two checks for changes by other programs that the kernel does not report: settings
@@ -123,22 +123,26 @@ impl Owner {
     }
 
     fn listen(&mut self) -> Result<broadcast::Receiver<FlowEvent>, NetPlaneError> {
-        let telling = match self.telling.take() {
-            Some(telling) => telling,
+        let event_reader = match self.event_reader.take() {
+            Some(event_reader) => event_reader,
             None => {
                 let commands = self.commands.upgrade().ok_or(NetPlaneError::Closed)?;
-                Telling::start(&mut self.plane, commands)?
+                EventReader::start(&mut self.plane, commands)?
             }
         };
-        Ok(self.telling.insert(telling).listen())
+        Ok(self.event_reader.insert(event_reader).listen())
     }
 
     fn stop_flow_events(&mut self) {
-        if self.telling.as_ref().is_some_and(Telling::is_heard) {
+        if self
+            .event_reader
+            .as_ref()
+            .is_some_and(EventReader::has_listeners)
+        {
             return;
         }
-        self.telling = None;
-        if let Err(error) = self.plane.tell_events(false) {
+        self.event_reader = None;
+        if let Err(error) = self.plane.switch_events(false) {
             tracing::warn!(%error, "cannot switch off flow events");
         }
     }

@@ -218,8 +218,8 @@ impl Records {
     /// The ids of the endpoints whose containers belong to a Docker Swarm.
     pub fn of_swarm(&self) -> BTreeSet<String> {
         let endpoints = self.endpoints.iter();
-        let theirs = endpoints.filter(|(_, endpoint)| endpoint.of_swarm);
-        theirs.map(|(id, _)| id.clone()).collect()
+        let of_swarm = endpoints.filter(|(_, endpoint)| endpoint.of_swarm);
+        of_swarm.map(|(id, _)| id.clone()).collect()
     }
 
     /// Whether a container of a Docker Swarm has this address.

@@ -14,7 +14,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Reports this node's loans to the managers once, and then returns each loan that is released.
 /// Never ends by itself.
 pub async fn keep_loans(node: Arc<Node>, engine: Engine) {
-    while !tell_live_loans(&node).await {
+    while !report_live_loans(&node).await {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     node.loans_known.send_replace(true);
@@ -28,7 +28,7 @@ pub async fn keep_loans(node: Arc<Node>, engine: Engine) {
 }
 
 /// Reports this node's loans. Returns whether the managers have taken the report.
-async fn tell_live_loans(node: &Node) -> bool {
+async fn report_live_loans(node: &Node) -> bool {
     let live = live_loans(&node.ledger.records());
     match node.manager.sync_attachments(live).await {
         Ok(()) => true,

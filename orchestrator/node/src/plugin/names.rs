@@ -1,9 +1,9 @@
 //! Reports the names of containers with a lent address to the managers, so that the cluster finds
 //! them by name. Also notes which containers may forward packets.
 //!
-//! The engine does not tell its network driver which container an endpoint is for. So this follows
-//! the engine's events, and inspects each container that joined a network. The names are removed
-//! when the address is returned.
+//! The engine does not report to its network driver which container an endpoint is for. So this
+//! follows the engine's events, and inspects each container that joined a network. The names are
+//! removed when the address is returned.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -65,15 +65,15 @@ async fn follow(node: &Node, engine: &Engine) -> Result<(), Stop> {
         }
     };
     // At the same time, because the managers may be away for long.
-    let tell = async {
+    let report = async {
         while let Some(named) = names.recv().await {
-            node.tell_names(named).await?;
+            node.report_names(named).await?;
         }
         Ok(())
     };
     tokio::select! {
         looked = look => looked,
-        told = tell => told,
+        reported = report => reported,
     }
 }
 
@@ -91,7 +91,7 @@ fn inspect(
 }
 
 impl Node {
-    /// Tells the data plane and the ledger what they have to know about a container.
+    /// Gives the data plane and the ledger what they have to know about a container.
     async fn note(&self, id: &str, named: &NamedContainer) {
         if named.may_route {
             let endpoints = named.endpoints.iter().map(|(known, _)| known.id.clone());
@@ -120,10 +120,12 @@ impl Node {
         }
     }
 
-    async fn tell_names(&self, named: NamedContainer) -> Result<(), Stop> {
-        for (endpoint, told) in named.endpoints {
+    async fn report_names(&self, named: NamedContainer) -> Result<(), Stop> {
+        for (endpoint, attachment) in named.endpoints {
             for loan in loans_of(&self.ledger.records(), &endpoint) {
-                self.manager.name_attachment(loan, told.clone()).await?;
+                self.manager
+                    .name_attachment(loan, attachment.clone())
+                    .await?;
             }
         }
         Ok(())

@@ -97,18 +97,18 @@ fn obstacle(spec: &ServiceSpec, from: &Cluster, to: &Cluster) -> Option<String> 
         let name = &config.config_name;
         let data =
             |known: &[Value]| named(known, name).map(|config| config["Spec"]["Data"].clone());
-        if data(&to.configs).is_some_and(|theirs| Some(theirs) != data(&from.configs)) {
+        if data(&to.configs).is_some_and(|existing| Some(existing) != data(&from.configs)) {
             return Some(format!("the config {name} has other data there"));
         }
     }
     let ports = &spec.endpoint_spec.ports;
     for other in &to.services {
         let Ok(other) = spec_of(other) else { continue };
-        let taken = other.endpoint_spec.ports.iter().find(|theirs| {
+        let taken = other.endpoint_spec.ports.iter().find(|used| {
             let same = |port: &&orch_api_types::Port| {
                 port.published_port != 0
                     && (port.published_port, &port.protocol)
-                        == (theirs.published_port, &theirs.protocol)
+                        == (used.published_port, &used.protocol)
             };
             other.name != spec.name && ports.iter().any(|port| same(&port))
         });

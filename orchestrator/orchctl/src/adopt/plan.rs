@@ -19,7 +19,7 @@ fn lasting(swarm: &Cluster, service: &str, what: &str) -> String {
 /// What would happen to each object of the Swarm.
 pub fn plan(swarm: &Cluster, orchd: &Cluster) -> String {
     let mut lines = vec!["KIND\tNAME\tWHAT HAPPENS".to_owned()];
-    let mut tell =
+    let mut add_row =
         |kind: &str, name: &str, what: &str| lines.push(format!("{kind}\t{name}\t{what}"));
     for node in &swarm.nodes {
         let host = &node.description.hostname;
@@ -33,7 +33,7 @@ pub fn plan(swarm: &Cluster, orchd: &Cluster) -> String {
             (_, "ready", _) => "joins orchd's cluster",
             _ => "does not answer: it joins when this is run again",
         };
-        tell("host", host, what);
+        add_row("host", host, what);
     }
     let copies = [
         ("network", &swarm.networks, &orchd.networks),
@@ -48,11 +48,11 @@ pub fn plan(swarm: &Cluster, orchd: &Cluster) -> String {
                     .unwrap_or_else(|| "is there already".to_owned()),
                 None => why_not_copied(object).unwrap_or_else(|| "is copied".to_owned()),
             };
-            tell(kind, name, &what);
+            add_row(kind, name, &what);
         }
     }
     for (service, what) in services(swarm, orchd) {
-        tell("service", service, &what);
+        add_row("service", service, &what);
     }
     align(&lines)
 }

@@ -20,7 +20,7 @@ pub async fn hint(client: &Client, target: &str) -> String {
     }
 }
 
-/// Ids of objects with the same name. Nodes are listed with their states, to tell them apart.
+/// Ids of objects with the same name. Nodes are listed with their states, to distinguish them.
 fn ids(objects: &[&Value]) -> String {
     let ids = objects.iter().map(|object| {
         let id = object["ID"].as_str().unwrap_or_default();

@@ -134,17 +134,15 @@ impl Subnet {
     }
 
     fn contains(&self, other: IpAddr) -> bool {
-        let (mine, theirs, width) = match (self.address, other) {
-            (IpAddr::V4(mine), IpAddr::V4(theirs)) => (
-                u128::from(u32::from(mine)),
-                u128::from(u32::from(theirs)),
-                32,
-            ),
-            (IpAddr::V6(mine), IpAddr::V6(theirs)) => (u128::from(mine), u128::from(theirs), 128),
+        let (own, other, width) = match (self.address, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => {
+                (u128::from(u32::from(own)), u128::from(u32::from(other)), 32)
+            }
+            (IpAddr::V6(own), IpAddr::V6(other)) => (u128::from(own), u128::from(other), 128),
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return false,
         };
         let host_bits = width - self.prefix;
-        mine.checked_shr(host_bits) == theirs.checked_shr(host_bits)
+        own.checked_shr(host_bits) == other.checked_shr(host_bits)
     }
 }
 

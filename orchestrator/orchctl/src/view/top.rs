@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Seconds for which a failure is still shown after its successor runs.
-const NEWS: i64 = 600;
+const FAILURE_SHOWN_FOR: i64 = 600;
 
 /// What the daemon answered, or why it did not.
 pub type Answer<T> = Result<T, String>;
@@ -88,18 +88,18 @@ impl Table {
 /// All tables. Where the daemon does not answer, a table has the reason instead of rows. Rates are
 /// counted since `before`.
 pub fn top(look: &Look, before: Option<&Look>) -> Vec<Table> {
-    let untold = |title, error: &String| Table {
+    let error_table = |title, error: &String| Table {
         title,
         summary: error.clone(),
         ..Table::default()
     };
     if let (Err(error), Err(_)) = (&look.info, &look.flows) {
-        return vec![untold("NO ANSWER", error)];
+        return vec![error_table("NO ANSWER", error)];
     }
     let flows = flows(look, before);
     // Workers do not know the cluster.
     if let (Err(error), Err(_), Err(_)) = (&look.nodes, &look.services, &look.tasks) {
-        return vec![untold("CLUSTER", error), flows];
+        return vec![error_table("CLUSTER", error), flows];
     }
     vec![hosts(look), services(look), tasks(look), flows]
 }
@@ -240,11 +240,11 @@ fn tasks(look: &Look) -> Table {
                 .max_by(|a, b| a.created_at.cmp(&b.created_at))
                 .copied();
             let age = |task: &&Task| seconds_since(&task.status.timestamp, look.time);
-            let news = last.filter(|task| up.is_empty() || age(task) < NEWS);
+            let failure = last.filter(|task| up.is_empty() || age(task) < FAILURE_SHOWN_FOR);
             running += up.len();
             waiting += coming.len();
-            failed += usize::from(news.is_some());
-            shown.extend(coming.into_iter().chain(news).map(|task| (name, task)));
+            failed += usize::from(failure.is_some());
+            shown.extend(coming.into_iter().chain(failure).map(|task| (name, task)));
         }
         shown.sort_by(|(a, _), (b, _)| natural_order(a, b));
         let rows = shown

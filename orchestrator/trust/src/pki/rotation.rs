@@ -215,9 +215,9 @@ mod tests {
         // All nodes have certificates of the third authority, and some know that the rotation is
         // complete.
         let alone = CertificateAuthority::open(&third).unwrap();
-        let heard = newest.trusting(vec![alone.root().clone()]).unwrap();
+        let updated = newest.trusting(vec![alone.root().clone()]).unwrap();
         let fresh = member(&alone, 4);
-        let afterwards = [("newest", &newest), ("heard", &heard), ("fresh", &fresh)];
+        let afterwards = [("newest", &newest), ("heard", &updated), ("fresh", &fresh)];
         all_believe(&afterwards);
         none_believe(&stranger, &afterwards);
         for gone in [&old, &renewed] {

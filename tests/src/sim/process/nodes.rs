@@ -11,7 +11,7 @@ use crate::sim::Violation;
 #[derive(Debug)]
 pub(super) struct Feed {
     session: u64,
-    told: SessionSender,
+    sender: SessionSender,
     /// Whether the first assignment was sent.
     begun: bool,
 }
@@ -25,12 +25,12 @@ impl Process {
         }
     }
 
-    /// Adds a node's committed session to those for which [`Self::news`] makes messages. Does
-    /// nothing unless this manager leads.
+    /// Adds a node's committed session to those for which [`Self::next_messages`] makes messages.
+    /// Does nothing unless this manager leads.
     pub(in crate::sim) fn feed(&mut self, node: &NodeId, session: u64) {
         let feed = Feed {
             session,
-            told: SessionSender::default(),
+            sender: SessionSender::default(),
             begun: false,
         };
         if self.lead.is_some() {
@@ -60,12 +60,12 @@ impl Process {
     /// Messages for the nodes whose assignments have changed since their last messages, and for
     /// nodes that have not had a message in their session yet. Each message is returned with its
     /// node and session.
-    pub(in crate::sim) fn news(
+    pub(in crate::sim) fn next_messages(
         &mut self,
     ) -> Result<Vec<(NodeId, u64, dispatch::Message)>, Violation> {
         let unspeakable = |e| broken("an assignment cannot be sent", e);
         let concerned = self.publication.follow(&self.state).map_err(unspeakable)?;
-        let mut news = Vec::new();
+        let mut messages = Vec::new();
         for (node, feed) in &mut self.feeds {
             if std::mem::replace(&mut feed.begun, true) && !concerned.includes(node) {
                 continue;
@@ -73,10 +73,10 @@ impl Process {
             let Some(assignment) = self.publication.assignment(node) else {
                 continue;
             };
-            let message = feed.told.tell(assignment, &self.publication);
+            let message = feed.sender.next_message(assignment, &self.publication);
             let message = message.map_err(unspeakable)?;
-            news.extend(message.map(|message| (node.clone(), feed.session, message)));
+            messages.extend(message.map(|message| (node.clone(), feed.session, message)));
         }
-        Ok(news)
+        Ok(messages)
     }
 }

@@ -18,7 +18,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 const HANGS: Duration = Duration::from_secs(90);
 
 impl World<'_> {
-    pub(super) fn told(
+    pub(super) fn receive_assignment(
         &mut self,
         index: usize,
         session: u64,
@@ -28,7 +28,7 @@ impl World<'_> {
         if host.session != session || !host.reachable() {
             return Ok(());
         }
-        match host.hear(message) {
+        match host.receive(message) {
             Ok(wishes) => {
                 self.grant(index, wishes);
                 self.follow_role(index)?;
@@ -96,12 +96,12 @@ impl World<'_> {
         }
         // Engines drop events that a client does not read at once. So the daemon sometimes misses
         // the end of a container, until it checks all its containers again.
-        let unheard = match self.dice.percent(10) {
+        let unnoticed = match self.dice.percent(10) {
             true => LOOK_AGAIN,
             false => Duration::ZERO,
         };
         let seen = Event::Look(index, task.clone());
-        self.queue.at(self.now + unheard, seen);
+        self.queue.at(self.now + unnoticed, seen);
     }
 
     /// Lets a host's daemon check a container, and act if the container's state has changed.

@@ -8,7 +8,7 @@ use orch_core::planted::{self, Fault};
 use orch_core::store::{self, State};
 
 use super::ambush::Step;
-use super::{Event, ForManager, TELL_DELAY, World};
+use super::{Event, ForManager, SEND_DELAY, World};
 use crate::sim::Violation;
 use crate::sim::disk::Disk;
 use crate::sim::effect::Effect;
@@ -58,7 +58,7 @@ impl World<'_> {
             late: self.dice.millis(0..=500),
             set_by: 0,
             seen: self.now,
-            telling: false,
+            send_scheduled: false,
         });
         self.start_manager(self.managers.len() - 1)
     }
@@ -75,7 +75,7 @@ impl World<'_> {
         let level = self.hosts[manager.host].level;
         let process = Process::start(manager.id, level, manager.disk.clone(), seed)?;
         manager.process = Some(process);
-        manager.telling = false;
+        manager.send_scheduled = false;
         let life = manager.life;
         self.for_manager(index, life, Duration::ZERO, ForManager::Tick);
         Ok(())
@@ -187,7 +187,7 @@ impl World<'_> {
                 process.persisted(&mut out)?;
             }
             ForManager::Write(intent) => process.submit(intent),
-            ForManager::Tell => self.tell(index)?,
+            ForManager::Tell => self.send_assignments(index)?,
             ForManager::Broken(node, session) => process.broken(&node, session, now),
             ForManager::Asked(node, answered) => process.asked(node, answered, now),
         }
@@ -233,7 +233,7 @@ impl World<'_> {
                 if self.ledger.applied(self.now, at, term, &data)? {
                     self.running_addresses_are_unique()?;
                 }
-                self.tell_soon(index, life);
+                self.send_assignments_soon(index, life);
             }
             Effect::Restored(at) => {
                 if let Some(process) = &self.managers[index].process {
@@ -352,29 +352,29 @@ impl World<'_> {
         self.for_manager(index, life, delay, asked);
     }
 
-    fn tell_soon(&mut self, index: usize, life: u64) {
+    fn send_assignments_soon(&mut self, index: usize, life: u64) {
         let manager = &mut self.managers[index];
         let leads = manager.process.as_ref().is_some_and(Process::leads);
-        if leads && !manager.telling {
-            manager.telling = true;
-            self.for_manager(index, life, TELL_DELAY, ForManager::Tell);
+        if leads && !manager.send_scheduled {
+            manager.send_scheduled = true;
+            self.for_manager(index, life, SEND_DELAY, ForManager::Tell);
         }
     }
 
-    fn tell(&mut self, index: usize) -> Result<(), Violation> {
-        self.managers[index].telling = false;
+    fn send_assignments(&mut self, index: usize) -> Result<(), Violation> {
+        self.managers[index].send_scheduled = false;
         let host = self.managers[index].host;
         let Some(process) = &mut self.managers[index].process else {
             return Ok(());
         };
-        for (node, session, message) in process.news()? {
+        for (node, session, message) in process.next_messages()? {
             let Some(to) = self.host_of(&node).filter(|to| self.talk(host, *to)) else {
                 continue;
             };
             // A session is a stream: messages arrive in the order in which they were sent.
             let delay = self.dice.millis(1..=150);
-            let arrival = self.hosts[to].told_by.max(self.now + delay);
-            self.hosts[to].told_by = arrival;
+            let arrival = self.hosts[to].last_arrival.max(self.now + delay);
+            self.hosts[to].last_arrival = arrival;
             self.queue.at(arrival, Event::Tell(to, session, message));
         }
         Ok(())
@@ -385,7 +385,7 @@ impl World<'_> {
         if let Some(process) = &mut self.managers[index].process {
             process.feed(node, session);
         }
-        self.tell_soon(index, life);
+        self.send_assignments_soon(index, life);
     }
 }
 

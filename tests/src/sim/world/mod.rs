@@ -37,7 +37,7 @@ use watch::Unled;
 
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Changes of nodes' assignments within this time are sent together.
-const TELL_DELAY: Duration = Duration::from_millis(100);
+const SEND_DELAY: Duration = Duration::from_millis(100);
 /// Virtual time with random faults and requests.
 const UNREST: Duration = Duration::from_secs(180);
 /// Virtual time in which a cluster is founded. After that, the other hosts get the same time to
@@ -372,7 +372,9 @@ impl<'t> World<'t> {
             Event::Register(host, session) => self.register(host, session),
             Event::Heartbeat(host, session) => self.heartbeat(host, session),
             Event::Enroll(host) => self.enroll(host),
-            Event::Tell(host, session, message) => self.told(host, session, &message)?,
+            Event::Tell(host, session, message) => {
+                self.receive_assignment(host, session, &message)?
+            }
             Event::Acted(host, daemon, task, action) => {
                 self.acted(host, daemon, &task, action)?;
             }

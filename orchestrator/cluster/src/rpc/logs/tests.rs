@@ -33,7 +33,7 @@ fn followed_log_of_a_task_ends_when_fully_read_and_that_of_a_service_never_ends(
     assert!(is_complete(&of_task, &ended, &nothing));
     assert!(is_complete(&of_task, &State::default(), &nothing));
     assert!(!is_complete(&of_task, &running, &nothing));
-    let lost = Progress::Interrupted(Heard::default());
+    let lost = Progress::Interrupted(Delivered::default());
     assert!(!is_complete(&of_task, &ended, &known(lost)));
     assert!(!is_complete(&of_service, &ended, &known(Progress::Read)));
 }

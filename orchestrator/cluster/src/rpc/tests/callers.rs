@@ -183,8 +183,8 @@ async fn access_table_refuses_every_wrong_role() {
         let decided = decide(&[(*method, *access)], method, Some(demoted), &state);
         let any = allowed.contains(&Role::Worker) || *access == Access::Peers;
         assert_eq!(decided.is_ok(), any, "{method}");
-        let nobody: Option<Identity> = None;
-        assert!(decide(&[(*method, *access)], method, nobody, &state).is_err());
+        let anonymous: Option<Identity> = None;
+        assert!(decide(&[(*method, *access)], method, anonymous, &state).is_err());
     }
 }
 

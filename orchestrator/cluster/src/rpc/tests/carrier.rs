@@ -23,14 +23,14 @@ fn carrier(root: &RootCa, other: SocketAddr) -> (Carrier, DropGuard) {
         credentials: lasting(member(root, MANAGER, Role::Manager)),
     };
     let addresses = ManagerAddresses::new(watch::channel(State::default()).1);
-    addresses.hear(OTHER, other);
+    addresses.record(OTHER, other);
     let stop = CancellationToken::new();
     let (carrier, _) = Carrier::new(myself, addresses, stop.clone());
     (carrier, stop.drop_guard())
 }
 
 /// The first event after a message to the manager at `address`.
-async fn news_of(address: SocketAddr) -> Input {
+async fn first_event(address: SocketAddr) -> Input {
     let root = new_root(SystemTime::now()).unwrap();
     let (mut carrier, _stopped) = carrier(&root, address);
     carrier.send(Message {
@@ -47,7 +47,7 @@ async fn manager_counts_as_ended_when_its_host_refuses_connections() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
-    assert_eq!(news_of(address).await, Input::Ended(OTHER));
+    assert_eq!(first_event(address).await, Input::Ended(OTHER));
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn manager_that_closes_a_connection_counts_as_unreachable_only() {
             drop(connection);
         }
     });
-    assert_eq!(news_of(address).await, Input::Unreachable(OTHER));
+    assert_eq!(first_event(address).await, Input::Unreachable(OTHER));
 }
 
 /// Forwards connections to a manager, but only the first 256 KiB of each, so that large entries

@@ -53,17 +53,17 @@ impl Way {
 }
 
 async fn carry(near: TcpStream, far: TcpStream, mut state: watch::Receiver<Carries>) {
-    let (mut client, mut client_hears) = near.into_split();
-    let (mut server, mut server_hears) = far.into_split();
+    let (mut client, mut to_client) = near.into_split();
+    let (mut server, mut to_server) = far.into_split();
     let begun = *state.borrow_and_update();
     assert!(begun == Carries::Everything);
-    let told = state.clone();
-    let questions = tokio::io::copy(&mut client, &mut server_hears);
+    let current = state.clone();
+    let questions = tokio::io::copy(&mut client, &mut to_server);
     let answers = async {
         let mut bytes = [0; 4096];
         while let Ok(length @ 1..) = server.read(&mut bytes).await {
-            if *told.borrow() == Carries::Everything
-                && client_hears.write_all(&bytes[..length]).await.is_err()
+            if *current.borrow() == Carries::Everything
+                && to_client.write_all(&bytes[..length]).await.is_err()
             {
                 return;
             }

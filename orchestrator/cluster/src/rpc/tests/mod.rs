@@ -116,7 +116,7 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let (handle, stop) = (manager.handle.clone(), manager.stop.clone());
         tokio::spawn(async move {
-            server::serve_with(table, listener, credentials, handle, nobody(), stop)
+            server::serve_with(table, listener, credentials, handle, unread_inbox(), stop)
                 .await
                 .unwrap();
         });
@@ -163,7 +163,7 @@ impl Server {
 }
 
 /// An inbox for raft's messages that is never read, because there is only one manager.
-fn nobody() -> Inbox {
+fn unread_inbox() -> Inbox {
     tokio::sync::mpsc::channel(1).0
 }
 

@@ -114,7 +114,7 @@ async fn expired_certificate_is_not_replaced_for_a_removed_node_or_an_older_key(
     Returning::start(latest, server.address, nowhere())
         .certified()
         .await;
-    // This manager has never reported its key, so the cluster cannot tell whether it is the latest.
+    // This manager has never reported its key, so it is unknown whether it is the latest.
     let manager = expired(&server.root, MANAGER, Role::Manager);
     let refusal = Returning::start(manager, server.address, nowhere()).refusal();
     let refusal = refusal.await;

@@ -46,9 +46,9 @@ impl Member {
     /// Waits until it trusts this root and no other one.
     async fn trusts_only(&mut self, root: &Rotation) {
         let alone = std::slice::from_ref(&root.fingerprint);
-        let told = self.latest.wait_for(|own| own.tls_info().roots == alone);
-        let told = tokio::time::timeout(PATIENCE, told).await;
-        let tls = told
+        let updated = self.latest.wait_for(|own| own.tls_info().roots == alone);
+        let updated = tokio::time::timeout(PATIENCE, updated).await;
+        let tls = updated
             .expect("it is told in time")
             .unwrap()
             .tls_info()
@@ -90,8 +90,8 @@ async fn certificate_authority_is_replaced_without_ending_sessions() {
     let start = |credentials| Member::start(credentials, server.address, &tasks, &stop);
     let mut members = [start(managing), start(working)];
     for member in &mut members {
-        let mut told = member.link.node.assignments.clone();
-        told.wait_for(Option::is_some).await.unwrap();
+        let mut assignments = member.link.node.assignments.clone();
+        assignments.wait_for(Option::is_some).await.unwrap();
     }
     // The second rotation begins before the first one has ended.
     rotate(&server, next_authority(&server).await).await;

@@ -127,9 +127,9 @@ async fn task_is_stopped_only_after_all_nodes_stopped_sending_clients_to_it() {
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let worker = member(&server.root, WORKER, Role::Worker);
     let link = session::open(link_config(worker, server.address), &tasks, &stop);
-    let mut told = link.node.assignments.clone();
-    let mut told = async |condition: fn(&Assignment) -> bool| {
-        let met = told.wait_for(|a| a.as_ref().is_some_and(condition));
+    let mut assignments = link.node.assignments.clone();
+    let mut assignment_where = async |condition: fn(&Assignment) -> bool| {
+        let met = assignments.wait_for(|a| a.as_ref().is_some_and(condition));
         let met = tokio::time::timeout(PATIENCE, met).await.unwrap();
         met.unwrap().clone().unwrap()
     };
@@ -137,7 +137,10 @@ async fn task_is_stopped_only_after_all_nodes_stopped_sending_clients_to_it() {
         .write(|tx| control::create_service(tx, web()))
         .await
         .unwrap();
-    let task = told(|a| a.tasks.len() == 1).await.tasks.remove(0);
+    let task = assignment_where(|a| a.tasks.len() == 1)
+        .await
+        .tasks
+        .remove(0);
     let task = Arc::unwrap_or_clone(task);
     let status = TaskStatus {
         state: TaskState::Running,
@@ -148,19 +151,20 @@ async fn task_is_stopped_only_after_all_nodes_stopped_sending_clients_to_it() {
         status,
     };
     link.node.reports.send(report).await.unwrap();
-    told(|a| a.network.frontends.values().any(|p| !p.backends.is_empty())).await;
+    assignment_where(|a| a.network.frontends.values().any(|p| !p.backends.is_empty())).await;
     manager
         .write(move |tx| control::remove_service(tx, &service))
         .await
         .unwrap();
     // No node has acknowledged this version yet.
-    let held = told(|a| a.network.frontends.values().all(|p| p.backends.is_empty())).await;
+    let held =
+        assignment_where(|a| a.network.frontends.values().all(|p| p.backends.is_empty())).await;
     assert_eq!(held.tasks[0].desired, DesiredState::Running);
     link.client
         .acknowledge(&in_force(held.version))
         .await
         .unwrap();
-    let stopped = told(|a| a.tasks[0].desired == DesiredState::Remove).await;
+    let stopped = assignment_where(|a| a.tasks[0].desired == DesiredState::Remove).await;
     assert_eq!(stopped.network.frontends, held.network.frontends);
     stop.cancel();
 }
@@ -272,7 +276,7 @@ async fn link_reconnects_after_its_manager_was_away() {
         let (handle, token) = (manager.handle.clone(), serving.clone());
         let credentials = lasting(credentials);
         let server = tokio::spawn(async move {
-            server::serve(listener, credentials, handle, nobody(), token).await
+            server::serve(listener, credentials, handle, unread_inbox(), token).await
         });
         // The call waits for the connection.
         link.client.acknowledge(&in_force(1)).await.unwrap();
@@ -302,15 +306,15 @@ async fn node_finds_the_leader_through_the_manager_on_its_host() {
         .manager
         .wait_for(|_| handle.leader() == Some(server.address))
         .await;
-    let nobody = "127.0.0.1:1".parse().unwrap();
+    let closed_port = "127.0.0.1:1".parse().unwrap();
     let lost = LinkConfig {
         local: watch::channel(Some(Arc::new(handle.clone()) as _)).1,
-        ..link_config(member(&server.root, WORKER, Role::Worker), nobody)
+        ..link_config(member(&server.root, WORKER, Role::Worker), closed_port)
     };
     let mut link = session::open(lost, &tasks, &stop);
     let found = link.node.assignments.wait_for(Option::is_some);
     let found = tokio::time::timeout(PATIENCE, found).await;
-    assert!(found.is_ok_and(|told| told.is_ok()));
+    assert!(found.is_ok_and(|waited| waited.is_ok()));
     stop.cancel();
 }
 
@@ -379,7 +383,7 @@ async fn manager_uses_a_new_certificate_and_keeps_existing_connections() {
         listener,
         credentials.subscribe(),
         handle,
-        nobody(),
+        unread_inbox(),
         stop.clone(),
     ));
     let connect = async || {

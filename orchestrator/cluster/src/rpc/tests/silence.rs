@@ -15,7 +15,7 @@ impl Relay {
         let listener = TcpListener::bind("127.0.0.3:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let silence = CancellationToken::new();
-        let told = silence.clone();
+        let silenced = silence.clone();
         tokio::spawn(async move {
             loop {
                 let (mut node, _) = listener.accept().await.unwrap();
@@ -23,7 +23,7 @@ impl Relay {
                 tokio::select! {
                     _ = tokio::io::copy_bidirectional(&mut node, &mut manager) => {}
                     // Both connections stay open.
-                    () = told.cancelled() => std::future::pending().await,
+                    () = silenced.cancelled() => std::future::pending().await,
                 }
             }
         });

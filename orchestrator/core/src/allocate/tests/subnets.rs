@@ -71,11 +71,14 @@ fn new_network_avoids_the_underlay_addresses_of_hosts() {
 }
 
 /// The range that a new network gets when a host has reported these.
-fn cut_beside(told: &[&str]) -> String {
+fn cut_beside(reported: &[&str]) -> String {
     let mut bench = Bench::with_nodes(2);
     let node = bench.node(1);
-    let told: Vec<ipnet::IpNet> = told.iter().map(|range| range.parse().unwrap()).collect();
-    let report = |tx: &mut Tx<'_>| control::report_ranges(tx, &node, told.into());
+    let reported: Vec<ipnet::IpNet> = reported
+        .iter()
+        .map(|range| range.parse().unwrap())
+        .collect();
+    let report = |tx: &mut Tx<'_>| control::report_ranges(tx, &node, reported.into());
     bench.write(report).unwrap();
     let cut = bench.network("cut", None);
     bench.state.network(&cut).unwrap().subnets[0]
@@ -85,7 +88,7 @@ fn cut_beside(told: &[&str]) -> String {
 
 #[test]
 fn new_network_avoids_ranges_of_hosts_unless_they_cover_the_whole_pool() {
-    for (told, expected) in [
+    for (reported, expected) in [
         (&["192.168.1.0/24", "0.0.0.0/0"][..], "10.0.0.0/24"),
         (&["10.0.0.0/24", "10.0.2.0/24"], "10.0.1.0/24"),
         (&["10.0.0.0/16", "10.1.0.9/32"], "10.1.1.0/24"),
@@ -93,7 +96,7 @@ fn new_network_avoids_ranges_of_hosts_unless_they_cover_the_whole_pool() {
         (&["10.0.0.0/8"], "10.0.0.0/24"),
         (&["10.0.0.0/7"], "10.0.0.0/24"),
     ] {
-        assert_eq!(cut_beside(told), expected, "{told:?}");
+        assert_eq!(cut_beside(reported), expected, "{reported:?}");
     }
 }
 
@@ -107,9 +110,9 @@ fn network_warns_when_a_host_later_reports_an_overlapping_range() {
     let vpn: Vec<ipnet::IpNet> = vec!["10.0.20.128/25".parse().unwrap()];
     let report = |tx: &mut Tx<'_>| control::report_ranges(tx, &node, vpn.into());
     bench.write(report).unwrap();
-    let told = control::network_warnings(&bench.state, None);
-    let [warning] = &told[..] else {
-        panic!("{told:?}")
+    let warnings = control::network_warnings(&bench.state, None);
+    let [warning] = &warnings[..] else {
+        panic!("{warnings:?}")
     };
     assert!(warning.contains("network db") && warning.contains("10.0.20.128/25"));
 }

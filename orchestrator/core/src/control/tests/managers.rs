@@ -64,25 +64,25 @@ fn manager_demoted_and_promoted_unnoticed_joins_as_a_new_raft_member() {
     let mut bench = Bench::with_nodes(2);
     let (node, address) = (bench.node(1), "192.0.2.2:2377".parse().unwrap());
     set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
-    let told = |bench: &Bench| dispatch::assignment(&bench.state, &node).unwrap();
-    let before = told(&bench);
+    let assignment = |bench: &Bench| dispatch::assignment(&bench.state, &node).unwrap();
+    let before = assignment(&bench);
     bench
         .write(|tx| enroll(tx, &node, (9, address), Level::FIRST))
         .unwrap();
     let since = bench.state.version();
-    assert!(!told(&bench).disowns(9, since));
+    assert!(!assignment(&bench).disowns(9, since));
     // An assignment from before it enrolled does not count.
     assert!(!before.disowns(9, since));
     set_role(&mut bench, 1, Role::Worker, &group(&[1, 9])).unwrap();
     go_on_with(&mut bench, &[1]);
     // A worker is never disowned: it stops managing when it gets a worker's certificate.
-    assert!(!told(&bench).disowns(9, since));
+    assert!(!assignment(&bench).disowns(9, since));
     set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
-    assert!(told(&bench).disowns(9, since));
+    assert!(assignment(&bench).disowns(9, since));
     bench
         .write(|tx| enroll(tx, &node, (10, address), Level::FIRST))
         .unwrap();
-    assert!(!told(&bench).disowns(10, bench.state.version()));
+    assert!(!assignment(&bench).disowns(10, bench.state.version()));
 }
 
 #[test]

@@ -98,13 +98,13 @@ fn containers_of_docker_swarm_do_not_prevent_the_removal_of_a_network() {
     lend(&mut bench, "e", &net).unwrap();
     assert!(bench.write(|tx| remove_network(tx, &net)).is_err());
     assert!(is_lent(&bench.state, &net));
-    let told = AttachmentNames {
+    let reported = AttachmentNames {
         names: Vec::new(),
         of_swarm: true,
     };
     bench
         .write(|tx| {
-            name_attachment(tx, &node, "e", &told);
+            name_attachment(tx, &node, "e", &reported);
             remove_network(tx, &net)
         })
         .unwrap();

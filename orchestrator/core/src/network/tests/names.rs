@@ -127,13 +127,13 @@ fn attached(bench: &mut Bench, network: &NetworkId, names: &[&str], of_swarm: bo
         family: Family::V4,
     };
     let task = bench.write(|tx| control::attach(tx, &node, request));
-    let told = control::AttachmentNames {
+    let reported = control::AttachmentNames {
         names: names.iter().map(|name| (*name).to_owned()).collect(),
         of_swarm,
     };
     bench
         .write(|tx| {
-            control::name_attachment(tx, &node, "e", &told);
+            control::name_attachment(tx, &node, "e", &reported);
             Ok(())
         })
         .unwrap();

@@ -133,16 +133,19 @@ impl EndpointOptions {
         own.cloned().unwrap_or_default()
     }
 
-    /// Whether `ours` conflicts with `theirs`, a port with the options `others`: they have the same
-    /// number and protocol, and not two different addresses.
-    pub fn clash(&self, ours: &PortConfig, others: &Self, theirs: &PortConfig) -> bool {
-        let apart = match (self.of_port(ours).address, others.of_port(theirs).address) {
+    /// Whether `port` conflicts with `other_port`, a port with the options `others`: they have the
+    /// same number and protocol, and not two different addresses.
+    pub fn clash(&self, port: &PortConfig, others: &Self, other_port: &PortConfig) -> bool {
+        let apart = match (
+            self.of_port(port).address,
+            others.of_port(other_port).address,
+        ) {
             (Some(here), Some(there)) => here != there,
             (None, _) | (_, None) => false,
         };
-        ours.published.is_some()
-            && ours.published == theirs.published
-            && ours.protocol == theirs.protocol
+        port.published.is_some()
+            && port.published == other_port.published
+            && port.protocol == other_port.protocol
             && !apart
     }
 
@@ -335,10 +338,10 @@ mod tests {
         let sources = |number| &options.ports[&(number, Protocol::Tcp)].sources;
         let lan: BTreeSet<IpNet> = ["10.0.0.0/8".parse().unwrap()].into();
         assert_eq!((&sources(80).allow, sources(80).deny.len()), (&lan, 0));
-        let nobody = ["0.0.0.0/0", "::/0"].map(|range| range.parse().unwrap());
+        let all_sources = ["0.0.0.0/0", "::/0"].map(|range| range.parse().unwrap());
         for number in [81, 82] {
             assert!(sources(number).allow.is_empty(), "{number}");
-            assert_eq!(sources(number).deny, nobody.into(), "{number}");
+            assert_eq!(sources(number).deny, all_sources.into(), "{number}");
         }
     }
 

@@ -135,11 +135,11 @@ fn drains_never_leave_more_tasks_missing_than_max_unavailable() {
         while progress(&bench, 0).or(progress(&bench, 1)).is_some() {
             assert!(serving(&bench, &id) >= 9 - down, "{order}");
             // One at a time: the old one stops, then the new one starts, or the other way round.
-            let told = bench.state.tasks().find(|t| {
+            let stopping = bench.state.tasks().find(|t| {
                 let stops = !t.is_wanted() && !t.status.state.is_terminal();
                 stops || (t.desired == DesiredState::Running && t.status.state < TaskState::Running)
             });
-            let task = Task::clone(told.unwrap());
+            let task = Task::clone(stopping.unwrap());
             let next = if task.is_wanted() {
                 TaskState::Running
             } else {
@@ -186,11 +186,11 @@ fn updates_and_drains_together_keep_to_the_limit_of_missing_tasks() {
     let mut rounds = 0;
     while update_state(&bench, &id) != Some(UpdateState::Completed) {
         assert!(serving(&bench, &id) >= 5);
-        let told = bench.state.tasks().find(|t| {
+        let stopping = bench.state.tasks().find(|t| {
             let stops = !t.is_wanted() && !t.status.state.is_terminal();
             stops || (t.desired == DesiredState::Running && t.status.state < TaskState::Running)
         });
-        match told.map(|t| Task::clone(t)) {
+        match stopping.map(|t| Task::clone(t)) {
             Some(task) if task.is_wanted() => bench.report(&task, TaskState::Running),
             Some(task) => bench.report(&task, TaskState::Shutdown),
             None => bench.advance(SECOND),

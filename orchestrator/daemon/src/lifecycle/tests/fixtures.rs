@@ -289,7 +289,7 @@ impl TestHost {
                 loop {
                     tokio::select! {
                         met = &mut expected => return drop(met.unwrap()),
-                        event = news(&mut owner.running) => owner.hear(event).await,
+                        event = next_event(&mut owner.running) => owner.handle_event(event).await,
                         Some(report) = failures.recv() => owner.recover_if_current(report).await,
                     }
                 }

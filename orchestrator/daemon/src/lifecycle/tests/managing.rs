@@ -55,8 +55,8 @@ fn promoted() -> (TestHost, TestHost) {
 /// Handles events of the cluster for ever.
 async fn go_on(owner: &mut Owner) {
     loop {
-        let event = news(&mut owner.running).await;
-        owner.hear(event).await;
+        let event = next_event(&mut owner.running).await;
+        owner.handle_event(event).await;
     }
 }
 

@@ -125,9 +125,9 @@ pub(super) fn answer(
     let datagram = packet.get(header..size)?;
     let (head, payload) = datagram.split_at_checked(UDP_HEADER)?;
     let ports = [ECHO.to_be_bytes(), nonce.1.to_be_bytes()].concat();
-    let is_ours =
+    let answers_this_probe =
         to? == own && head[..4] == ports && payload.get(..NONCE)? == nonce.0.to_be_bytes();
-    if !is_ours {
+    if !answers_this_probe {
         return None;
     }
     let from = from?;

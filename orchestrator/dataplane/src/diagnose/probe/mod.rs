@@ -62,7 +62,7 @@ pub struct Prober {
 
 /// What is known of one host's answers.
 #[derive(Debug, Clone, Copy, Default)]
-struct Heard {
+struct Answers {
     small: bool,
     large: bool,
     damaged: bool,
@@ -84,15 +84,15 @@ impl Prober {
     }
 
     fn ask_all(&self, nonce: u64) -> io::Result<BTreeMap<IpAddr, Reached>> {
-        let mut heard: BTreeMap<IpAddr, Heard> = BTreeMap::new();
-        heard.extend(self.peers.iter().map(|peer| (*peer, Heard::default())));
+        let mut answers: BTreeMap<IpAddr, Answers> = BTreeMap::new();
+        answers.extend(self.peers.iter().map(|peer| (*peer, Answers::default())));
         let link = HostLink::open(self.link)?;
         for _ in 0..ATTEMPTS {
-            self.ask(&link, nonce, &heard)?;
-            self.listen(&link, nonce, &mut heard)?;
+            self.ask(&link, nonce, &answers)?;
+            self.listen(&link, nonce, &mut answers)?;
         }
-        let reached = |(peer, heard): (IpAddr, Heard)| (peer, heard.reached(self.mtu));
-        Ok(heard.into_iter().map(reached).collect())
+        let reached = |(peer, answers): (IpAddr, Answers)| (peer, answers.reached(self.mtu));
+        Ok(answers.into_iter().map(reached).collect())
     }
 
     /// Whether this host has its address for tunnels: only then can a socket have it.
@@ -160,9 +160,14 @@ impl Prober {
     }
 
     /// Repeats the questions that have no answer yet.
-    fn ask(&self, link: &HostLink, nonce: u64, heard: &BTreeMap<IpAddr, Heard>) -> io::Result<()> {
-        for (&peer, heard) in heard {
-            for (size, answered) in [(SMALL, heard.small), (self.mtu, heard.large)] {
+    fn ask(
+        &self,
+        link: &HostLink,
+        nonce: u64,
+        answers: &BTreeMap<IpAddr, Answers>,
+    ) -> io::Result<()> {
+        for (&peer, answers) in answers {
+            for (size, answered) in [(SMALL, answers.small), (self.mtu, answers.large)] {
                 if !answered {
                     let question = Frame::question(self.node, peer, size, Nonce(nonce, self.port));
                     link.send(&question)?;
@@ -177,10 +182,13 @@ impl Prober {
         &self,
         link: &HostLink,
         nonce: u64,
-        heard: &mut BTreeMap<IpAddr, Heard>,
+        answers: &mut BTreeMap<IpAddr, Answers>,
     ) -> io::Result<()> {
         let deadline = Instant::now() + PATIENCE;
-        while heard.values().any(|heard| !(heard.small && heard.large)) {
+        while answers
+            .values()
+            .any(|answers| !(answers.small && answers.large))
+        {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 break;
@@ -193,18 +201,18 @@ impl Prober {
             else {
                 continue;
             };
-            let Some(heard) = heard.get_mut(&answer.from) else {
+            let Some(answers) = answers.get_mut(&answer.from) else {
                 continue;
             };
-            heard.damaged |= answer.damaged;
-            heard.small |= answer.size == SMALL;
-            heard.large |= answer.size == self.mtu;
+            answers.damaged |= answer.damaged;
+            answers.small |= answer.size == SMALL;
+            answers.large |= answer.size == self.mtu;
         }
         Ok(())
     }
 }
 
-impl Heard {
+impl Answers {
     fn reached(self, size: usize) -> Reached {
         match self {
             Self { damaged: true, .. } => Reached::Damaged,

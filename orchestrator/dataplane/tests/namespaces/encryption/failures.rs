@@ -7,7 +7,7 @@ use std::net::UdpSocket;
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::{DropReason, ENCRYPTION_PORT};
 
-use super::{Pair, answering, expect_sessions, tell_secret};
+use super::{Pair, answering, echo_secret, expect_sessions};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, TWIN_VNI, overlay, underlay};
@@ -91,12 +91,12 @@ fn encrypted_traffic_continues_without_a_daemon_and_through_its_restart() {
     let device = || pair.one.namespace.ip("-o link show orch-wg");
     let before = device();
     pair.one.die();
-    tell_secret(&stream);
+    echo_secret(&stream);
     pair.one.open();
     pair.one.refresh();
-    tell_secret(&pair.connect());
+    echo_secret(&pair.connect());
     pair.cluster.apply_on(pair.one);
-    tell_secret(&stream);
+    echo_secret(&stream);
     assert_eq!(device(), before);
     capture.expect_encrypted();
 }
@@ -120,7 +120,7 @@ fn removed_devices_leak_nothing_and_connections_continue_when_they_are_restored(
         pair.cluster.apply_on(pair.one);
         assert_eq!(fault(pair.one), None);
         expect_sessions(&lab);
-        tell_secret(&stream);
+        echo_secret(&stream);
     }
     capture.expect_encrypted();
 }

@@ -7,7 +7,7 @@ use std::thread;
 use orch_core::objects::encryption::Stage;
 use orch_dataplane::wireguard::{Implementation, OwnKeys, PrivateKey};
 
-use super::{Pair, answering, expect_answers, tell_secret};
+use super::{Pair, answering, echo_secret, expect_answers};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::PORT;
 use crate::lab::{Host, Lab};
@@ -106,6 +106,6 @@ fn detour_that_cannot_be_made_leaves_the_main_device_working() {
         assert_eq!(tunnel.devices.len(), 1, "the detour was made");
     }
     assert_eq!(tunnel.fault, None);
-    tell_secret(&stream);
-    tell_secret(&pair.connect());
+    echo_secret(&stream);
+    echo_secret(&pair.connect());
 }

@@ -69,7 +69,7 @@ impl<'a> Pair<'a> {
 }
 
 /// Sends the secret text so often that the kernel merges packets, and expects it back.
-fn tell_secret(stream: &TcpStream) {
+fn echo_secret(stream: &TcpStream) {
     talk(stream, &SECRET.repeat(10_000));
 }
 

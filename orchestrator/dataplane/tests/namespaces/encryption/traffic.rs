@@ -6,7 +6,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::Reached;
 
-use super::{Pair, expect_sessions, tell_secret};
+use super::{Pair, echo_secret, expect_sessions};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Lab, overlay, overlay_v6, underlay, underlay_v6};
@@ -28,7 +28,7 @@ fn tasks_hosts_and_outside_clients_reach_a_task_and_nothing_is_readable_between_
         for address in inside {
             let stream = connect(client, address, PORT).unwrap();
             assert!(greeting(&stream).starts_with("task "));
-            tell_secret(&stream);
+            echo_secret(&stream);
         }
         assert!(
             client
@@ -46,7 +46,7 @@ fn tasks_hosts_and_outside_clients_reach_a_task_and_nothing_is_readable_between_
         ] {
             let stream = connect(&lab.client, address, PUBLISHED).unwrap();
             assert_eq!(greeting(&stream), format!("task {client}"));
-            tell_secret(&stream);
+            echo_secret(&stream);
         }
     }
     assert_eq!(capture.expect_encrypted().fragments, 0);
@@ -58,7 +58,7 @@ fn encrypted_tunnel_works_between_hosts_with_ipv6_only() {
     let pair = Pair::encrypted(&lab);
     assert_eq!(mtu_of(&pair.asker), "1370");
     let capture = Capture::start(&lab);
-    tell_secret(&pair.connect());
+    echo_secret(&pair.connect());
     capture.expect_encrypted();
     let prober = pair
         .one
@@ -118,7 +118,7 @@ fn tunnel_of_two_tasks_works_inside_an_encrypted_network() {
         let address = format!("172.30.{id}.2").parse().unwrap();
         let stream = connect(&asker.namespace, address, PORT).unwrap();
         assert!(greeting(&stream).starts_with("task "));
-        tell_secret(&stream);
+        echo_secret(&stream);
     }
     capture.expect_encrypted();
 }
@@ -137,7 +137,7 @@ fn network_in_use_is_switched_in_both_directions_without_losing_a_connection() {
         pair.cluster.encryption(encryption).apply();
         assert_eq!([mtu_of(&pair.asker), mtu_of(&other)], [mtu, "1450"]);
         let capture = Capture::start(&lab);
-        streams.iter().for_each(tell_secret);
+        streams.iter().for_each(echo_secret);
         assert_eq!(capture.end().readable > 0, encryption.is_plain());
     }
     let devices = pair.one.namespace.ip("-br link");

@@ -212,10 +212,10 @@ async fn meet(orchd: &Side<'_>, swarm: &Side<'_>) -> Result<()> {
         let all = json!({
             "desired-state": {"running": true}, "runtime": {"container": true, "attachment": true},
         });
-        let mut theirs = tasks(swarm, all).await?;
-        theirs.retain(answers);
+        let mut in_swarm = tasks(swarm, all).await?;
+        in_swarm.retain(answers);
         let there = tasks(orchd, json!({"runtime": {"attachment": true}})).await?;
-        let is_complete = |copy: &&str| on_network(&there, copy) >= on_network(&theirs, copy);
+        let is_complete = |copy: &&str| on_network(&there, copy) >= on_network(&in_swarm, copy);
         if copies.iter().all(is_complete) {
             break;
         }

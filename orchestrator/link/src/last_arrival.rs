@@ -11,15 +11,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// Tells when something last arrived, probes included.
+/// The time at which something last arrived, probes included.
 #[derive(Debug, Clone)]
-pub struct Heard {
+pub struct LastArrival {
     opened: Instant,
     /// Milliseconds since then.
     last: Arc<AtomicU64>,
 }
 
-impl Heard {
+impl LastArrival {
     pub(super) fn last(&self) -> Instant {
         self.opened + Duration::from_millis(self.last.load(Ordering::Relaxed))
     }
@@ -35,20 +35,20 @@ impl Heard {
 #[derive(Debug)]
 pub(super) struct Listening {
     stream: TcpStream,
-    heard: Heard,
+    arrival: LastArrival,
 }
 
 impl Listening {
-    pub(super) fn to(stream: TcpStream) -> (Self, Heard) {
-        let heard = Heard {
+    pub(super) fn to(stream: TcpStream) -> (Self, LastArrival) {
+        let arrival = LastArrival {
             opened: Instant::now(),
             last: Arc::default(),
         };
         let listening = Self {
             stream,
-            heard: heard.clone(),
+            arrival: arrival.clone(),
         };
-        (listening, heard)
+        (listening, arrival)
     }
 }
 
@@ -60,7 +60,7 @@ impl AsyncRead for Listening {
     ) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
         if polled.is_ready() {
-            self.heard.note();
+            self.arrival.note();
         }
         polled
     }
