@@ -187,7 +187,7 @@ impl World<'_> {
                 process.persisted(&mut out)?;
             }
             ForManager::Write(intent) => process.submit(intent),
-            ForManager::Tell => self.send_assignments(index)?,
+            ForManager::SendAssignments => self.send_assignments(index)?,
             ForManager::Broken(node, session) => process.broken(&node, session, now),
             ForManager::Asked(node, answered) => process.asked(node, answered, now),
         }
@@ -357,7 +357,7 @@ impl World<'_> {
         let leads = manager.process.as_ref().is_some_and(Process::leads);
         if leads && !manager.send_scheduled {
             manager.send_scheduled = true;
-            self.for_manager(index, life, SEND_DELAY, ForManager::Tell);
+            self.for_manager(index, life, SEND_DELAY, ForManager::SendAssignments);
         }
     }
 
@@ -375,7 +375,8 @@ impl World<'_> {
             let delay = self.dice.millis(1..=150);
             let arrival = self.hosts[to].last_arrival.max(self.now + delay);
             self.hosts[to].last_arrival = arrival;
-            self.queue.at(arrival, Event::Tell(to, session, message));
+            self.queue
+                .at(arrival, Event::Assignment(to, session, message));
         }
         Ok(())
     }

@@ -115,7 +115,7 @@ enum Event {
     Enroll(usize),
     /// A message with a host's assignment arrives. The fields are the host's index, the number of
     /// its session, and the message.
-    Tell(usize, u64, dispatch::Message),
+    Assignment(usize, u64, dispatch::Message),
     Acted(usize, u64, TaskId, Action),
     Exit(usize, TaskId, i64),
     /// A host's daemon checks a container.
@@ -140,7 +140,7 @@ enum ForManager {
     Persisted(Batch),
     Write(Intent),
     /// It is time to send the nodes their changed assignments.
-    Tell,
+    SendAssignments,
     /// The connection of this node's session with this number broke.
     Broken(NodeId, u64),
     /// The leader asked a node whether it is alive. The flag says whether the node answered in
@@ -372,7 +372,7 @@ impl<'t> World<'t> {
             Event::Register(host, session) => self.register(host, session),
             Event::Heartbeat(host, session) => self.heartbeat(host, session),
             Event::Enroll(host) => self.enroll(host),
-            Event::Tell(host, session, message) => {
+            Event::Assignment(host, session, message) => {
                 self.receive_assignment(host, session, &message)?
             }
             Event::Acted(host, daemon, task, action) => {
