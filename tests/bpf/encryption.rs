@@ -161,7 +161,7 @@ fn segment_after_the_syn_is_dropped_without_a_reset_while_the_other_hosts_key_is
 }
 
 #[test]
-fn packet_of_an_unknown_network_is_sent_like_one_of_an_encrypted_network() {
+fn host_that_encrypts_sends_a_packet_of_an_unknown_network_like_one_of_an_encrypted_network() {
     let mut world = World::new();
     world.prepare_encryption();
     let frame = |link| segment(link, (CLIENT, 40_000), (REMOTE, 80), b"secret");
@@ -316,6 +316,23 @@ fn decrypted_packets_from_the_splitter_are_delivered_to_their_task() {
             assert_eq!(delivered, (REDIRECT, packet.whole(TO_LOCAL)), "{packet:?}");
         }
     }
+}
+
+#[test]
+fn plain_packets_stay_in_order_when_a_decrypted_packet_leaves_the_splitter_between_them() {
+    let mut world = world();
+    world.set("NETWORKS", VNI, Network::default());
+    let frame = udp(TUNNEL, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
+    let (plain, decrypted) = (wrapped(&frame), decrypted(&frame));
+    // The first plain packet waits for the VXLAN device, so the second must be left to that device
+    // too. The programs forget a waiting packet after two ticks of the kernel's clock, so the test
+    // requires this only of most rounds.
+    let behind = (0..50).filter(|_| {
+        assert_eq!(world.run_segmented("uplink_ingress", &plain, 32).0, PASS);
+        assert_eq!(world.run("split_in_ingress", &decrypted).0, REDIRECT);
+        world.run("uplink_ingress", &plain).0 == PASS
+    });
+    assert!(behind.count() > 25);
 }
 
 #[test]

@@ -16,7 +16,8 @@ use crate::names::loses_engine_rules;
 const STEPS_WITH_ENGINES: usize = STEPS.len() - 2;
 
 #[test]
-fn demo_except_for_its_last_two_steps_works_with_every_engine_release() -> Result<()> {
+fn demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases() -> Result<()>
+{
     let options = Options {
         engines: Engine::all(),
         ..Options::daemons(3)
@@ -55,9 +56,9 @@ fn knows_the_api(stage: &Stage, host: Host) -> Result<()> {
         ("network inspect sandbox", "10.0.10.0/24"),
         ("ps", "redis"),
     ] {
-        let said = lab::docker(host, Daemon::Orchd).words(words).ok();
+        let output = lab::docker(host, Daemon::Orchd).words(words).ok();
         let claim = format!("on {} `docker {words}` prints {wanted}", host.name());
-        stage.says(&claim, &said?, &[wanted])?;
+        stage.says(&claim, &output?, &[wanted])?;
     }
     Ok(())
 }
@@ -75,8 +76,8 @@ fn starts_again(stage: &Stage, host: Host) -> Result<()> {
     lab::start(host, Daemon::Engine)?;
     let answer = wait::until("an answer", SOON, || {
         let ask = "exec stays timeout 3 redis-cli -h redis2 ping";
-        let said = lab::docker(host, Daemon::Engine).words(ask).ok()?;
-        ensure!(said.trim() == "PONG", "{said}");
+        let output = lab::docker(host, Daemon::Engine).words(ask).ok()?;
+        ensure!(output.trim() == "PONG", "{output}");
         Ok(())
     });
     stage.holds("the container is back, and finds redis2", answer)

@@ -10,9 +10,9 @@ pub const PORT: Be16 = Be16::new(53);
 /// The port of a gateway to which the socket hooks redirect a container's queries to
 /// [`Address::ENGINE_RESOLVER`].
 ///
-/// It tells them from queries that the engine's resolver itself sends to a gateway. If the cluster
-/// does not know a redirected name, the query is forwarded to the engine's resolver. The resolver's
-/// own queries must not be forwarded back to it.
+/// It separates them from queries that the engine's resolver itself sends to a gateway. If the
+/// cluster does not know a redirected name, the query is forwarded to the engine's resolver. The
+/// resolver's own queries must not be forwarded back to it.
 pub const LED_PORT: Be16 = Be16::new(1053);
 /// Mark (`SO_MARK`) of sockets that must reach the engine's resolver itself.
 pub const RESOLVER_MARK: u32 = 0x6f72_6368;
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn root_compressed_and_unterminated_dns_names_are_not_parsed() {
+    fn dns_name_is_not_parsed_if_it_is_the_root_or_compressed_or_unterminated() {
         assert_eq!(name_len(&wire(b"\0")), None, "the root");
         assert_eq!(name_len(&wire(b"\x01a\xc0\x0c")), None, "compressed");
         assert_eq!(name_len(&[1; NAME_BYTES]), None, "no end");
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn dns_answer_has_as_many_address_records_as_fit_into_512_bytes() {
+    fn limit_of_address_records_in_a_dns_answer_is_the_most_that_fit_into_512_bytes() {
         for question_len in 3 + QuestionTail::LEN..=NAME_BYTES + QuestionTail::LEN {
             let used = DnsHeader::LEN + question_len;
             let v4 = AddressRecord::fit(true, question_len);
