@@ -1,5 +1,5 @@
 //! Keeps the packets of a flow in order while some of them wait in the queue of the VXLAN device,
-//! or in that of the splitter. Each queue has its own record, because they empty at different times.
+//! or in that of the splitter. Each queue has its own record, because they empty independently.
 //!
 //! The kernel keeps packets for the VXLAN device in a queue until it has handled all packets that
 //! the uplink received in the same batch. Meanwhile, the programs could deliver a later packet of

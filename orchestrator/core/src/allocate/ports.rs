@@ -35,17 +35,16 @@ pub fn check_ports(
         publishers.map(|service| (&service.id, service)).collect();
     for service in publishers.into_values().filter(|s| Some(&s.id) != own) {
         let other_options = service.spec.endpoint_options();
-        for theirs in named(&service.spec.endpoint.ports).chain(named(&service.endpoint.ports)) {
-            let both_host = |ours: &PortConfig| {
-                ours.mode == PublishMode::Host && theirs.mode == PublishMode::Host
+        for taken in named(&service.spec.endpoint.ports).chain(named(&service.endpoint.ports)) {
+            let both_host = |wanted: &PortConfig| {
+                wanted.mode == PublishMode::Host && taken.mode == PublishMode::Host
             };
-            let clash = spec
-                .endpoint
-                .ports
-                .iter()
-                .any(|ours| options.clash(ours, &other_options, theirs) && !both_host(ours));
+            let clash =
+                spec.endpoint.ports.iter().any(|wanted| {
+                    options.clash(wanted, &other_options, taken) && !both_host(wanted)
+                });
             if clash {
-                return Err(in_use(theirs, service));
+                return Err(in_use(taken, service));
             }
         }
     }

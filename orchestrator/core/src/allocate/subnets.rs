@@ -164,7 +164,7 @@ fn last_free(pool: IpNet, prefix: u8, taken: &[IpNet]) -> Option<IpNet> {
 fn used_by_hosts(state: &State) -> BTreeSet<IpNet> {
     let of_node = |node: &Arc<Node>| {
         let underlay = node.underlay().map(IpNet::from);
-        let ranges = node.description.iter().flat_map(|told| told.ranges.iter());
+        let ranges = node.description.iter().flat_map(|host| host.ranges.iter());
         underlay.into_iter().chain(ranges).collect::<Vec<_>>()
     };
     state.nodes().flat_map(of_node).collect()
