@@ -2,7 +2,8 @@
 //! hosts.
 //!
 //! A client only knows the MTU of its own link. But its packets to a task of another host must also
-//! fit the tunnel, which takes smaller ones. So both sides are given a smaller segment size.
+//! fit the tunnel, which takes smaller ones. So the size is lowered in the client's SYN, and in the
+//! task's answer if that comes back through the tunnel.
 
 use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::headers::tcp_options::{OPTIONS, Step, step};

@@ -8,7 +8,8 @@ use crate::packet::{Kind, L3, Packet};
 
 /// The kernel may merge several packets into one. If these have different sizes, as in SCTP, the
 /// kernel reports this number in place of their size (`GSO_BY_FRAGS` in `include/linux/skbuff.h`).
-/// SCTP itself makes no packet larger than the MTU of the path.
+/// Such a merged packet passes every size check, because SCTP itself makes no packet larger than
+/// the MTU of the path.
 const BY_PARTS: u32 = 0xffff;
 
 /// Every IPv6 link can carry packets of this size. So a sender does not make its packets smaller
@@ -37,9 +38,10 @@ pub fn is_too_big(packet: &Packet, limit: u32) -> bool {
 /// The size of the largest packet that the plain or the encrypted tunnel takes. For IPv6, it is at
 /// least [`IPV6_MIN`]. If the tunnel carries less than that, the tunnel packets are fragmented.
 ///
-/// TCP segments of outside clients have the plain tunnel's limit in the encrypted tunnel too,
-/// because an ICMP error might not reach the client. Only connections that began before their
-/// network was encrypted have such large segments: the segment size of later ones is lowered.
+/// TCP segments that no task has sent have the plain tunnel's limit in the encrypted tunnel too,
+/// because an ICMP error might not reach an outside client. Such a client exceeds the encrypted
+/// tunnel's limit only in connections that began before the network was encrypted: the segment size
+/// of later ones is lowered.
 #[inline(always)]
 pub fn limit(packet: &Packet, is_encrypted: bool) -> u32 {
     let most = match is_encrypted && (packet.is_of_task() || packet.kind != Kind::Tcp) {

@@ -18,8 +18,8 @@ const ALL_NODES: Address =
 /// between neighbours are dropped, because the task has no real neighbours on its link.
 ///
 /// A solicitation for the task's own address gets no answer, because the task only checks whether
-/// another machine has that address too. If the task announces its own address, the message does
-/// not count as dropped.
+/// another machine has that address too. If the task announces its own address, the message is
+/// discarded too, but is not counted as a drop.
 #[inline(never)]
 pub fn answer(packet: &Packet, attachment: &Attachment) -> i32 {
     verdict(try_answer(packet, attachment))
@@ -73,7 +73,7 @@ fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
     packet.skb.store(L4, &message)?;
     // The answer is sent back with the two link-layer addresses of the solicitation's frame
     // swapped. The frame's destination may be a multicast address, which must not become a source.
-    // So the gateway's address replaces it before the swap.
+    // So the gateway's link-layer address replaces it before the swap.
     packet.skb.store(0, &gateway)?;
     reflect_to_task(packet.skb)
 }

@@ -186,9 +186,10 @@ fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropR
 /// the same outside server. Zero if there is no record of this, or if the packets had another
 /// source address then.
 ///
-/// A server remembers a closed connection for about a minute. During this time, it accepts a new
-/// connection from the same port only if the sequence numbers go on. They do if the client is the
-/// same, but not if the port now stands for another client.
+/// The client gets that port again, because a server that has closed a TCP connection remembers it
+/// for about a minute (`TIME_WAIT`). During this time, it accepts a new connection from the same
+/// port only if the sequence numbers or timestamps are higher than before. They usually are if the
+/// client is the same, but may not be if the port now stands for another client.
 #[inline(always)]
 fn port_before(scratch: &Scratch) -> Be16 {
     Be16::new(raw_port_before(scratch) as u16)
@@ -238,8 +239,9 @@ fn claim(scratch: &mut Scratch, are_short: bool) -> bool {
     if write_reply(scratch, BPF_NOEXIST) {
         return true;
     }
-    // The protocol 0 selects the short time limit. The long limit of TCP is only for established
-    // connections, and flows in the table `OPENING` are not established.
+    // `gives_way` gets the protocol 0, so that the old flow expires after the short idle time. The
+    // long idle time of TCP is only for established connections, and flows in the table `OPENING`
+    // are not established.
     Shared::of_table(&OPENING, &scratch.reply_key)
         .is_some_and(|held| gives_way(held.as_ptr(), scratch, 0, are_short))
         && write_reply(scratch, BPF_ANY)

@@ -2,8 +2,9 @@
 
 use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_get_prandom_u32};
 
-/// The one's complement sum of the first `len` bytes and of `seed`, not folded to 16 bits. `len`
-/// must be a multiple of 4. Returns `seed` if `len` is larger than `bytes.len()`.
+/// The one's complement sum of the first `len` bytes and of `seed`. It may need more than 16 bits,
+/// because only newer kernels fold it. `len` must be a multiple of 4. Returns `seed` if `len` is
+/// larger than `bytes.len()`.
 #[inline(always)]
 pub fn sum(bytes: &mut [u8], len: usize, seed: u32) -> u32 {
     if len > bytes.len() {

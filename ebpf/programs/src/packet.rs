@@ -121,9 +121,10 @@ impl Packet {
     const OF_TASK: u8 = 16;
     const MARKED: u8 = 32;
 
-    /// A packet whose headers have not been read yet. [`Self::read`] reads them. Both could be one
-    /// function that returns a `Result`. But when the compiler moves a `Result` that contains the
-    /// pointer to the packet's buffer, it splits that pointer, and the verifier rejects this.
+    /// A packet whose headers have not been read yet. [`Self::read`] reads them. That step is
+    /// separate, so that `new` need not return a `Result`: when the compiler moves a `Result` that
+    /// contains the pointer to the packet's buffer, it splits that pointer, and the verifier
+    /// rejects this.
     #[inline(always)]
     pub fn new(skb: Skb, config: &'static Config, headers: &'static mut Headers) -> Self {
         let mut packet = Self {
@@ -234,13 +235,14 @@ impl Packet {
         self.signs & Self::MARKED != 0
     }
 
-    /// Records that a task has sent the packet, because it arrived by the task's device.
+    /// Records that the packet arrived by a task's device, which shows that this task has sent it.
     #[inline(always)]
     pub fn comes_from_task(&mut self) {
         self.note(Self::OF_TASK, true);
     }
 
-    /// Whether a task has sent the packet, because it arrived by the task's device.
+    /// Whether the packet arrived by a task's device, which shows that a task of this host has sent
+    /// it.
     #[inline(always)]
     pub fn is_of_task(&self) -> bool {
         self.signs & Self::OF_TASK != 0

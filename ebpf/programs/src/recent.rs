@@ -78,8 +78,9 @@ static BEGUN: Array<u64> = Array::with_max_entries(PLACES, 0);
 const PLACES: u32 = 256;
 
 /// The remembered decision about a packet's TCP connection. `None` unless this CPU has remembered
-/// one in the current clock tick, and always for SYN segments, fragments and other protocols.
-/// `named` is the network in the packet's tunnel headers, or [`Vni::HOST`] if it has none.
+/// one in the current clock tick, and no conversation with the same index in `WAYS` has begun in
+/// that tick. Always `None` for SYN segments, fragments and other protocols. `named` is the network
+/// in the packet's tunnel headers, or [`Vni::HOST`] if it has none.
 #[inline(always)]
 pub fn way(packet: &Packet, named: Vni) -> Option<&'static Way> {
     if !is_within_connection(packet) {

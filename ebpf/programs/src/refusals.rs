@@ -55,8 +55,9 @@ const ERRORS: Limit = Limit {
     burst: 6,
     interval: 1_000_000_000,
 };
-/// The limit for refusals of connections and of packets that are too big. Linux has no limit for
-/// these. A thousand per second are more than any real client needs.
+/// The limit for refusals of TCP and SCTP packets, and of packets that are too big. Linux has no
+/// limit for resets of closed ports or for "packet too big". A thousand per second are more than
+/// any real client needs.
 const ANSWERS: Limit = Limit {
     burst: 1_000,
     interval: 1_000_000,

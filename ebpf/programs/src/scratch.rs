@@ -125,12 +125,12 @@ impl Place {
     }
 }
 
-/// Reads a value again, although it was already read before the call of another function. This is
-/// needed after a call of a function that is not exported.
+/// Copies a value with a volatile read, which the compiler cannot leave out. This puts a map's key
+/// on the stack. It also reads a number anew after a call of a function that is not exported.
 ///
-/// Before Linux 6.5, the verifier loses track of the numbers that the caller keeps during such a
-/// call. It may then mistake several paths for one, and remove the code of the paths that it did
-/// not check.
+/// The new read is needed before Linux 6.5, where the verifier loses track of the numbers that the
+/// caller keeps during such a call. It may then mistake several paths for one, and remove the code
+/// of the paths that it did not check.
 #[inline(always)]
 pub fn reread<T: Copy>(value: &T) -> T {
     // SAFETY: `value` is a reference, so it is aligned and valid for the volatile read. `T` is

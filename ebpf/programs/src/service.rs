@@ -19,8 +19,8 @@ const EPHEMERAL: u16 = 32768;
 /// or SCTP packet does not open a connection. For a ping, returns [`ECHOED`], or
 /// [`HOST_UNREACHABLE`] if there is no backend.
 ///
-/// If a task had the address until recently, packets of its existing conversations are delivered to
-/// that task instead.
+/// If the address is a retired one and its task is still known, packets that do not begin a
+/// conversation are delivered to that task instead.
 #[inline(never)]
 pub fn virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> i32 {
     verdict(try_virtual_address(packet, scratch, frontend))
@@ -80,8 +80,9 @@ fn begins(packet: &Packet) -> bool {
 /// `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, and a reason to drop the
 /// packet if the port does not accept this client.
 ///
-/// If the frontend has a Maglev table, the same client address and port get the same backend again.
-/// So a connection can then continue even if its flow was lost.
+/// If the frontend has a Maglev table, the same client address and port get the same backend again,
+/// as long as the set of backends is unchanged. So a connection can then continue even if its flow
+/// was lost.
 #[inline(never)]
 pub fn published(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_published(packet, scratch))

@@ -8,8 +8,8 @@ use crate::scratch::Scratch;
 
 /// Counts a new conversation for its client in the second `now`. If the client uses a published
 /// port and is not a task, also counts the conversation for the port's service. `false` if the
-/// client or the service has used up its share of the connection table. While no daemon runs to
-/// renew the shares, nothing is counted, and the result is `true`.
+/// client or the service has used up its share of the connection table. If the shares have expired,
+/// because no daemon renews them, nothing is counted, and the result is `true`.
 ///
 /// Also sets `scratch.owner` to the client's index in the maps `OPENED` and `HELD`.
 #[inline(always)]

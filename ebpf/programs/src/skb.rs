@@ -165,8 +165,8 @@ impl Skb {
         unsafe { (*self.0).mark }
     }
 
-    /// Sets the packet's firewall mark. The packet keeps the mark until it leaves the host's
-    /// network namespace.
+    /// Sets the packet's firewall mark. The packet keeps the mark when it is redirected to another
+    /// device in the host's network namespace.
     #[inline(always)]
     pub fn set_mark(self, mark: u32) {
         // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
@@ -223,7 +223,8 @@ impl Skb {
     #[inline(always)]
     fn near<T: Wire>(self, offset: usize) -> Option<usize> {
         /// The largest offset at which a value is accessed directly. The verifier requires such a
-        /// limit. Only headers after long IPv6 extension headers have a larger offset.
+        /// limit. Larger offsets are rare: they occur after long IPv6 extension headers or long DNS
+        /// names, for example.
         const FAR: usize = 0xff;
         // `black_box` makes the compiler use the same number for the comparison and for the
         // addition below. The verifier knows the range only of the number that was compared.

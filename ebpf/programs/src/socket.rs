@@ -1,5 +1,5 @@
-//! Redirects the sockets of processes that use certain local addresses. Otherwise, their packets
-//! would not reach the programs that handle packets.
+//! Redirects the sockets of processes that address a published port of their own host, or Docker's
+//! resolver. Otherwise, their packets would not reach the programs that handle packets.
 //!
 //! A packet to a local address never leaves the loopback device, and no program sees it there. So
 //! the socket hooks change the address when a process connects a socket or sends a datagram. If the
@@ -58,8 +58,9 @@ impl Socket {
 
     /// Changes the IPv4 destination that a process gives to a socket, if needed. If a process of
     /// the host addresses a published port of this host, the address becomes [`Address::MESH`], a
-    /// fixed address that the host routes into the data plane. In a container, the address and port
-    /// of Docker's resolver become the gateway of the container's network and [`dns::LED_PORT`].
+    /// fixed address that the host routes into the data plane. In a container on a cluster network,
+    /// the address and port of Docker's resolver become the gateway of that network and
+    /// [`dns::LED_PORT`].
     #[inline(always)]
     pub fn translate4(&self) {
         let address = self.address4();
@@ -77,9 +78,9 @@ impl Socket {
     /// Changes the destination that a process gives to an IPv6 socket, if needed. If a process of
     /// the host addresses a published port of this host, the address becomes [`Address::MESH_V6`],
     /// a fixed address that the host routes into the data plane. An IPv4 address in its mapped form
-    /// becomes [`Address::MESH`] instead. In a container, the address and port of Docker's resolver
-    /// become the gateway of the container's network and [`dns::LED_PORT`], the port for such
-    /// redirected queries.
+    /// becomes [`Address::MESH`] instead. In a container on a cluster network, the address and port
+    /// of Docker's resolver become the gateway of that network and [`dns::LED_PORT`], the port for
+    /// such redirected queries.
     #[inline(always)]
     pub fn translate6(&self) {
         let address = self.address6();

@@ -38,7 +38,8 @@ pub fn guard(skb: Skb, l3: usize) -> Outcome {
     if may_hide_tunnel(&packet) || asks_for_tunnel(&packet) {
         return Err(DropReason::NoTunnel);
     }
-    // The destination address does not matter here: the VXLAN device also accepts broadcasts.
+    // Datagrams to the tunnel's port are checked whatever their destination address is, because the
+    // VXLAN device also accepts broadcasts.
     let is_for_port = packet.destination_port.get() == config.tunnel_port;
     if is_read.is_err() || packet.kind != Kind::Udp || !is_for_port {
         return Ok(PASS);
@@ -59,7 +60,8 @@ pub fn guard(skb: Skb, l3: usize) -> Outcome {
 /// port. The caller must drop it, because an answer to it would reach the tunnel.
 ///
 /// `false` if the destination is the tunnel's port too. Such a datagram may come from a tunnel,
-/// because tunnels send from any ephemeral port of their host, which may happen to be this one.
+/// because tunnels send from any ephemeral port of their host, which may happen to be the tunnel's
+/// port.
 #[inline(always)]
 pub fn asks_for_tunnel(packet: &Packet) -> bool {
     let is_from_port = packet.source_port.get() == packet.config.tunnel_port;
@@ -82,8 +84,9 @@ pub fn may_hide_tunnel(packet: &Packet) -> bool {
 
 /// Decides whether to drop or to [`PASS`] a datagram that goes to the tunnel's port, but not to the
 /// address at which this host receives its tunnel packets. A datagram from another cluster host is
-/// dropped if it arrived by a wrong device, or if this host's VXLAN device would accept it. A
-/// datagram from any other sender is dropped if it goes to a cluster host.
+/// dropped if it arrived by a device that [`comes_from`] does not allow for that host, or if this
+/// host's VXLAN device would accept it. A datagram from any other sender is dropped if it goes to a
+/// cluster host.
 #[inline(never)]
 pub fn pass_by(packet: &Packet) -> i32 {
     verdict(try_pass_by(packet))

@@ -66,8 +66,9 @@ impl Skb {
         true
     }
 
-    /// The kernel's hash of the packet's addresses and ports, which is the same for all packets of
-    /// a flow.
+    /// The kernel's hash of the packet's flow: a hash of the addresses and ports, or a random
+    /// number that the sending socket on this machine has chosen. It is normally the same for all
+    /// packets of a flow, but a TCP socket may choose a new number after a timeout.
     #[inline(always)]
     pub fn flow_hash(self) -> u32 {
         // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
@@ -175,9 +176,10 @@ impl Skb {
             return found;
         }
         // Linux 6.2, and 6.1 before 6.1.57, do not know the flag `BPF_FIB_LOOKUP_SKIP_NEIGH`. They
-        // reject the look-up before they change anything. So it is repeated without the flag. The
-        // kernel then also looks for the link-layer address of the next hop. It does no harm if the
-        // kernel finds none, because it has written the route to `lookup` by then.
+        // reject the look-up before they change anything. So it is repeated without the flag, if
+        // the caller has passed no flags of its own. The kernel then also looks for the link-layer
+        // address of the next hop. It does no harm if the kernel finds none, because it has written
+        // the route to `lookup` by then.
         match self.ask_routes(lookup, 0) {
             FOUND_WITHOUT_NEIGHBOUR => FOUND,
             other => other,
