@@ -1,8 +1,9 @@
 //! The releases of Docker Engine that the lab can run, and their download.
 //!
 //! Each release is unpacked from Debian's packages into its own folder and not installed. So it
-//! does not affect an engine that is installed on this machine. All releases use this machine's
-//! runc.
+//! does not affect an engine that is installed on this machine. Thin hosts run these unpacked
+//! engines, with this machine's runc. Full hosts have the newest engine and runc in their own
+//! Debian.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

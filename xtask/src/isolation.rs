@@ -31,7 +31,8 @@ pub const TASK: &str = "isolated";
 /// names the program's cgroups and its lab folder, so programs of one checkout that run at the same
 /// time need different names.
 pub fn cmd(name: &str) -> Cmd {
-    // Not `current_exe`, because a build may have replaced that file since this process started.
+    // Uses xtask's path in the target folder. `current_exe` would name a deleted file if a build
+    // has replaced xtask since this process started.
     let xtask = workspace::target().join("debug/xtask");
     Cmd::new(xtask).args([TASK, name, "--"]).hide()
 }
@@ -213,8 +214,9 @@ impl Hierarchy {
             return new("cgroup", &self.path, controllers);
         }
         new("cgroup2", &self.path, "")?;
-        // Version 2 of cgroups passes controllers on only from a group without processes. So this
-        // process first moves to a child group.
+        // Moves this process to the child group `program`, and passes all controllers on to the
+        // child groups. Version 2 of cgroups allows that only because `enter` has left no process
+        // in the namespace's root group.
         let controllers = fs::read_to_string(self.path.join("cgroup.controllers"))?;
         if controllers.trim().is_empty() {
             return Ok(());

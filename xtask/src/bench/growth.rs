@@ -114,7 +114,8 @@ pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
 }
 
 fn measure(kind: Kind, largest: u32) -> Result<Measured> {
-    // The hosts of the small swarm are idle until the large one is measured.
+    // For orchd, the lab also has the hosts of a second, small swarm. They stay idle while the
+    // large swarm grows; then the two swarms are compared.
     let swarms = if kind == Kind::Orchd { 2 } else { 1 };
     let (services, growth) = in_new_swarm(kind, swarms * HOSTS, |large, spare| {
         let services = services::measure(large, largest)?;

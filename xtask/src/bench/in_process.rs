@@ -65,8 +65,8 @@ fn scheduler_headline(printed: &str) -> Result<String> {
     ))
 }
 
-/// A cell of the table's row that begins with `first`. `index` is the number of cells between
-/// `first` and this cell.
+/// Finds the table's row that begins with the text `first`, and returns one of the cells after that
+/// text. `index` 0 is the first of them.
 fn cell<'a>(table: &'a str, first: &str, index: usize) -> Result<&'a str> {
     let row = table.lines().find_map(|line| line.strip_prefix(first));
     let cell = row.and_then(|row| row.split('|').nth(index));

@@ -1,7 +1,7 @@
-//! Finds out which ways to encrypt this machine's kernel has.
+//! Finds out whether this machine's kernel can encrypt traffic with WireGuard, and with ESP.
 //!
-//! Each way is tried by an `ip` command in a temporary network namespace. The list of loaded
-//! modules would not give the answer, because the kernel loads a module at its first use.
+//! Each is tried by an `ip` command in a temporary network namespace. The list of loaded modules
+//! would not give the answer, because the kernel loads a module at its first use.
 
 use anyhow::{Result, bail};
 

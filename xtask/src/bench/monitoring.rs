@@ -25,7 +25,8 @@ const SETTLING: Duration = Duration::from_secs(10);
 /// Time over which the idle daemon's processor time is measured.
 const IDLE: Duration = Duration::from_secs(20);
 
-/// Aims: additional MB, additional percent of one processor, and milliseconds of a scrape.
+/// Upper limits for the cost of metrics and the page: an idle manager's additional MB, its
+/// additional percent of one processor, and the milliseconds of a scrape.
 const AIMS: [f64; 3] = [5.0, 0.1, 20.0];
 
 /// The memory and processor time that an idle daemon uses.

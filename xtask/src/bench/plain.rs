@@ -121,9 +121,9 @@ fn forward(name: &str) -> Result<()> {
     cmd_in(name, "sh").args(["-c", on]).ok().map(drop)
 }
 
-/// Makes the gateway: a namespace that forwards connections to a single namespace behind it, as a
-/// host does for a container. Its rules are like those that kube-proxy's nft mode and Docker's port
-/// mapping make.
+/// Makes the namespace `GATEWAY`, which forwards connections to the namespace `BEHIND`, as a host
+/// does for a container. Its nft rule is like those that kube-proxy's nft mode and Docker's port
+/// mapping make. Also starts HAProxy there.
 fn create_gateway() -> Result<()> {
     let outside = address(GATEWAY);
     links::plug(GATEWAY, number(GATEWAY), DEFAULT_MTU)?;

@@ -22,8 +22,8 @@ use crate::lab::{self, Daemon, Host, Lab, Options};
 use crate::story::cluster::Cluster;
 
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
-/// The address to which containers send DNS queries. In a container on orchd's network, the data
-/// plane redirects them to orchd. In other containers, the engine's resolver gets them.
+/// The address to which the benchmark's containers send DNS queries. On orchd's network, the data
+/// plane redirects them to orchd. On the bridge network, the engine's resolver gets them.
 const RESOLVER: &str = "127.0.0.11:53";
 const PORT: u16 = 7000;
 /// Number of answers that are measured during each load. `PAUSE` is the time between them.
@@ -252,8 +252,9 @@ fn ask_names(stop: &AtomicBool) -> Result<()> {
 fn converse(service: SocketAddr, stop: &AtomicBool) -> Result<()> {
     while !stop.load(Ordering::Relaxed) {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
-        // Waits only for a moment. Once the container has used up its share of the connection
-        // table, no answer comes.
+        // Waits at most 1 ms for the answer, so that the load goes on without one. In orchd's
+        // network, no answer comes once the container has used up its share of the connection
+        // table.
         socket.set_read_timeout(Some(Duration::from_millis(1)))?;
         socket.send_to(QUESTION, service)?;
         drop(socket.recv(&mut [0; 512]));

@@ -1,6 +1,6 @@
 //! Measures how long it takes until containers run, and until they are gone, for services of orchd
 //! and of Docker Swarm. Right before each service, the same number of plain containers is measured.
-//! These are started all at once, and nothing that uses an engine can be faster.
+//! These are started all at once, and show the time that the engines alone need.
 //!
 //! The lab has three hosts. The plain containers use one network, and the services' containers use
 //! another one.
@@ -95,8 +95,8 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
                 let plain = json!({ "Name": "plain", "Driver": "bridge" }).to_string();
                 host.api(Daemon::Engine).post("/networks/create", &plain)?;
             }
-            // The first run is not measured. The last host has only just joined, and all hosts
-            // still have to make the network.
+            // Warms up: starts and removes containers once without measuring, because the last host
+            // has only just joined, and all hosts still have to make the network.
             for starter in [Starter::Engines, starter] {
                 once(&swarm, starter, HOSTS.into())?;
             }
@@ -258,8 +258,8 @@ fn start(host: Host) -> Result<String> {
     Ok(id)
 }
 
-/// Calls `act` `times` times, all at the same time, and gives the calls the hosts in turn. Returns
-/// the host and the result of each call. Fails if any call fails.
+/// Makes `times` calls of `act` in parallel, spread evenly over the hosts. Returns the host and the
+/// result of each call. Fails if any call fails.
 fn on_each(
     hosts: &[Host],
     times: u64,

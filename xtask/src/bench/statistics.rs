@@ -34,8 +34,9 @@ impl Summary {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Figures {
     /// How many times `measured` is as large as `baseline`. Usually, this is one field divided by
-    /// the other. For medians, `probe compare` instead divides values that were taken right after
-    /// each other, so that disturbances by the machine cancel out.
+    /// the other. Except for 99th percentiles, `probe compare` instead gives the median ratio of
+    /// values that were taken right after each other, so that disturbances by the machine cancel
+    /// out.
     pub ratio: f64,
     /// Value of the baseline.
     pub baseline: f64,

@@ -22,7 +22,7 @@ pub const SLEEP: [&str; 2] = ["sleep", "1000000"];
 /// Time limit of each wait for the swarm, such as for tasks to run. Waits are normally far shorter.
 pub const LONG: Duration = Duration::from_secs(300);
 
-/// Kind of the managers.
+/// The orchestrator that runs a swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Docker Swarm, which is part of the engines.
@@ -163,7 +163,7 @@ impl<'lab> Swarm<'lab> {
         })
     }
 
-    /// Waits until `count` tasks of a service run, not counting tasks on the node `lost`.
+    /// Waits until exactly `count` tasks of a service run, not counting tasks on the node `lost`.
     pub(super) fn running(
         &self,
         host: Host,

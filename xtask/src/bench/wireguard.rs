@@ -29,8 +29,8 @@ const MTU: u16 = DEFAULT_MTU - 60;
 /// Shell script that runs a program with the file `$0` as its input, until the script's own input
 /// ends. That happens when xtask ends, even if it is killed.
 ///
-/// The program gets its own session, as each host's orchd does, because the kernel may share the
-/// processors equally between sessions (sched(7), "The autogroup feature").
+/// `setsid` gives the program its own process session, as each host's orchd has, because the kernel
+/// may share the processors equally between sessions (sched(7), "The autogroup feature").
 const RUN_PROGRAM: &str = r#"setsid setpriv --pdeathsig KILL "$@" <"$0" & exec >&-; read -r line"#;
 
 /// One end of the WireGuard tunnel between two plain namespaces.
@@ -187,7 +187,8 @@ fn add_module_device(end: &End, peer: &End) -> Result<()> {
     wg.arg(end.file("conf")).ok().map(drop)
 }
 
-/// A key in the form that `wg` reads. Its bytes are written to `file`, for the program `base64`.
+/// Converts a key from hexadecimal digits to Base64, which `wg` reads. The key's bytes are written
+/// to `file`, as input for the program `base64`.
 fn base64(key: &str, file: &Path) -> Result<String> {
     fs::write(file, bytes(key)?)?;
     Ok(Cmd::new("base64").arg(file).ok()?.trim().to_owned())

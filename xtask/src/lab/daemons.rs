@@ -30,8 +30,9 @@ pub fn start_with(host: Host, options: &[String]) -> Result<()> {
 }
 
 /// Starts orchd with a wrong wall clock. The file `clock` contains the difference to the right
-/// time. The library libfaketime shows the wrong time to orchd only. A namespace could not do that,
-/// because all namespaces share the machine's wall clock (time_namespaces(7)).
+/// time. The library libfaketime shows the wrong time only to orchd and the programs that it
+/// starts. A namespace could not do that, because all namespaces share the machine's wall clock
+/// (time_namespaces(7)).
 pub fn start_by_clock(host: Host, clock: &Path) -> Result<()> {
     let variables = [
         // The dynamic linker replaces `$LIB` by the name of the system's folder for libraries.
@@ -53,9 +54,8 @@ pub fn start_with_variables(host: Host, variables: &[String], options: &[String]
 fn start_engine(host: Host) -> Result<()> {
     let dockerd = host.engine().program("dockerd");
     let socket = host.socket(Daemon::Engine);
-    // If the engine was killed, its pid file is still there. The process number in it may now
-    // belong to another process. dockerd would then believe that it is already running, and not
-    // start.
+    // Removes the pid file that a killed engine has left. The process number in it may now belong
+    // to another process. dockerd would then believe that it is already running, and not start.
     let pid_file = host.path("/run/docker.pid")?;
     if pid_file.exists() {
         std::fs::remove_file(&pid_file)?;

@@ -229,7 +229,8 @@ impl Host {
         Ok(links)
     }
 
-    /// The process number of a daemon, as seen on the host. `None` if the daemon does not run.
+    /// The process number of a daemon, as seen on the host. `None` if the daemon does not run, or
+    /// if a full host's systemd cannot be asked.
     pub fn pid(self, daemon: Daemon) -> Option<u32> {
         match self.kind {
             Kind::Thin => thin::pid(self, daemon),

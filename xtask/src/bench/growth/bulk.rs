@@ -17,8 +17,9 @@ use crate::lab::processors::Processors;
 pub const ENGINE_LOG: Metric = metric("log of 200,000 lines, from the task's engine", "s");
 pub const LEADER_LOG: Metric = metric("log of its service, from the leader", "s");
 pub const FOLLOWER_LOG: Metric = metric("log of its service, from a follower", "s");
-/// The creation of a service beside ten readers at the engine, and beside ten at the leader. Here,
-/// changes follow each other without a pause, and so keep the managers' processors busy.
+/// Time to create a service while ten clients read a long log: first from the task's engine, then
+/// from the leader. Changes follow each other without a pause, and so keep the managers' processors
+/// busy.
 pub const BUSY: [Metric; 2] = [
     metric("create a service beside ten readers at the engine", "ms"),
     metric("create a service beside ten readers at the leader", "ms"),
@@ -39,7 +40,8 @@ pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 
 
 const LINES: usize = 200_000;
 const READERS: usize = 10;
-/// How often the changes are measured beside each kind of readers.
+/// Number of turns in which changes are measured while clients read a log from the engine, and then
+/// while they read it from the leader.
 const TURNS: usize = 3;
 const CONFIGS: u32 = 80;
 /// Length of a config's data in Base64. A config must be smaller than 1,000 KiB. Base64 has four
@@ -50,17 +52,18 @@ pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
     let client = Client::prepare(swarm)?;
     let mut point = Point::at(1);
     point.add(START, client.starts()?);
-    // The aim for large configs compares orchd only with itself.
+    // Large configs are not measured with Docker Swarm, because their aim compares orchd's starts
+    // with and without them.
     if kind == Kind::Orchd {
         add_configs(&client)?;
         point.add(BESIDE_CONFIGS, client.starts()?);
     }
-    // This comes last, because afterwards each host has only half of the processors.
+    // Logs are measured last, because `logs` leaves each host with only half of the processors.
     logs(swarm, &client, &mut point)?;
     Ok(point)
 }
 
-/// The API and the path from which a task's log is read.
+/// The API and the path from which the log of a container or of a service is read.
 struct Log(Api, String);
 
 impl Log {
@@ -108,7 +111,9 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
         log.check()?;
         point.add(metric, median((0..3).map(|_| log.read()))?);
     }
-    // Otherwise the worker's engine would take the managers' processors, as no other machine can.
+    // Gives the managers one half of the processors and the worker the other. Otherwise the
+    // worker's engine would take processor time from the managers, which it cannot on separate
+    // machines.
     let halves @ [of_managers, of_worker] = Processors::halves()?;
     for host in swarm.hosts() {
         let half = if host == worker {
@@ -118,7 +123,8 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
         };
         half.bind(*host)?;
     }
-    // The two kinds of readers take turns, because the machine's speed varies.
+    // Measures in turns beside readers of the engine's log and of the leader's, so that changes in
+    // the machine's speed affect both alike.
     let mut times: [Times; 2] = Default::default();
     for _ in 0..TURNS {
         for (times, log) in times.iter_mut().zip([&at_engine, &at_leader]) {

@@ -26,8 +26,8 @@ pub const KINDS: [Metric; 6] = [CREATE, UPDATE, SCALE, REMOVE, PUBLISH, NETWORK]
 pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
 /// Number of rounds of which the median is taken.
 pub const ROUNDS: u32 = 200;
-/// Pause after which a change is sent to the hosts on its own. A manager sends changes together if
-/// they come within 20 ms.
+/// Pause before a change, so that the leader sends it to the hosts on its own. When there are many
+/// changes, orchd sends those within about 20 ms together.
 pub const APART: Duration = Duration::from_millis(25);
 
 /// The network of the services that [`Client::round`] creates and changes.
@@ -145,9 +145,9 @@ impl Client {
         Ok(())
     }
 
-    /// Changes a service's spec. Returns the milliseconds of the update, without reading the spec.
-    /// Docker Swarm refuses an update if it has given the service an address meanwhile; then only
-    /// the repeated update counts.
+    /// Reads a service's spec, changes it and sends it as an update. Returns the milliseconds of
+    /// the update alone. A failed update is repeated, and only the last attempt is timed: Docker
+    /// Swarm refuses an update if it has given the service an address since the spec was read.
     fn update(&self, name: &str, change: impl Fn(&mut Value)) -> Result<f64> {
         let updated = soon("an update", || {
             let mut service = self.api.want(&format!("/services/{name}"))?;

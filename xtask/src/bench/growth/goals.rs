@@ -77,8 +77,8 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     goals.0
 }
 
-/// Adds the goals for logs and configs. An aim of "as fast as" allows a tenth more time, because
-/// these times vary by that much.
+/// Adds the goals for logs and configs. Where a time should be no longer than its baseline, the aim
+/// is a ratio of 1.1, because these times vary by a tenth.
 fn add_bulk(goals: &mut Goals, point: &Point) {
     for (metric, (baseline, words), most) in [
         (bulk::BESIDE_CONFIGS, (bulk::START, "without them"), 1.1),

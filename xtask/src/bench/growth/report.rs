@@ -122,7 +122,8 @@ fn table(of: &str, docker: &[Point], orchd: &[Point]) -> Result<String> {
 mod tests {
     use super::*;
 
-    /// Times to create and to list beside 50 and 10,000 services. In turns, the growth was 1.6.
+    /// Example results. `figures` has the times to create a service and to list all, beside 50 and
+    /// beside 10,000 services. The separately measured growth of a creation is always 1.6.
     fn measured(figures: [(f64, f64); 2]) -> Measured {
         let point = |(size, (created, listed))| Point {
             size,

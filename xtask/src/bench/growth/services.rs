@@ -33,8 +33,8 @@ const ELECTION: Metric = metric("the leader is killed, until a write is accepted
 const SIZES: [u32; 5] = [10, 50, 100, 1_000, super::LARGEST];
 /// Numbers of services with which the largest cluster is compared.
 const SMALL_SIZES: [u32; 2] = [10, 50];
-/// This number of services shares one network, one secret and one config. Two of these services
-/// publish a port.
+/// Number of services in a group. They share one network, and two of them publish a port. Each
+/// group also adds a secret and a config to the cluster, which no service uses.
 const GROUP: u32 = 10;
 /// The first published port. The cluster also begins at this port when it searches for a free one.
 const FIRST_PORT: u32 = 30_000;
@@ -96,7 +96,7 @@ pub fn compare(large: &Swarm, small: &Swarm) -> Result<Vec<Point>> {
 }
 
 /// Creates the service with this number, and returns the milliseconds that this took. Before the
-/// first service of each group, creates the network, secret and config that the group shares.
+/// first service of each group, creates the group's network, secret and config.
 fn add_service(client: &Client, number: u32) -> Result<f64> {
     let group = number / GROUP;
     if number.is_multiple_of(GROUP) {
@@ -164,7 +164,8 @@ fn processor(
     Ok(used)
 }
 
-/// Seconds until a manager that was killed lists all services again.
+/// Kills a manager and starts it again. Returns the seconds from its start until it lists all
+/// services.
 fn restart_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
     swarm.kill(manager)?;
     start_manager(swarm, manager, services)
@@ -183,7 +184,8 @@ fn start_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
     Ok(answered.as_secs_f64())
 }
 
-/// Seconds until a worker that was killed runs a new task.
+/// Kills a worker's daemon and starts it again. Returns the seconds from its start until the worker
+/// runs a new task.
 fn restart_worker(swarm: &Swarm, client: &Client, worker: Host) -> Result<f64> {
     swarm.kill(worker)?;
     let began = Instant::now();
@@ -199,7 +201,8 @@ fn replace_leader(swarm: &Swarm, leader: Host, follower: Host, services: u32) ->
     swarm.kill(leader)?;
     let (api, spec) = (swarm.api(follower), service("elected").to_string());
     let ((), seconds) = soon("a write", || {
-        // After an attempt without an answer, the service may exist.
+        // Status 409 (the name exists) counts as success too, because an earlier attempt may have
+        // created the service without getting an answer.
         let (status, words) = api.post("/services/create", &spec)?;
         ensure!(matches!(status, 201 | 409), "{status} {words}");
         Ok(())

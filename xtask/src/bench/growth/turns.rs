@@ -10,14 +10,15 @@ use anyhow::Result;
 use super::Point;
 use super::client::{APART, Client, KINDS, ROUNDS, Times};
 
-/// Rounds in a row for each cluster. A turn takes well below a second.
+/// Number of rounds of changes that one cluster gets before it is the other's turn. A turn takes
+/// well below a second.
 const TURN: u32 = 20;
 
 /// Makes changes of all [`KINDS`] in both clusters. Returns, for each kind, the median time in the
 /// large cluster divided by that in the small one, which has `services` services.
 pub fn growth(large: &Client, small: &Client, services: u32) -> Result<Point> {
     let mut times = [Times::default(), Times::default()];
-    // Twice the usual rounds, because the ratio has the noise of two figures.
+    // Each cluster gets twice `ROUNDS`, because a ratio of two medians varies more than one median.
     for first in (0..2 * ROUNDS).step_by(TURN as usize) {
         for (client, times) in [large, small].into_iter().zip(&mut times) {
             client.changes(first..first + TURN, times)?;

@@ -93,7 +93,8 @@ fn keep_log(units: &Path, daemon: Daemon, unit: &str) -> Result<()> {
     enable(units, &name)
 }
 
-/// Enables a systemd unit in the same way as `systemctl enable`.
+/// Makes a systemd unit start at boot, by the link that `systemctl enable` makes for
+/// `WantedBy=multi-user.target`.
 fn enable(units: &Path, name: &str) -> Result<()> {
     let wants = units.join("multi-user.target.wants");
     fs::create_dir_all(&wants)?;
