@@ -5,7 +5,8 @@
 //! unknown, the client does not write this name again. So each name has a simple history: it is
 //! absent first, and then every write that is not refused changes it. A read has to return the name
 //! as it was at some point of this history. The times of the read's request and answer decide which
-//! points are possible. All clients run on one machine, so all times come from the same clock.
+//! points are possible. A read that is marked `may_be_old` may return any point up to its answer.
+//! All clients run on one machine, so all times come from the same clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +78,7 @@ struct Line<'h> {
     writes: Vec<&'h Write>,
     /// Pairs of a time and a place (a number of writes): by that time, at least so many writes of
     /// the name had taken effect. This is known because the last of these writes was acknowledged
-    /// by then, or because a read had shown its effect.
+    /// by then, or because a read without the mark `may_be_old` had shown its effect.
     reached: Vec<(Duration, usize)>,
 }
 
@@ -122,8 +123,8 @@ impl Line<'_> {
 
 /// Describes all contradictions in a history: acknowledged writes that are lost, refused writes
 /// that are visible, reads that return an older state than an earlier read, and names that no
-/// client wrote. If an answer is marked as possibly stale, it only has to have been true at some
-/// time.
+/// client wrote. If an answer is marked as possibly stale, it only has to have been true for each
+/// name at some time before it came.
 pub fn contradictions(history: &History) -> Vec<String> {
     let mut lines = BTreeMap::<&str, Line<'_>>::new();
     for write in &history.writes {

@@ -65,7 +65,8 @@ fn play(stage: &Stage) -> Result<()> {
         n1,
         &format!("service update --detach --force {NETWORK}-talker"),
     )?;
-    // Only a host with a session starts a new task.
+    // Waits for a new task on both hosts. This shows that the upgraded n2 has a session again,
+    // because only a host with a session starts a new task.
     let replaced = wait::until("it", SOON, || {
         let tasks = stage.cluster.running(&format!("{NETWORK}-talker"))?;
         let is_new = |id: &str| talkers.iter().all(|(old, _)| old.id != id);

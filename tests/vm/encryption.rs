@@ -23,7 +23,8 @@ fn encrypted_network_works_with_the_kernels_module_and_changes_its_keys() -> Res
     let create = "orchctl service create --name client --network private \
          --constraint node.hostname==n1 redis:7";
     run(&machines, "n1", create)?;
-    // The task may need a moment to find the service. Later transfers must work at once.
+    // Repeats a Redis `ping` until it succeeds, because the new task may need a moment to find the
+    // service `vault`. Later transfers must work at once.
     let ping = format!("{IN_TASK} 'redis-cli -h vault ping'");
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;

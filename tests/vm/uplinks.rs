@@ -1,6 +1,6 @@
 //! Clusters that the lab cannot have: of hosts with the oldest kernel that orchd supports, and of
 //! hosts that are connected by a VLAN or by WireGuard. The lab's kernel may lack devices of these
-//! two kinds. WireGuard's packets have no Ethernet header.
+//! two kinds. A WireGuard uplink is a special case, because its packets have no Ethernet header.
 
 use anyhow::{Result, ensure};
 use xtask::lab::address;

@@ -37,7 +37,7 @@ pub fn ask(address: IpAddr, limit: Duration) -> Result<()> {
         setsockopt(&socket, ReceiveTimeout, &left)?;
         let length = recv(socket.as_raw_fd(), &mut room, MsgFlags::empty());
         let message = &room[..length.context("no answer")?];
-        // An IPv4 raw socket also returns the IP header.
+        // Skips the IP header, which a raw socket returns for IPv4 but not for IPv6.
         let message = match address {
             IpAddr::V4(_) => {
                 let header = usize::from(message[0] & 0xf) * 4;
@@ -69,7 +69,8 @@ fn request(address: IpAddr, identifier: u16, sequence: u16) -> Vec<u8> {
     message.extend(identifier.to_be_bytes());
     message.extend(sequence.to_be_bytes());
     message.extend([0x55; 48]);
-    // The kernel computes the checksum of ICMPv6, which covers the addresses too.
+    // Sets the checksum for IPv4 only. The kernel computes that of ICMPv6, which covers the
+    // addresses too.
     if address.is_ipv4() {
         let sum = checksum(&message);
         message[2..4].copy_from_slice(&sum.to_be_bytes());

@@ -10,7 +10,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use crate::ask::WAITING;
 use crate::target::plain;
 
-/// Answers on all addresses until the process is killed.
+/// Answers over TCP and UDP at `port` of each of `addresses`, until the process is killed.
 pub fn serve(name: &str, port: u16, addresses: &[IpAddr]) -> Result<()> {
     let mut sockets = Vec::new();
     for &address in addresses {
@@ -37,7 +37,7 @@ fn answer(name: &str, client: SocketAddr) -> String {
 fn connections(name: &str, listener: &TcpListener) {
     thread::scope(|scope| {
         for stream in listener.incoming().flatten() {
-            // An error here means that the client closed the connection, which is normal.
+            // Ignores errors of a connection, because many clients end theirs with a reset.
             scope.spawn(move || converse(name, stream).ok());
         }
     });
@@ -57,7 +57,8 @@ fn converse(name: &str, stream: TcpStream) -> Result<()> {
 fn datagrams(name: &str, socket: &UdpSocket) {
     let mut room = [0; 2048];
     loop {
-        // `recv_from` also reports that an earlier answer could not be delivered. Ignore that.
+        // Ignores errors of receiving and sending, so that the server keeps running. The client
+        // notices a missing answer.
         if let Ok((_, client)) = socket.recv_from(&mut room) {
             socket.send_to(answer(name, client).as_bytes(), client).ok();
         }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::ask::{LIMIT, connected};
 
-/// Pause between two packets of a conversation.
+/// Pause between two requests of `probe hold` over UDP or ICMP echo. TCP has a longer pause.
 pub const PAUSE: Duration = Duration::from_millis(1);
 /// Time limit of one read, after which the receiver checks whether the conversation is over.
 const GLANCE: Duration = Duration::from_millis(50);

@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 /// Protocol of the requests to a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// One connection, with one line in each direction.
+    /// A request and its answer are one line each, on a TCP connection.
     Tcp,
-    /// One datagram in each direction.
+    /// A request and its answer are one datagram each.
     Udp,
     /// An ICMP echo request.
     Icmp,

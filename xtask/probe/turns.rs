@@ -166,7 +166,7 @@ impl Client {
     }
 
     /// Sends traffic over the route for `length`. Returns the turn's figure: the median round trip
-    /// in µs, Gbit/s, or connections per second.
+    /// in µs, the throughput in Gbit/s, or the connections per second.
     fn take_turn(&mut self, length: Duration) -> Result<Turn> {
         let started = Instant::now();
         let per_second = |count: f64| Turn {
@@ -226,7 +226,7 @@ fn connect(target: SocketAddr) -> Result<TcpStream> {
 fn answer_one(listener: &TcpListener) -> Result<()> {
     let (mut client, _) = listener.accept()?;
     client.set_nodelay(true)?;
-    // An error means that the client has closed the connection. Wait for the next one.
+    // Ignores an error of this one connection, so that the server goes on to accept the next.
     _ = echo(&mut client);
     Ok(())
 }

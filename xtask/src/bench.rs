@@ -180,7 +180,8 @@ fn datapath(options: &Options) -> Result<Results> {
     })
 }
 
-/// Measures all pairs once in each round, so that slow changes of the machine affect every pair.
+/// Measures each pair of routes once in each round, so that gradual changes of the machine's speed
+/// affect all pairs alike.
 fn play(scene: &Scene, pairs: Vec<&Pair>, options: &Options) -> Result<Vec<PairResult>> {
     let mut probes = BTreeMap::new();
     for route in pairs.iter().flat_map(|pair| [pair.baseline, pair.measured]) {

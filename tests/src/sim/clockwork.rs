@@ -14,7 +14,8 @@ use super::{Violation, ensure};
 /// Largest allowed number of moves of a service's tasks in one rebalancing. A service has up to
 /// five tasks, and faults may crowd them on few nodes again meanwhile.
 const MOST_MOVES: u64 = 20;
-/// A schedule begins again if the clock goes back by more than this.
+/// If the leader's clock goes back by more than this, a job's schedule continues from the new time,
+/// so the job may run again for a time that already had a run.
 const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 
 /// The scheduled runs and the moves of tasks in the raft log so far.
@@ -23,11 +24,11 @@ pub(super) struct Clockwork {
     /// For each job, the time of its last run or of its creation, divided by [`PERIOD`]. The next
     /// run must be later.
     runs: BTreeMap<ServiceId, u128>,
-    /// The number of moves so far of each service that is being rebalanced at a user's request.
+    /// The number of moves so far of each service that is being rebalanced.
     moves: BTreeMap<ServiceId, u64>,
 }
 
-/// The move of a service that is under way.
+/// The move of one of the service's tasks that a rebalancing has begun and not yet ended.
 pub(super) fn moving(service: &Service) -> Option<&Move> {
     service.balance.as_ref()?.moving.as_ref()
 }
@@ -66,8 +67,8 @@ impl Clockwork {
         Ok(())
     }
 
-    /// Checks that a rebalancing that a user asked for makes at most `MOST_MOVES` moves of a
-    /// service's tasks. The module `finally` checks that the last move ends.
+    /// Checks that one rebalancing makes at most `MOST_MOVES` moves of a service's tasks. The
+    /// module `finally` checks that the last move ends.
     fn rebalancing_ends(&mut self, old: Option<&Service>, new: &Service) -> Result<(), Violation> {
         if !new.balance.as_ref().is_some_and(|balance| balance.is_asked) {
             self.moves.remove(&new.id);

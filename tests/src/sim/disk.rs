@@ -97,8 +97,8 @@ impl Disk {
         }
     }
 
-    /// Writes the batch without its entries. This is a planted fault: it could happen at a crash if
-    /// the disk did not write a batch as a whole.
+    /// Writes the batch without its entries. This deliberate bug (`Fault::TearBatch`) simulates a
+    /// crash of a disk that does not write a batch as a whole.
     pub(super) fn tear(&self, batch: Batch) {
         self.write(&Batch {
             entries: Vec::new(),

@@ -23,13 +23,14 @@ pub(super) enum Effect {
     /// The state was replaced by a leader's snapshot, whose last entry has this index.
     Restored(u64),
     Ask(BTreeMap<NodeId, Option<IpAddr>>),
-    /// The outcome of a write, with the data of its entry if it was committed.
+    /// The outcome of a write, with the data of its log entry if it changed something and was
+    /// committed.
     Done(Intent, Outcome, Option<Vec<u8>>),
     /// The manager won the election of this term.
     Elected(u64),
     /// The manager has begun to lead in this term: from now on, it makes the cluster's decisions.
     Leads(u64),
-    /// A change of the raft group's members took effect.
+    /// A change of the raft group's voters took effect on this manager.
     Members,
     /// The manager proposes a change of the raft group's members. These are the voters that the
     /// group has if the change is committed.

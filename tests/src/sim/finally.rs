@@ -95,8 +95,8 @@ pub(super) fn managers_agree(
         };
         running.insert(manager.id);
         leaders += usize::from(process.leads());
-        // Until all managers are upgraded, those of an older release drop fields that they do not
-        // know. So the comparison ignores these fields.
+        // While the cluster has the first level, managers of the first release may drop fields that
+        // they do not know. So the comparison of states then ignores these fields.
         let agrees = match state.level() {
             Level::FIRST => release::agree(&process.state, state),
             _ => process.state == *state,
@@ -168,8 +168,8 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
         .update_status
         .as_ref()
         .is_some_and(|s| matches!(s.state, UpdateState::Paused | UpdateState::RollbackPaused));
-    // Old tasks must be gone only if all new tasks could be placed. Until then, a start-first
-    // update keeps the old ones.
+    // Old tasks may remain while an update is paused or in progress, or while a new task lacks
+    // addresses or resources: a start-first update keeps an old task until its replacement runs.
     let settled = !paused && !updating && blocked.is_empty();
     if settled {
         let mut here = wanted;

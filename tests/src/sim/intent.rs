@@ -176,8 +176,8 @@ fn activate_all(tx: &mut Tx<'_>, group: &Group) -> Result<(), ControlError> {
         spec.availability = Availability::Active;
         control::update_node(tx, &id, version, spec, group)?;
     }
-    // Faults may have crowded the tasks on few nodes, and no later fault ends this rebalancing
-    // early.
+    // Asks for a rebalancing of all services, because faults may have crowded their tasks on few
+    // nodes. The faults are over now, so this tests a rebalancing that runs to its end.
     if user::options::are_used(tx) {
         control::rebalance(tx, &[])?;
     }

@@ -320,8 +320,9 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
 
 /// Checks which addresses of tasks redirect clients to other tasks. The address of a wanted task
 /// must not, unless its host is lost. With DNS round robin or behind a proxy, the address of a
-/// stopping task must, because clients may still have this address in their caches. A
-/// global task stands for its host, so without a proxy it keeps its address when the host is lost.
+/// stopping task must, because clients may still have this address in their caches. The same holds
+/// for a task on a lost host, except for a global task without a proxy: clients use its address to
+/// reach that very host.
 fn retired_addresses_have_no_live_task(
     state: &State,
     desired: &DesiredNetwork,

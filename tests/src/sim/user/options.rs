@@ -41,7 +41,8 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     }
 }
 
-/// At times asks for a rebalancing of all services; `None` if the user asks for something else.
+/// If `are_used` is true, asks for a rebalancing of all services in 15% of the calls. Otherwise
+/// returns `None`, and the caller makes another request.
 pub(super) fn rebalance(tx: &mut Tx<'_>, dice: &mut Dice) -> Option<Result<(), ControlError>> {
     (are_used(tx) && dice.percent(15)).then(|| control::rebalance(tx, &[]))
 }

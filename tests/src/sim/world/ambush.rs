@@ -15,7 +15,7 @@ use crate::sim::effect::Effect;
 pub(super) enum Step {
     /// The manager voted for a candidate.
     Votes,
-    /// A change of the raft group's members took effect on the manager.
+    /// A change of the raft group's voters took effect on the manager.
     Reforms,
     /// The manager is about to write entries to its disk.
     Writes,
@@ -65,7 +65,8 @@ impl World<'_> {
     }
 
     pub(super) fn lie_in_wait_for(&mut self, on: Step) {
-        // Often the manager runs again before any other manager has noticed the crash.
+        // Chooses the longest time until the restart, in ms. It is often so short that the killed
+        // manager runs again before any other manager has noticed the crash.
         let longest = self.dice.pick(&[50, 500, 5000]).unwrap_or(50);
         let back = self.dice.millis(5..=longest);
         self.ambush = Some(Ambush { on, back });

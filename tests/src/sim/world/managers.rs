@@ -153,8 +153,8 @@ impl World<'_> {
             }
             return Ok(());
         }
-        // This request of a user arrives after the phase of random requests, for example because
-        // the manager was paused. So the request is dropped.
+        // Drops a user's request that arrives after the phase of random requests, for example
+        // because the manager was paused.
         if self.quiet && matches!(what, ForManager::Write(Intent::User)) {
             return Ok(());
         }
@@ -271,7 +271,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Sends a message, which may be late, be overtaken, get lost, or arrive twice.
+    /// Sends a raft message, which later ones may overtake. During faults, it may also be late, get
+    /// lost, or arrive twice.
     fn send(&mut self, index: usize, life: u64, message: &Message) -> Result<(), Violation> {
         let message = carried(message)?;
         let to = message.to;

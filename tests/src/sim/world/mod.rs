@@ -105,7 +105,8 @@ enum Event {
     /// process, and the event.
     Manager(usize, u64, ForManager),
     /// A host looks for the leader, to send a write to it. The fields are the write, the host's
-    /// index, and the time at which the host gives up.
+    /// index, and the time at which the host gives up, unless [`Intent::is_tried_again`] is true
+    /// for the write.
     Submit(Intent, usize, Timestamp),
     /// A host tries to register with the leader. The fields are the host's index and the number of
     /// the new session.

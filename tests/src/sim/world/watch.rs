@@ -1,5 +1,6 @@
-//! Checks during faults: a majority of managers always finds a leader if all of them can talk to
-//! each other, and no change of the raft group's members costs the group its majority.
+//! Checks during faults that no change of the raft group's members costs the group its majority,
+//! and that a majority of managers finds a leader if all of them can talk to each other. No leader
+//! is required if their disks or messages are slow, or their orchd is too old to lead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
