@@ -33,8 +33,8 @@ pub fn in_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Resu
     })
 }
 
-/// Like [`in_lab`], but the scenario itself decides which connections are watched, and when the
-/// watch ends.
+/// Like [`in_lab`], but the scenario gets the [`Watch`], and may add connections to it. The watch
+/// reports its findings only when the scenario calls [`Watch::end`].
 pub fn in_watched_lab(
     options: Options,
     play: impl FnOnce(&Stage, Watch) -> Result<()>,

@@ -55,8 +55,8 @@ fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes() -> Res
 fn events_report_changes_of_services_and_tasks() -> Result<()> {
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
-        // `events` never ends by itself. The time limit keeps the test from hanging if an expected
-        // event does not come.
+        // Without `--until`, `events` does not end by itself. The time limit keeps the test from
+        // hanging if an expected event does not come.
         let mut follower = lab::orchctl_for(n1, Duration::from_secs(60))
             .words("events --since 1m --filter scope=swarm --format json")
             .background()?;
@@ -79,8 +79,8 @@ fn events_report_changes_of_services_and_tasks() -> Result<()> {
         );
         stage.orchctl(n1, "service rm web")?;
         until("service", &|event| event["Action"] == "remove")?;
-        // The `docker` client gets past events, too. It counts whole seconds, so the time for
-        // `--until` is rounded up.
+        // Checks that the `docker` client gets past events, too. The test gives `--until` in whole
+        // seconds, and rounds up so that the latest event is included.
         let soon = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 1;
         let past = format!("events --since 5m --until {soon} --filter type=service");
         let past = lab::docker(n1, lab::Daemon::Orchd).words(&past).ok()?;

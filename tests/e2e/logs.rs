@@ -96,8 +96,8 @@ fn service_logs_come_from_every_host_and_name_their_task() -> Result<()> {
         let none = stage.orchctl(n3, "service logs --since 2100-01-01T00:00:00Z talk")?;
         ensure!(none.is_empty(), "there are lines from the future: {none}");
 
-        // `--follow` never ends by itself. The time limit keeps the test from hanging if the
-        // expected line does not come.
+        // For a service, `--follow` keeps waiting for new lines and tasks. The time limit keeps the
+        // test from hanging if the expected line does not come.
         let mut follower = lab::orchctl_for(n3, Duration::from_secs(60))
             .words("service logs --follow talk")
             .background()?;

@@ -84,8 +84,8 @@ fn leader_whose_process_was_suspended_does_not_serve_stale_state_as_current() ->
             others[0],
             "service create --detach --name during --replicas 0 busybox:1.35 true",
         );
-        // Lets the paused process continue, even if the command has failed. Otherwise, the lab
-        // could not end the process.
+        // Lets the paused orchd continue before the command's result is checked, so that orchd does
+        // not stay paused if the command has failed.
         stopped.signal(Daemon::Orchd, "CONT")?;
         written?;
         let listed = lab::orchctl(stopped).words("service ls").output()?.shown();

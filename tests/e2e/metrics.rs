@@ -20,8 +20,8 @@ use crate::harness::in_swarm;
 use access::{API_PORT, Access, METRICS_PORT};
 use prometheus::Prometheus;
 
-/// These checks are one scenario to save time: the others run while Prometheus is still finding the
-/// hosts.
+/// All checks of monitoring share this scenario to save time: the checks that need no Prometheus
+/// run while Prometheus is still finding the hosts.
 #[test]
 fn prometheus_monitors_a_cluster_with_the_packaged_files_and_two_tokens() -> Result<()> {
     in_swarm(2, |stage| {

@@ -45,7 +45,7 @@ impl Resolver {
             let mut message = [0; 512];
             while let Ok((length @ 1.., client)) = socket.recv_from(&mut message) {
                 let reply = answer(&message[..length]);
-                // Ignores an error, because the client may be gone.
+                // Ignores a failure to send one reply, so that the resolver goes on answering.
                 drop(socket.send_to(&reply, client));
             }
         });

@@ -140,7 +140,8 @@ fn await_runs(stage: &Stage, service: &str, count: usize) -> Result<()> {
 /// Checks that orchd runs a service with the labels of the add-on swarm-cronjob on schedule, but
 /// only until the cluster has a service of that add-on.
 fn leave_to_the_add_on(stage: &Stage, host: Host) -> Result<()> {
-    // The tasks are read from n1, so that is where the changes are made.
+    // Creates the services through n1, because the test also reads their tasks from n1. Another
+    // manager could be a moment ahead or behind.
     let n1 = stage.host(1)?;
     let old = "--name old --replicas 0 --restart-condition none -l swarm.cronjob.enable=true -l";
     let create = lab::orchctl(n1).words(&format!("{CREATE} {old}"));
@@ -159,7 +160,8 @@ fn leave_to_the_add_on(stage: &Stage, host: Host) -> Result<()> {
         contains(listed, &["by cron"])
     })?;
     let before = task_ids(stage, "old")?;
-    // `JOB` has the same schedule, so its next run shows that `old` was due too.
+    // Waits for the next run of `JOB`. The service `old` has the same schedule, so it was due too,
+    // but orchd must not have run it.
     await_runs(stage, JOB, 1)?;
     let after = task_ids(stage, "old")?;
     ensure!(after.is_subset(&before), "orchd still runs the job");
@@ -173,7 +175,7 @@ fn count_runs(stage: &Stage, host: Host) -> Result<()> {
     let tasks: BTreeSet<&str> = started.lines().collect();
     ensure!(tasks.len() == started.lines().count(), "{started}");
     let mut times = BTreeSet::new();
-    // The first run was started by hand.
+    // Skips the first run, because it was started by hand and not by the schedule.
     for id in started.lines().skip(1) {
         let task = host.api(Daemon::Orchd).want(&format!("/tasks/{id}"))?;
         let created = task["CreatedAt"].as_str().context("a task has a time")?;

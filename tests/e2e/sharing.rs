@@ -90,8 +90,9 @@ fn ask_too_much(heavy: &Namespace) -> Result<Flood> {
         sent && socket.recv(&mut reply).is_ok() && reply[3] & 0xf == FAILED
     });
     ensure!(is_refused, "none of 5,000 queries was refused");
-    // The refusal must come from orchd's limit on queries, so it must come within 3 s. A query that
-    // waits for the silent name server is refused, too, but only after 4 s.
+    // The `SERVFAIL` must come within 3 s, which shows that orchd's limit on queries caused it.
+    // This container's name server never answers, and that causes `SERVFAIL` too, but only after
+    // 4 s.
     let took = begun.elapsed();
     ensure!(took < Duration::from_secs(3), "refused after {took:?}");
     let connect = || TcpStream::connect(RESOLVER);
@@ -103,7 +104,8 @@ fn ask_too_much(heavy: &Namespace) -> Result<Flood> {
             if stopped.load(Ordering::Relaxed) {
                 return;
             }
-            // Ignores the answer. Waiting for it is the pause before the next query.
+            // Sends a query, and waits up to 1 ms for an answer, only as a pause before the next
+            // query. Answers and errors are ignored.
             drop(socket.send(&question(id, "outside.example")));
             drop(socket.recv(&mut [0; 512]));
         }

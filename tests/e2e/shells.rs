@@ -29,7 +29,7 @@ struct Scene<'a> {
     /// The manager that does not lead, to which the clients talk.
     asked: Host,
     worker: Host,
-    /// Prints 60,000 lines, and sleeps.
+    /// A task that prints 60,000 lines, and then sleeps.
     far: Task,
     /// A shell with a terminal and an open input.
     console: Task,
@@ -125,7 +125,8 @@ impl<'a> Scene<'a> {
             console: stage.running("console", 1)?.remove(0),
             tickers: stage.running("ticker", 2)?,
         };
-        // The asked manager may learn a moment later than n1 that the tasks run.
+        // Waits until the manager `asked` finds these tasks. It may learn a moment later than n1
+        // that they run.
         for task in scene.tickers.iter().chain([&scene.console]) {
             let words = format!("top {}", task.name);
             stage.orchctl_until(scene.asked, &words, "it is found", |output| {

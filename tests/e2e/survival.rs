@@ -36,7 +36,8 @@ pub fn script(host: Host, script: &str, size: u32) -> Result<()> {
     sh.arg(state).arg(size.to_string()).ok().map(drop)
 }
 
-/// The file that contains by how many seconds a host's clock is wrong.
+/// The file with the offset of orchd's clock on a host, in seconds. It has an effect only on an
+/// orchd that `lab::start_by_clock` has started.
 pub fn clock(host: Host) -> PathBuf {
     host.state().join("clock")
 }
@@ -103,7 +104,8 @@ fn ahead(led: Host) -> Result<i64> {
     Ok(written - i64::try_from(now.as_secs())?)
 }
 
-/// Sets the clock of the leader's host forward and back. This manager must remain the leader.
+/// Sets the wall clock that the leader's orchd sees forward and back. This manager must remain the
+/// leader.
 fn move_clock(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
     let led = leader(stage, all[0])?;
     for offset in ["+7200", "-1800", "+0"] {

@@ -129,7 +129,8 @@ fn change(stage: &Stage, began: Instant) -> Result<()> {
         orchctl(&format!("service scale --detach {}", scales.join(" ")))?;
         settle(stage, count, |_| true)?;
     }
-    // After the first drain, n3 runs all tasks. Draining it stop-first would leave none to answer.
+    // Drains n2 with `stop-first`, but n3 with `start-first`: by then n3 runs all tasks, so
+    // `stop-first` would leave none to answer.
     for (number, order) in [(2, "stop-first"), (3, "start-first")] {
         let drained = stage.host(number)?;
         let drain = format!("--availability drain --label-add orch.drain.order={order}");

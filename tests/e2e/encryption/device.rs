@@ -32,7 +32,7 @@ pub fn process(host: Host) -> Result<Option<u32>> {
     if show.ok()?.contains(" wireguard ") {
         return Ok(None);
     }
-    // The states leave out a process that has ended and is not reaped yet.
+    // `--runstates` leaves out a zombie: a process that has ended and is not reaped yet.
     let words = "--exact --runstates D,R,S orchd-wireguard";
     let found = host.cmd("pgrep")?.words(words).ok()?;
     let number = found.trim().parse::<u32>();

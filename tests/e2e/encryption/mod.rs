@@ -37,7 +37,8 @@ networks:
       encrypted: "true"
 "#;
 
-/// Without a watch, because hosts rightly drop packets while a key or a device is missing.
+/// This scenario runs without the watch, because hosts rightly drop packets while a WireGuard key
+/// or device is missing.
 #[test]
 fn encrypted_network_leaks_no_plain_text_during_crashes_key_changes_a_join_and_node_rm()
 -> Result<()> {

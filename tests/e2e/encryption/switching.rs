@@ -15,8 +15,8 @@ const PORT: u16 = 7007;
 const CLOSED: &str = "UDP port 2377 of host n3 is closed";
 const OPEN: &str = "iptables -I INPUT -p udp --dport 2377 -j ACCEPT";
 
-/// Without a watch, because hosts rightly drop plain packets that are under way when the network
-/// becomes encrypted.
+/// This scenario runs without the watch, because hosts rightly drop plain packets that are under
+/// way when the network becomes encrypted.
 #[test]
 fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connections() -> Result<()> {
     let options = Options {

@@ -13,8 +13,9 @@ use xtask::wait;
 
 use super::capture::SECRET;
 
-/// Pings the name `$0` with the hexadecimal pattern `$1`. The first ping never ends, so it goes on
-/// while names cannot be looked up. The second one finds a listener that has a new address.
+/// A script that runs two `ping` processes to the name `$0`, with the hexadecimal pattern `$1`. The
+/// first keeps the address that it has found, so it goes on while names cannot be looked up. The
+/// second starts anew every 2 s, so it finds a listener that has a new address.
 const TALK: &str = r#"
     talk="/usr/local/bin/ping -4 -n -q -i 0.05 -p $1"
     until $talk "$0"; do sleep 0.1; done >/dev/null 2>&1 &
@@ -25,7 +26,8 @@ const ANSWERS: u64 = 5;
 /// A talker's task and its container.
 pub type Talker = (Task, Place);
 
-/// Creates the services `NETWORK-listener`, which is a Redis on n1, and `NETWORK-talker`.
+/// Creates two services in `network`: `{network}-listener`, which is a Redis on n1, and the global
+/// service `{network}-talker`.
 pub fn create(stage: &Stage, network: &str) -> Result<()> {
     let n1 = stage.host(1)?;
     let create = format!("service create --detach --network {network} --name {network}");

@@ -98,7 +98,8 @@ pub fn remove_last_node(stage: &Stage) -> Result<()> {
     let talkers = talkers::are_answered(stage, NETWORK, 3)?;
     let (receivers, (_, sender)) = (&talkers[..2], &talkers[2]);
     stage.host(3)?.end(Daemon::Orchd, "TERM")?;
-    // Talkers get no other echo requests than those that n3 sends below.
+    // Counts the echo requests that the talkers on n1 and n2 have received. During this check, only
+    // n3 pings them, so a rising count shows that its packets are accepted.
     let arrived = || -> Result<Vec<u64>> {
         let counts = receivers.iter().map(|(_, at)| icmp_count(at, "InEchos"));
         counts.collect()
@@ -145,8 +146,8 @@ pub fn remove_last_node(stage: &Stage) -> Result<()> {
     talkers::are_answered(stage, NETWORK, 2).map(drop)
 }
 
-/// Waits until all three hosts reach each other. The talkers alone do not use the tunnel between n2
-/// and n3.
+/// Waits until all three hosts reach each other: all talkers get answers from n1, and the talker on
+/// n2 can ping the talker on n3.
 fn await_all_tunnels(stage: &Stage) -> Result<()> {
     let talkers = talkers::are_answered(stage, NETWORK, 3)?;
     let third = [target(stage, &talkers[2])?];

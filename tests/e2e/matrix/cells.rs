@@ -178,8 +178,8 @@ fn makes_sense(cell: &Cell) -> bool {
     match cell.destination {
         // Addresses of an overlay network can be reached from its containers, and from hosts.
         Destination::Task(_) | Destination::Vip(_) => cell.source != Source::Outside,
-        // Names resolve only in containers on the network. A process of a host is also tested only
-        // from containers, because orchd does not carry the traffic between machines.
+        // These destinations are tested only from containers on the network. Names resolve only
+        // there. Other clients would reach a host's process directly, without orchd.
         Destination::TasksName(_) | Destination::DnsrrName(_) | Destination::HostProcess(_) => {
             cell.source.is_on_network()
         }
@@ -189,8 +189,8 @@ fn makes_sense(cell: &Cell) -> bool {
             cell.protocol != Protocol::Icmp
                 && (ingress != Ingress::Loopback || cell.source == Source::Host)
         }
-        // The machine outside is tested only from containers. orchd does not carry the traffic
-        // between machines, and most scenarios watch such connections anyway.
+        // The machine outside is tested only from containers. A host would reach it directly,
+        // without orchd, and the watch of most scenarios already holds connections between the two.
         Destination::Outside => cell.source.is_on_network(),
     }
 }

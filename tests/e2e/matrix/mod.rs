@@ -44,8 +44,8 @@ fn every_cell_of_the_connectivity_matrix_answers() -> Result<()> {
     })
 }
 
-/// Waits until the clients reach the virtual addresses of the services `near` and `far`. Everything
-/// else that the clients' host must know came with the same update.
+/// Waits until the clients reach the virtual addresses of the services `near` and `far` by TCP. The
+/// test takes this as the sign that the data plane is ready for all other cells, too.
 fn settle(scene: &Scene, cells: &[Cell]) -> Result<()> {
     let vips: Vec<Cell> = cells
         .iter()

@@ -99,7 +99,8 @@ fn has_named_metrics() -> Result<()> {
     ];
     let mut named = found(r"\b((?:orchd|swarm)_[a-z_]+)", &texts.concat())?;
     let known: BTreeSet<String> = serde_json::from_value(ask("label/__name__/values", &[])?)?;
-    // The guide names histograms without the endings of their series.
+    // Keeps only the names that Prometheus does not know. The guide names a histogram without the
+    // endings of its series, so a name also counts as known if `NAME_bucket` exists.
     named.retain(|name| !known.contains(name) && !known.contains(&format!("{name}_bucket")));
     ensure!(named.is_empty(), "no host has {named:?}");
     Ok(())

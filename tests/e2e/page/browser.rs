@@ -23,7 +23,7 @@ const FLAGS: [&str; 7] = [
     "--disable-dev-shm-usage",
     "--hide-scrollbars",
     "--no-proxy-server",
-    // The page must work without the Internet.
+    // Lets every look-up of a name fail, because the page must work without the Internet.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ];
 /// The field in which WebDriver names an element.

@@ -15,8 +15,8 @@ use crate::harness::in_unwatched_lab;
 /// The service's port in its container. [`PUBLISHED`] is the published port.
 const PORT: u16 = 7007;
 const PUBLISHED: u16 = 8088;
-/// Prints everything that only orchd creates in a host's kernel and engine: devices, pinned BPF
-/// objects, the process that encrypts, containers and networks.
+/// Prints the traces of orchd in a host's kernel and engine: its devices, its folder of pinned BPF
+/// objects, `orchd-wireguard`, its networks, and all containers (here, only orchd creates any).
 const TRACES: &str = "
     ip -oneline link | grep -E ': (orch|o[vp][0-9a-f]+)'
     ls -d /sys/fs/bpf/orch

@@ -194,8 +194,8 @@ fn passes(
     stage.holds(&claim, stage::ensure(is_quick, "the engine took too long"))?;
     engine_works(stage, host)?;
     for (command, cause) in REPORTS.into_iter().zip(trouble.cause) {
-        // The command is repeated, because systemd shows no cause for the moment in which it starts
-        // orchd again.
+        // Repeats the command until it shows the cause. While systemd is just starting orchd again,
+        // it does not show why the last start failed.
         let named = wait::until("it", COMMAND, || {
             let report = host.cmd("sh")?.args(["-c", command]).limit(secs(60));
             contains(&report.output()?.stdout, &[cause])

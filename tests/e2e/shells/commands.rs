@@ -40,7 +40,7 @@ fn exec(scene: &Scene, client: &str, far: &str) -> Result<()> {
     let outcome = (output.code, &*output.stdout, &*output.stderr);
     ensure!(outcome == (Some(3), "out /bin\n", "err\n"), "{output:?}");
 
-    // `wc` answers only after the end of its input.
+    // Checks that the end of the input reaches the command: `wc` answers only after that end.
     let counted = scene
         .shell(&format!("printf abc | {client} exec -i {far} wc -c"))
         .ok()?;
@@ -90,7 +90,7 @@ fn large_data(scene: &Scene, client: &str, far: &str) -> Result<()> {
 }
 
 fn logs(scene: &Scene, client: &str, far: &str) -> Result<()> {
-    // Reading in tiny pieces is slower than the engine writes.
+    // `dd` reads the log in pieces of 16 bytes, so that the reader is slower than the engine.
     let slowly = format!("{client} logs -t {far} | dd bs=16 status=none");
     let here = scene.shell(&slowly).limit(TRANSFER).ok()?;
     let engine = lab::docker(scene.worker, Daemon::Engine);
