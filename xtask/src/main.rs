@@ -273,8 +273,8 @@ fn run_lab(task: LabTask) -> Result<u8> {
 }
 
 /// Runs a command on a host, on `client` or on the switch, and returns its exit status. On a thin
-/// host, the command gets the variables that `lab env` prints, but always the `PATH` of n1. A
-/// full host does not need them, because its programs and sockets are at the usual paths.
+/// host, the command gets the variables that `lab env` prints. Its `PATH` is that of n1 everywhere
+/// but on a full host, which needs no variables: its programs and sockets are at the usual paths.
 fn exec(node: &str, command: &[String]) -> Result<u8> {
     let Some((program, args)) = command.split_first() else {
         return Ok(0);

@@ -76,8 +76,8 @@ impl Suite {
     }
 }
 
-/// The URL of the first Debian mirror in this machine's apt sources. If these name none, as on
-/// other distributions, returns the URL of Debian's own server.
+/// The URL of the first Debian mirror in this machine's `sources.list` or `debian.sources`. If
+/// these files name none, as on other distributions, returns the URL of Debian's own server.
 pub fn mirror() -> String {
     let files = [
         "/etc/apt/sources.list",

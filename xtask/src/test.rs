@@ -178,9 +178,9 @@ fn run_part(
                 held &= cmd.follow(&mut on_line)? == 0;
             }
             if part == Part::Bpf && filter.is_none() {
-                // Also loads the BPF programs on the oldest kernel that orchd supports, in an
-                // emulated machine. The verifier of that kernel rejects some programs that newer
-                // kernels accept.
+                // Without a filter, the part `bpf` also loads the BPF programs on the oldest kernel
+                // that orchd supports, in an emulated machine. The verifier of that kernel rejects
+                // some programs that newer kernels accept.
                 held &= vm::run(&files(programs), vm::LOADS, &mut on_line)?;
             }
         }
@@ -213,9 +213,10 @@ fn run_part(
     Ok(held)
 }
 
-/// A command that runs its arguments only while no other process needs the processor. The kernel
-/// shares time between sessions first (sched(7), "The autogroup feature"), so the program gets a
-/// session with the lowest weight. The program still ends when the command is killed.
+/// A command that runs its arguments as a program that gets almost no processor time while other
+/// processes need it. The kernel may share time between sessions first (sched(7), "The autogroup
+/// feature"), so the program also gets a session of its own with the lowest weight. The program
+/// still ends when the command is killed.
 fn with_lowest_priority() -> Cmd {
     const SCRIPT: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@""#;
     let session = Cmd::new("setsid").words("--wait setpriv --pdeathsig KILL");

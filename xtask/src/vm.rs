@@ -22,15 +22,15 @@ use crate::wait::secs;
 use crate::workspace;
 use kernel::{Kernel, Release};
 
-/// Name of the test that loads every BPF program. Usually, this is the only test of the BPF
-/// programs that runs in emulation. It takes half a minute, but all of them together take an hour.
+/// Name of the test that loads every BPF program. Unless a filter chooses others, no other test of
+/// the BPF programs runs in emulation: this one takes half a minute, and all take an hour.
 pub const LOADS: &str = "kernel_verifier_processes_a_limited_number_of_instructions_per_program";
-/// An emulated machine turns itself off after its tests. If it has not done so after this time
-/// limit, it counts as hanging.
+/// Time limit for the emulated machine that runs the tests of the BPF programs. The machine turns
+/// itself off after these tests. If it still runs after this time, it counts as hanging.
 const LIMIT_SECONDS: u64 = 3600;
 
 /// Runs the tests whose names contain the filter on Debian 12's kernel, in an emulated machine.
-/// Passes each line of the machine's console to `on_line`. Returns whether all of them passed; if
+/// Passes each line of the machine's console to `on_line`. Returns whether all tests passed; if
 /// none matches, returns `true` without booting. Fails if the machine did not get to the end of the
 /// tests.
 pub fn run(tests: &[PathBuf], filter: &str, on_line: impl FnMut(&str)) -> Result<bool> {

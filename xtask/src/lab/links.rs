@@ -49,9 +49,9 @@ pub fn create_internet(mtu: u16) -> Result<()> {
     ))
 }
 
-/// Turns off the kernel's limit for ICMP errors on the switch. With this limit, the kernel sends
-/// "port unreachable" only a few times a second to each machine. A DNS resolver that asks for
-/// several names at once would then wait 5 s for each error that was not sent.
+/// Turns off the switch's limit for ICMP errors to one machine. With this limit, the kernel sends
+/// "port unreachable" to a machine only once a second, after a burst of six. A DNS resolver that
+/// asks for several names at once would then wait 5 s for each error that was not sent.
 fn refuse_every_time(switch: &str) -> Result<()> {
     let limit = "echo 0 >/proc/sys/net/ipv4/icmp_ratelimit";
     let net = format!("--net=/run/netns/{switch}");
@@ -143,8 +143,8 @@ pub fn renumber(name: &str, from: u8, to: u8) -> Result<()> {
     ip(&format!("-n {host} route add default via {gateway}"))
 }
 
-/// Adds the IPv4 and IPv6 addresses of a machine number to an interface. Both can be used at once,
-/// because the kernel does not check first whether another machine has the IPv6 address.
+/// Adds the IPv4 and IPv6 addresses of a machine number to an interface. The IPv6 address is usable
+/// without delay, because `nodad` turns off the check whether another machine has it.
 fn add_addresses(namespace: &str, device: &str, number: u8) -> Result<()> {
     let (v4, v6) = (address(number), address6(number));
     let add = format!("-n {namespace} addr add");

@@ -41,7 +41,7 @@ impl Processors {
     /// on these processors from now on. New threads inherit that.
     pub fn bind(self, host: Host) -> Result<()> {
         for process in sweep::processes_in(&[netns(&host.name())])? {
-            // A process or a thread may end at any time, and then needs no processor.
+            // Skips processes and threads that have ended since they were listed.
             let threads = fs::read_dir(format!("/proc/{process}/task"));
             for thread in threads.into_iter().flatten().flatten() {
                 let thread = Pid::from_raw(thread.file_name().to_string_lossy().parse()?);

@@ -51,7 +51,8 @@ fn traefik(tree: &Path) -> Result<()> {
     let strip = Cmd::new("strip").arg(download.join("bin/traefik"));
     strip.arg("-o").arg(tree.join("bin/traefik")).ok()?;
     fs::remove_dir_all(download)?;
-    // Traefik needs the dynamic loader, but `ldd` does not say so. Copying `true` adds the loader.
+    // Copies the program `true` only to get its dynamic loader into the image. Traefik needs the
+    // loader, but `ldd` does not list it for Traefik.
     add_programs(tree, &[("true", "true")])
 }
 

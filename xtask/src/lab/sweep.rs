@@ -126,7 +126,7 @@ fn processes() -> Result<Vec<i32>> {
 }
 
 /// The process numbers of this machine's processes that are in one of the network namespaces with
-/// these names. Zombies are left out.
+/// these full names, such as `orchlab-n1`. Zombies are left out.
 pub fn processes_in(namespaces: &[String]) -> Result<Vec<i32>> {
     let inodes: BTreeSet<u64> = namespaces
         .iter()

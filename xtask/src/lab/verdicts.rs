@@ -1,9 +1,10 @@
-//! Keeps for later labs the BPF verifier's answer to whether it accepts orchd's programs.
+//! Caches for later labs the BPF verifier's answer that it accepts orchd's programs.
 //!
-//! orchd asks the verifier only once after each boot and remembers its answer in a file. In the
-//! lab, the answer is always the same, because all hosts have the kernel of this machine. So the
-//! file of a lab's first host is kept, and the thin hosts of the next lab begin with it. Without
-//! this, asking the verifier would take a tenth of the processor time of all scenarios.
+//! If the verifier accepts all programs, orchd notes that in a file and does not ask again until
+//! the next boot. In the lab, the answer is always the same, because all hosts have the kernel of
+//! this machine. So the file of a lab's first host is kept, and the thin hosts of the next lab
+//! begin with it. Without this, asking the verifier would take a tenth of the processor time of all
+//! scenarios.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;

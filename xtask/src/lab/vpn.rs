@@ -14,7 +14,7 @@ use crate::cmd::Cmd;
 
 /// Name of the VPN's network interface on a host.
 pub const DEVICE: &str = "tun0";
-/// Largest packet in the VPN in bytes. It is the same as with WireGuard.
+/// Largest packet in the VPN in bytes. The value is WireGuard's default MTU.
 const MTU: u16 = 1420;
 /// UDP port that the VPN uses on a host. On the switch, the port for each host is this number plus
 /// the host's number.

@@ -18,7 +18,7 @@ const CRATES: [&str; 3] = ["orchestrator", "ebpf", "."];
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// One line of text for each circle of imports that is found in any crate, such as
-/// `xtask/src: a → b → a`. A circle is not an error of this function.
+/// `xtask/src: a → b → a`. Fails only if a file or folder cannot be read.
 pub fn check(root: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for folder in CRATES {

@@ -31,9 +31,8 @@ pub fn describe(programs: &Programs, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The text of the package's control file. It only recommends Docker Engine and does not depend on
-/// it. An engine can also be installed without a package, and apt would replace such an engine if
-/// orchd depended on a certain one.
+/// The text of the package's control file. The package recommends Docker Engine and does not depend
+/// on it, so that it can also be used with an engine that was installed without a package.
 fn control(programs: &Programs, root: &Path) -> Result<String> {
     let Programs { version, arch, .. } = programs;
     let mut glibc = (0, 0);

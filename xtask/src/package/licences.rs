@@ -28,8 +28,8 @@ pub fn text(arch: Arch) -> Result<String> {
     let used = used(&metadata);
     let mut libraries: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for package in items(&metadata["packages"]) {
-        // In cargo's list, packages without a source belong to this workspace. They are not
-        // libraries of others.
+        // Skips the workspace's own packages, which have no source in cargo's list, and the
+        // packages that the installed programs do not use.
         if package["source"].is_null() || !used.contains(word(&package["id"])) {
             continue;
         }
@@ -56,7 +56,8 @@ pub fn text(arch: Arch) -> Result<String> {
     Ok(SOURCES.to_owned() + &parts.collect::<String>())
 }
 
-/// The ids of all Rust packages that are linked into orchd, orchctl or orchd-standin.
+/// The ids of the Rust packages orchd, orchctl and orchd-standin, and of all packages on which they
+/// depend, directly or not. Dependencies for tests and build scripts are left out.
 fn used(metadata: &Value) -> BTreeSet<&str> {
     let nodes = items(&metadata["resolve"]["nodes"]).map(|node| (word(&node["id"]), node));
     let nodes: BTreeMap<&str, &Value> = nodes.collect();
@@ -73,8 +74,8 @@ fn used(metadata: &Value) -> BTreeSet<&str> {
             continue;
         }
         let needs = nodes.get(id).map(|node| items(&node["deps"]));
-        // A dependency without a kind is linked into the program. The other kinds are only for
-        // tests and for building.
+        // Follows only normal dependencies, whose kind is null in cargo's list. The other kinds are
+        // for tests and for build scripts.
         let linked = needs
             .into_iter()
             .flatten()

@@ -54,8 +54,8 @@ fn apt_get(verb: &str) -> Cmd {
         .limit(secs(1800))
 }
 
-/// While this value exists, installed packages start no services. After that, the policy that the
-/// machine had before is restored.
+/// While this value exists, packages start no services during their installation. Dropping it
+/// restores the machine's own `policy-rc.d`, if there was one.
 struct NoServices;
 
 impl NoServices {

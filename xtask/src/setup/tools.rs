@@ -52,8 +52,8 @@ pub fn bpf_linker() -> Result<()> {
             .args(["--no-default-features", "--features", "llvm-22"])
             .env("LLVM_PREFIX", LLVM_PREFIX)
     } else {
-        // Debian's LLVM is not installed. With its default features, bpf-linker uses the LLVM that
-        // comes with rustc.
+        // Without Debian's LLVM 22, bpf-linker is built with its default features. It then needs
+        // LLVM 23, which it looks for through `LLVM_PREFIX` or an `llvm-config` in `PATH`.
         install
     };
     install

@@ -14,8 +14,8 @@ use crate::wait;
 pub const SOON: Duration = Duration::from_secs(60);
 /// Only this number of lines at the beginning of a command's output are printed.
 const SHOWN_LINES: usize = 40;
-/// The error of `contains` repeats the searched text only if that text has at most this number of
-/// lines.
+/// If `contains` does not find a wanted word in a text, its error quotes the whole text only if the
+/// text has at most this number of lines.
 const SHORT_LINES: usize = 3;
 
 /// Runs commands on a lab's hosts and prints their results.

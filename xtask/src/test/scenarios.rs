@@ -48,7 +48,8 @@ const ALONE: &[&str] = &[
     "adopting::shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_go_back",
     "survival::managers_on_a_busy_machine_keep_their_leader_and_their_hosts",
     "updates::updates_of_services_with_a_health_check_lose_no_short_request",
-    // These two scenarios run alone, because their clients count every request that takes too long.
+    // The two scenarios that upgrade hosts under load run alone, because their clients count every
+    // request that takes too long.
     "hosts_go_from_the_first_release_to_today_and_back_under_load",
     "hosts_go_from_the_second_release_to_today_and_back_under_load",
 ];
@@ -207,8 +208,8 @@ fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
         keep_logs(name, place)?;
     }
     if !lines.iter().any(|line| line.starts_with("test result: ")) {
-        // The scenario's process ended before it could print a result. These lines mark its output
-        // as that of a failed test.
+        // The scenario's process ended before it could print a result. So its output is put between
+        // the two lines with which Rust's test runner marks the output of a failed test.
         lines.insert(0, format!("---- {name} stdout ----"));
         lines.push("failures:".to_owned());
     }

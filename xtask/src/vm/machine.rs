@@ -251,8 +251,8 @@ fn files(number: u8, count: u8, key: &str) -> Vec<(&'static str, String)> {
              ExecStart=/usr/lib/systemd/systemd-networkd-wait-online --timeout=900\n"
                 .to_owned(),
         ),
-        // These two files mark /usr as unchanged. Without them, systemd would update its indices
-        // for minutes.
+        // The files `.updated` in /etc and /var mark these folders as up to date with /usr. Without
+        // them, systemd would rebuild caches for minutes at the first boot.
         ("etc/.updated", String::new()),
         ("var/.updated", String::new()),
     ]
