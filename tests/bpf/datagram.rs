@@ -97,7 +97,8 @@ pub struct Datagram {
     /// The identification in the IPv4 header, or in IPv6's fragment header. All fragments of the
     /// packet have the same one.
     pub id: u16,
-    /// The hop limit: the number of routers that the packet may still pass.
+    /// The hop limit (in IPv4: time to live). Each router lowers it by one, and drops the packet if
+    /// the result is zero.
     pub hops: u8,
 }
 

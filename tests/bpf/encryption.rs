@@ -100,7 +100,8 @@ fn packets_of_an_encrypted_network_to_another_host_get_tunnel_headers_with_inner
 fn large_packet_of_an_encrypted_network_enters_the_encrypted_tunnel_if_it_may_be_fragmented() {
     let at = Addresses::V4;
     let large = sized(&at, at.remote, 1500);
-    // With so large a fragment size, the result is the whole packet without "don't fragment".
+    // Builds one frame with the whole packet, but without the flag "don't fragment": the fragment
+    // size of 4000 bytes is larger than the packet.
     let frame = |link| large.fragments(link, 4000).remove(0);
     let sent = world().run("task_ingress", &frame(FROM_CLIENT));
     assert_encrypted(sent, &frame(TUNNEL));
@@ -324,9 +325,9 @@ fn plain_packets_stay_in_order_when_a_decrypted_packet_leaves_the_splitter_betwe
     world.set("NETWORKS", VNI, Network::default());
     let frame = udp(TUNNEL, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
     let (plain, decrypted) = (wrapped(&frame), decrypted(&frame));
-    // The first plain packet waits for the VXLAN device, so the second must be left to that device
-    // too. The programs forget a waiting packet after two ticks of the kernel's clock, so the test
-    // requires this only of most rounds.
+    // In each of 50 rounds, the first plain packet waits for the VXLAN device, so the second must
+    // be left to that device too. The programs forget a waiting packet after at most two ticks of
+    // the kernel's clock, so the test requires this only of most rounds.
     let behind = (0..50).filter(|_| {
         assert_eq!(world.run_segmented("uplink_ingress", &plain, 32).0, PASS);
         assert_eq!(world.run("split_in_ingress", &decrypted).0, REDIRECT);
@@ -356,7 +357,8 @@ fn decrypted_packet_that_is_cut_off_at_any_length_is_dropped() {
     for at in Addresses::BOTH {
         let frame = segment(TUNNEL, (at.remote, 40_000), (at.local, 80), b"secret");
         let whole = decrypted(&frame);
-        // The kernel refuses test runs on frames without a complete IP header.
+        // Keeps at least the Ethernet and IPv4 headers (34 bytes), because the kernel may refuse
+        // test runs on shorter frames.
         for len in 34..whole.len() {
             world.assert_drop("split_in_ingress", &whole[..len], DropReason::Malformed);
         }

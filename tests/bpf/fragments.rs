@@ -73,14 +73,14 @@ fn tasks_later_fragment_that_arrives_first_is_dropped_if_translation_needs_its_p
             let later = &asked.fragments(FROM_CLIENT, SIZE)[1];
             world.assert_drop("task_ingress", later, DropReason::Fragment);
         }
-        // Packets from one task directly to another are not translated, so their later fragments
-        // need no ports.
+        // This packet goes from one task directly to another and is not translated. So its later
+        // fragment is delivered, although it has no ports.
         let direct = asked.between(asked.from, (at.local, 6379));
         let expected = direct.fragments(TO_LOCAL, SIZE).remove(1);
         let later = &direct.fragments(FROM_CLIENT, SIZE)[1];
         assert_eq!(world.run("task_ingress", later), (REDIRECT, expected));
-        // A later fragment from outside may be for the host itself, so it is passed to the host's
-        // network stack.
+        // A later fragment from outside whose first fragment has not arrived may be for the host
+        // itself. So it is passed to the host's network stack.
         let asked = asked.between((at.outside, 50000), (at.node, 8080));
         let later = &asked.fragments(FROM_OUTSIDE, SIZE)[1];
         assert_eq!(world.run("uplink_ingress", later), (PASS, later.clone()));

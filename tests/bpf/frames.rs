@@ -14,8 +14,8 @@ use crate::world::{CLIENT_MAC, GATEWAY_MAC, NODE, OTHER_NODE};
 #[derive(Clone, Copy)]
 pub struct Link(pub [u8; 6], pub [u8; 6]);
 
-/// Link-layer addresses of frames that the client's container sends. All of them go to the gateway,
-/// which is the container's only neighbour.
+/// Link-layer addresses of unicast frames that the client's container sends. All of them go to the
+/// gateway's link-layer address, because the container gets this address for every neighbour.
 pub const FROM_CLIENT: Link = Link(GATEWAY_MAC, CLIENT_MAC);
 /// Link-layer addresses of frames that the programs deliver to the client's container.
 pub const TO_CLIENT: Link = Link(CLIENT_MAC, GATEWAY_MAC);

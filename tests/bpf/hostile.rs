@@ -11,8 +11,8 @@ use crate::world::{CLIENT, CLIENT_MAC, GATEWAY, HOST_MAC, PASS, SHOT, VNI, World
 
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
 const FROM_HOST: Link = Link(HOST_MAC, HOST_MAC);
-/// The smallest length to which a test can cut this frame. The kernel refuses test runs on frames
-/// without a complete Ethernet header and IP header.
+/// The smallest length to which a test can cut this frame. The kernel may refuse test runs on
+/// frames without a complete Ethernet header and IP header.
 fn shortest(frame: &[u8]) -> usize {
     match frame[12..14] {
         [0x08, 0x00] => 34,

@@ -194,7 +194,7 @@ fn a_task_reaches_published_ports_of_its_own_host() {
     let frame = syn(FROM_CLIENT, (CLIENT, 40000), NODE_SIDE);
     let (verdict, forwarded) = world.run("task_ingress", &frame);
     // The task connects to a published port of its own host. The backend sees the host's address in
-    // place of that task's, but the task's own source port.
+    // place of that task's. The source port stays the same, because no other flow uses it.
     let source = (NODE, 40000);
     assert_eq!(
         (verdict, forwarded),

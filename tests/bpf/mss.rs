@@ -77,8 +77,8 @@ fn outside_clients_mss_is_lowered_towards_a_task_of_another_host() {
                 [vec![1; 36], vec![2, 4, 5, 180]].concat(),
                 [vec![1; 36], vec![2, 4, high, low]].concat(),
             ),
-            // The options stay unchanged if the maximum segment size is small enough or missing, if
-            // it is after the end of the options, or if an option is invalid.
+            // The options stay unchanged if the maximum segment size is small enough or missing, or
+            // if it follows the option "end of list" or an invalid option.
             (vec![2, 4, high, low], vec![2, 4, high, low]),
             (vec![2, 4, 2, 24], vec![2, 4, 2, 24]),
             (vec![], vec![]),

@@ -60,8 +60,9 @@ fn service_without_backends_answers_sctp_with_an_abort() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         world.lead(FrontendKey::vip(VNI, at.vip.into()), 1, &[]);
-        // The tag that the answer must have. An INIT names this tag. For other packets, the answer
-        // repeats the packet's own tag, and has the flag 1.
+        // `tag` and `flags` are the verification tag and the chunk flags that the ABORT must have.
+        // An INIT names the tag in its chunk. For other packets, the ABORT repeats the packet's own
+        // tag, and says so with the flag T (1).
         for (carries, tag, flags) in [(INIT, [0xaa; 4], 0), (DATA, [0, 0, 0, 9], 1)] {
             let frame = asked(&at, carries, &[0xaa; 16]).whole(FROM_CLIENT);
             let sides = ((at.vip, 3868), (at.client, 40000));

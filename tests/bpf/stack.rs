@@ -1,4 +1,4 @@
-//! Checks on any kernel that the BPF programs fit the stack of kernels before 6.8.
+//! Checks on any kernel that the BPF programs fit the stack limit of older kernels, such as 6.1.
 //!
 //! Counts as `check_max_stack_depth` in `kernel/bpf/verifier.c` of Linux 6.1 does: each function in
 //! a chain of calls counts with the bytes that it uses, at least 1, rounded up to a multiple of 32.

@@ -162,7 +162,8 @@ fn congestion_mark_of_the_tunnel_reaches_the_task_if_the_sender_supports_such_ma
     assert_eq!(marked[CARRIED_CLASS], 2);
     assert_eq!(receive(&mut world, &marked), (REDIRECT, expected));
 
-    // In IPv6, the traffic class begins in the middle of the header's first byte.
+    // Builds an IPv6 frame whose traffic class is `class` (at most 15). In IPv6, the low four bits
+    // of the traffic class are the high four bits of the header's second byte.
     let build = |link, class: u8| {
         let mut frame = segment(link, (REMOTE_V6, 40_000), (LOCAL_V6, 80), b"much");
         frame[CLASS] = class << 4;

@@ -78,8 +78,8 @@ fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_cha
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, n2, n3] = all;
         form(stage, &all)?;
-        // A host that does not answer for this time counts as lost. The time is long enough for n2,
-        // whose orchd is off while its address changes.
+        // Lets a host count as lost only after a minute without an answer. That is long enough for
+        // n2, whose orchd is off while its address changes.
         stage.orchctl(n1, "swarm update --host-loss-delay 1m")?;
         stage.orchctl(n1, "network create --driver overlay net")?;
         stage.orchctl(

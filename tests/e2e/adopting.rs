@@ -89,8 +89,9 @@ fn shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_
 -> Result<()> {
     let options = Options::daemons(HOSTS.len().try_into()?);
     in_watched_lab(options, |stage, mut watch| {
-        // Tasks that ignore their stop signal are killed when they move back to the Swarm. Lost
-        // requests and orders are counted separately.
+        // Allows that packets to killed tasks are dropped: when a service moves back to the Swarm,
+        // orchd kills its tasks if they ignore their stop signal. Other checks count lost requests
+        // and orders.
         watch.expect_killed_tasks();
         let reader = &Reader::new(stage.cluster.hosts())?;
         let terminal = Terminal { stage, reader };

@@ -12,8 +12,8 @@ use xtask::wait;
 
 use crate::harness::in_watched_lab;
 
-/// Tries to restore the swarm with a wrong file, key or host. Each attempt must be refused with its
-/// reason.
+/// Tries to restore the swarm on one of its members, while it still runs, and with a wrong key or
+/// file. Each attempt must be refused with its reason.
 fn try_what_is_refused(stage: &Stage, outside: Host, files: &Path, key: &Path) -> Result<()> {
     let file = files.join("backup");
     let restore = |file: &Path, key: &Path| {

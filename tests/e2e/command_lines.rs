@@ -10,8 +10,8 @@ use xtask::story::stage::Stage;
 
 use crate::harness::in_swarm;
 
-/// Commands for which `docker` and `orchctl` must print the same. Their output does not depend on
-/// the time, and each can run twice with the same result.
+/// Commands for which `docker` and `orchctl` must have the same standard output and exit status.
+/// Their output does not depend on the time, and each can run twice with the same result.
 const SAME_OUTPUT: &[&str] = &[
     "node ls --quiet",
     "node ls --format raw",

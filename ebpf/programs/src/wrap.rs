@@ -208,8 +208,8 @@ pub fn begin_headers(packet: &Packet, headers: &mut TunnelHeaders) {
         source: source_port(skb.flow_hash(), config),
         destination: Be16::new(config.tunnel_port),
         len: Be16::ZERO,
-        // A checksum of zero means "no checksum". The tunnel's UDP header needs none, because the
-        // inner packet has its own (RFC 7348 section 5).
+        // A checksum of zero means "no checksum". RFC 7348 section 5 recommends that for the UDP
+        // header of a tunnel packet.
         checksum: Be16::ZERO,
     };
 }

@@ -23,7 +23,8 @@ type Extension<'a> = (u8, &'a [u8]);
 
 const PADDING: &[u8] = &[0, 1, 4, 0, 0, 0, 0];
 const LONG_PADDING: &[u8] = &[1, 1, 12, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-/// A routing header with no segments left, which means that the packet has reached its destination.
+/// A routing header with no segments left, which means that the destination address in the IPv6
+/// header is the packet's final one.
 const ROUTED: &[u8] = &[0, 2, 0, 0, 0, 0, 0];
 
 /// Inserts extension headers after a frame's IPv6 header.
@@ -129,8 +130,8 @@ fn truncated_ipv6_frames_of_tasks_and_of_the_host_are_dropped() {
     ] {
         let whole = extended(&whole, &chain);
         for (program, verdict) in PROGRAMS {
-            // The frame keeps its whole IPv6 header, because the kernel refuses test runs without
-            // one.
+            // The frame keeps its whole IPv6 header, because the kernel may refuse test runs
+            // without one.
             for len in L4..whole.len() {
                 let cut = &whole[..len];
                 if verdict == SHOT {

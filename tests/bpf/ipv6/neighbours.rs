@@ -46,8 +46,8 @@ fn gateway_answers_neighbour_solicitations_for_other_addresses_of_the_subnet() {
 #[test]
 fn unicast_solicitation_that_checks_a_known_neighbour_is_answered() {
     let mut world = World::new();
-    // A solicitation that checks a known neighbour goes directly to that neighbour, and has no
-    // option with the sender's link-layer address.
+    // A solicitation that checks a known neighbour goes directly to that neighbour. It may omit the
+    // option with the sender's link-layer address, as this one does.
     let asked = message(
         FROM_CLIENT,
         (CLIENT_V6, REMOTE_V6, 255),

@@ -81,7 +81,8 @@ impl World {
         sizes.insert(&key, size, 0).unwrap();
     }
 
-    /// Resets the counts of refusals, because each sender gets only a limited number of them.
+    /// Resets the counts of refusals (ICMP errors and TCP resets) that each sender has got. The
+    /// programs limit their rate, so a test that causes many would otherwise get no more.
     pub fn forget_refusals(&mut self) {
         let map = self.ebpf.map_mut("SENDERS").unwrap();
         let mut senders: HashMap<_, [u8; 20], [u8; 16]> = map.try_into().unwrap();

@@ -263,9 +263,9 @@ impl World {
         self.set("SANDBOXES", SANDBOX, sandbox(&[VNI, vni]));
     }
 
-    /// Replaces the backends of a frontend. Each is an IPv4 address and a port, or `None` to keep
-    /// the port that the client used. Writes the maps in the same order as orchd does: first the
-    /// backends under `generation`, then the frontend that refers to this generation.
+    /// Replaces the backends of a frontend. Each is an IPv4 address and a port. A port of `None`
+    /// keeps the port that the client used. Writes the maps in the same order as orchd does: first
+    /// the backends under `generation`, then the frontend that refers to this generation.
     pub fn serve(
         &mut self,
         frontend: FrontendKey,
