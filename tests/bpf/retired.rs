@@ -57,7 +57,9 @@ fn existing_connections_to_a_stopping_task_continue_until_it_is_gone() {
         delivered,
         (REDIRECT, segment(TO_LOCAL, CLIENT_SIDE, OLD_SIDE, b"more"))
     );
-    // The stopping task still gets the answers to its own requests.
+    // The stopping task still gets the answers to its own requests. The programs take a UDP
+    // datagram for an answer if it goes from a port below the ephemeral range to a port in that
+    // range.
     let (from, to) = ((CLIENT, 53), (LOCAL, 43210));
     let answered = world.run("task_ingress", &udp(FROM_CLIENT, from, to, b"!"));
     assert_eq!(answered, (REDIRECT, udp(TO_LOCAL, from, to, b"!")));
