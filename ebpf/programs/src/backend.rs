@@ -120,7 +120,8 @@ fn pick(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> bool {
             return false;
         };
         // With session affinity, the client's port and protocol are left out of the hash. So all
-        // conversations of a client lead to the same backend.
+        // conversations of a client lead to the same backend while the set of backends stays the
+        // same.
         let entry = if frontend.affinity != 0 {
             Maglev::entry(&scratch.client, Be16::ZERO, 0)
         } else {

@@ -1,7 +1,7 @@
 //! Congestion marks (ECN) of packets and of their tunnel headers. When a packet leaves the tunnel,
 //! a mark on the tunnel header is copied to the packet. If the packet's sender does not react to
-//! such marks, the kernel drops the packet instead. When a packet enters the tunnel, a mark on the
-//! packet is not copied to the tunnel header. Linux does the same (`INET_ECN_encapsulate`).
+//! such marks, the packet is dropped instead. When a packet enters the tunnel, a mark on the packet
+//! is not copied to the tunnel header. Linux does the same (`INET_ECN_encapsulate`).
 
 use orch_ebpf_common::headers::Ipv4Header;
 use orch_ebpf_common::{Be16, DropReason, checksum};

@@ -1,9 +1,9 @@
-//! Cuts IPv4 packets to the outside that are larger than their way's MTU, as a router does. Only
-//! UDP datagrams and pings that routers may fragment are cut. The kernel does not cut packets that
-//! programs redirect.
+//! Cuts IPv4 packets to the outside that are larger than the MTU of their route or device, as a
+//! router does. Only UDP datagrams and pings that routers may fragment are cut. The kernel does not
+//! cut packets that programs redirect.
 //!
-//! A program can send only one packet to a next hop. So the fragments enter again by the VXLAN
-//! device, one after the other, each marked with the device by which it is to leave.
+//! One run of a program can redirect only one packet to a next hop. So the fragments enter again by
+//! the VXLAN device, one after the other, each marked with the device by which it is to leave.
 
 use orch_ebpf_common::headers::{Ipv4Header, Part, UDP, UdpHeader};
 use orch_ebpf_common::{Address, Be16, DropReason, Flow, checksum};

@@ -13,11 +13,12 @@ use crate::scratch::{Arrival, reread, room};
 use crate::{cut, encrypted, family, lost, maps, mss, mtu, recent, wrap};
 
 /// Rewrites a packet as its flow says, and delivers it. Returns a [`verdict`], or a decision that
-/// the caller has to carry out: to refuse the packet, or to cut it. If the task to which the flow
-/// leads is unknown, the packet stays unchanged, and [`lacks_task`] is true for the result.
+/// the caller has to carry out: to refuse the packet, to answer that it is too big, or to cut it.
+/// If the task to which the flow leads is unknown, the packet stays unchanged, and [`lacks_task`]
+/// is true for the result.
 ///
-/// `known` is what [`crate::recent`] remembers from an earlier packet of the connection: that task,
-/// or [`Endpoint::NONE`] if the flow leads elsewhere.
+/// `known` is what [`crate::recent`] remembers from an earlier packet of the connection: the task
+/// to which the flow leads, or [`Endpoint::NONE`] if the flow leads elsewhere.
 #[inline(always)]
 pub fn by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> i32 {
     let (skb, config, headers) = packet.raw();
@@ -86,8 +87,8 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     // might check `flow.delivery` instead, which also says whether there is an endpoint. Verifiers
     // of older kernels do not see this connection, and would reject the use of the pointer.
     let endpoint = core::hint::black_box(endpoint);
-    // For all ways of delivery, the packet is rewritten at the same place below. The verifier would
-    // check each further call of the rewriting function again.
+    // For all ways of delivery, the packet is rewritten by one call of `rewritten` below, because
+    // the verifier would check that function again for each further call.
     let is_remote = endpoint.is_some_and(|endpoint| endpoint.ifindex == 0);
     if (is_remote || flow.delivery == TUNNEL)
         && let Some(refusal) = refuse(packet, flow.vni, endpoint.map_or(&flow.node, |to| &to.node))
@@ -257,8 +258,8 @@ fn tunnel(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
 
 /// Sends a packet to the host `node` through the VXLAN device, and returns the verdict. `port` is
 /// the published port for direct return, or zero. If the packet does not fit the tunnel, the kernel
-/// may fragment the tunnel packet; [`refuse`] has already refused the tasks' packets that
-/// must not be fragmented. Not inlined, because a tunnel key takes up much of the stack.
+/// may fragment the tunnel packet; [`refuse`] has already refused the tasks' packets that are too
+/// big and must not be fragmented. Not inlined, because a tunnel key takes up much of the stack.
 #[inline(never)]
 pub fn encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> i32 {
     verdict(try_encapsulate(packet, vni, node, port))

@@ -37,8 +37,8 @@ const WORD: usize = 4;
 
 /// Turns a DNS query into the response and sends it back, if one of the container's networks knows
 /// the queried name. `None` if no network knows the name, if the name is too long, or if the packet
-/// is not a plain query with one question. The query then goes on to the server to which it is
-/// addressed.
+/// is not a plain query with one question. The caller then handles the query like any other packet
+/// to its destination.
 #[inline(always)]
 pub fn answer(
     packet: &Packet,
@@ -113,8 +113,8 @@ fn find_end(packet: &Packet, scratch: &mut Scratch) -> bool {
 }
 
 /// The networks in which a container's query is looked up, by index. Index 0 is `vni`, the network
-/// of the query's source address. The indexes after it are all networks of the container. `None`
-/// after the last one.
+/// of the query's source address. The indexes after it are the container's networks, at most
+/// [`Sandbox::NETWORKS`]. `None` after the last one.
 #[inline(always)]
 fn network(sandbox: Option<&Sandbox>, vni: Vni, index: usize) -> Option<Vni> {
     if index == 0 {

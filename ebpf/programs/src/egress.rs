@@ -238,7 +238,7 @@ fn route(
         lookup.family = AF_INET6;
         lookup.__bindgen_anon_4.ipv6_dst = destination.words().map(Be32::raw);
     }
-    // SAFETY: `skb` is the pointer to the current packet that `find_way` got from `Skb::as_raw`.
+    // SAFETY: `skb` is the pointer to the current packet that `find_way` got from `Packet::raw`.
     let skb = unsafe { Skb::from_raw(skb) };
     let mut found = skb.look_up_route(lookup, BPF_FIB_LOOKUP_SRC);
     if found < 0 {

@@ -18,9 +18,9 @@ use crate::scratch::{reread, room};
 use crate::skb::Skb;
 use crate::{maps, wrap};
 
-/// Whether packets of a network may travel between hosts in the encrypted tunnel only. With the
-/// flag [`Config::ENCRYPTS`], that is also so for a network that this host does not know, because
-/// it might be an encrypted one.
+/// Whether packets of the network `vni` must use the encrypted tunnel between hosts. Always `false`
+/// without the flag [`Config::ENCRYPTS`]. With it, `true` for an encrypted network, and for one
+/// that this host does not know, because that might be encrypted.
 #[inline(always)]
 pub fn is_required(config: &Config, vni: Vni) -> bool {
     config.flags & Config::ENCRYPTS != 0 && may_be_encrypted(vni.get())
@@ -71,8 +71,8 @@ fn path_to(node: &Address) -> Option<&'static EncryptedPath> {
 pub fn send(packet: &Packet, header: VxlanHeader, node: &Address) -> Outcome {
     room()?.tunnel.vxlan = header;
     let (skb, config, headers) = packet.raw();
-    // `choose_path` and `send_by_path` are called one after the other, and not one by the other,
-    // because each needs a part of the stack.
+    // `choose_path` and `send_by_path` are called one after the other, and not one by the other, so
+    // that they can use the same stack space.
     if !choose_path(node) {
         return Err(DropReason::NoKey);
     }
@@ -146,8 +146,9 @@ fn try_send(packet: &Packet) -> Outcome {
 }
 
 /// Makes room for the tunnel headers in a packet that is a tunnel packet already, because a task
-/// runs a tunnel of its own. The kernel refuses to mark a packet as a tunnel packet twice, but
-/// needs that mark only to split a merged one.
+/// runs a tunnel of its own. The kernel refuses to mark a packet as a tunnel packet twice, so the
+/// room is added without that mark. The packet must not be a merged one, because the kernel needs
+/// the mark to split those.
 #[inline(always)]
 fn make_room_in_tunnel_packet(skb: Skb) -> Result<(), DropReason> {
     if skb.ether_type() == ETHERTYPE_IPV4 {

@@ -42,7 +42,8 @@ fn record(skb: Skb, scratch: &Scratch, decision: u32, service: u32) {
     let Some(mut entry) = maps::event() else {
         return;
     };
-    // The fields are written one by one, because a whole event would not fit on the stack.
+    // The event is cleared in the ring and then filled in there, field by field, because a whole
+    // event would not fit on the stack.
     let event = entry.write(FlowEvent::default());
     event.time = time;
     if scratch.has_key() {

@@ -2,13 +2,13 @@
 //! one of these families, and the service's tasks only have addresses of the other one.
 //!
 //! The IP header is replaced by a new one (RFC 7915 sections 4.1 and 5.1). After it, only the ports
-//! and the checksum of the transport header change. Only TCP, UDP and ICMP errors are translated.
-//! Some of these packets have no simple counterpart in the other family and are dropped: fragments,
-//! packets with IPv4 options or IPv6 extension headers, and UDP without a checksum, which IPv6 does
-//! not allow.
+//! and the checksum of the transport header change. Only TCP packets, UDP packets and ICMP errors
+//! are translated. Some of these packets have no simple counterpart in the other family and are
+//! dropped: fragments, packets with IPv4 options or IPv6 extension headers, and UDP without a
+//! checksum, which IPv6 does not allow.
 //!
-//! A packet that is too big for the tunnel is refused before it is translated. So its sender gets
-//! an ICMP error of its own family.
+//! A packet that is too big for the tunnel and must not be fragmented is refused before it is
+//! translated. So its sender gets an ICMP error of its own family.
 
 use orch_ebpf_common::headers::{
     ETHERTYPE_IPV4, ETHERTYPE_IPV6, EthernetHeader, Ipv4Header, Ipv6Header, Part, UdpHeader,

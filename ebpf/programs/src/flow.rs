@@ -53,9 +53,9 @@ pub fn set_other_key(scratch: &mut Scratch) {
     scratch.reply_key = FlowKey {
         vni: flow.vni,
         source: flow.destination,
-        // With direct return, the other key's destination is the task's address, `key.source`,
-        // because the client's packets arrive here with that destination. `flow.source` is then the
-        // address of the ingress host, which the client addressed.
+        // If `flow` is for replies with direct return, the other key's destination is the task's
+        // address, `key.source`, because the client's packets arrive here with that destination.
+        // `flow.source` is then the address of the ingress host, which the client addressed.
         destination: if straight { key.source } else { flow.source },
         source_port: flow.destination_port,
         destination_port: if straight {

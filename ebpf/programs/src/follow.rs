@@ -206,9 +206,9 @@ fn was_unknown_task(flow: &Flow) -> bool {
 
 /// Whether a packet proves that both sides take part in the conversation. For TCP and SCTP, this
 /// takes a packet of the client after a reply. For other protocols, any reply is enough. With
-/// direct return, replies do not pass the host by which the client entered the cluster. On that
-/// host, any packet of the client proves a TCP or SCTP connection, unless it opens the connection.
-/// Conversations of other protocols are never proven there.
+/// direct return, replies from a task of another host do not pass the ingress host. So on the
+/// ingress host, any packet of the client proves a TCP or SCTP connection, unless it opens the
+/// connection. Conversations of other protocols are proven there only if the task runs there too.
 #[inline(always)]
 fn proves(packet: &Packet, flow: &Flow, other: Shared<Flow>) -> bool {
     if !packet.is_stateful() {
@@ -220,9 +220,9 @@ fn proves(packet: &Packet, flow: &Flow, other: Shared<Flow>) -> bool {
 }
 
 /// Copies both flows of a conversation from the table `OPENING` to the table `FLOWS`. The old
-/// entries are not deleted, because other CPUs may be using them. They are soon evicted, because
-/// look-ups search `FLOWS` first and do not use them any more. If other CPUs count packets in the
-/// old entries during the copying, the new entries lack these packets.
+/// entries are not deleted, because other CPUs may be using them. Look-ups search `FLOWS` first and
+/// do not use them any more, so the kernel evicts them when `OPENING` needs room. If other CPUs
+/// count packets in the old entries during the copying, the new entries lack these packets.
 #[inline(always)]
 fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
     entry.copy_to(&mut scratch.forward);

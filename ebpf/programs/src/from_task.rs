@@ -176,7 +176,7 @@ fn to_name_server(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         address: Address::name_server(packet.ip.is_v4),
     };
     if maps::endpoint(&server).is_none() {
-        // The name server is missing, because the daemon is restarting. The query is dropped
+        // The name server is missing, for example while the daemon restarts. The query is dropped
         // without an answer, because a client then tries again. After a refusal, it would give up.
         return Ok(TC_ACT_SHOT);
     }

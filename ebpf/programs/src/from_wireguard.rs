@@ -40,8 +40,9 @@ pub fn ingress(skb: Skb) -> Outcome {
             verdict => return Ok(verdict),
         }
     }
-    // This packet will wait in the splitter's queue, so its flow is recorded. Later packets of the
-    // flow then go through the splitter too, and cannot overtake this packet.
+    // This packet will wait in the splitter's queue, so its outer UDP source port, which stands for
+    // its conversation, is recorded. While the packet waits, later ones with that port go through
+    // the splitter too, so that they do not overtake it.
     scratch()?.splitter_queue.add(conversation);
     Ok(skb.to_device(config.splitter_peer_ifindex))
 }

@@ -85,7 +85,8 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
 /// Otherwise, `held` belongs to `node` from now on. This is so if the packet comes from the middle
 /// of a connection, no flow has that branch, and neither side has ended the connection of `held`.
 /// Then the client's packets take another way than before, for example because a published address
-/// has moved to another host. It is also so if `held` has expired.
+/// has moved to another host. An expired `held` goes to `node` too, unless the packet continues a
+/// connection that has a flow with that branch.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]

@@ -25,7 +25,7 @@ pub struct Ip {
     pub end: usize,
     /// Number of the transport protocol.
     pub protocol: u8,
-    /// The number of routers that the packet may still pass: IPv4's TTL, or IPv6's hop limit.
+    /// IPv4's TTL, or IPv6's hop limit. Each router lowers it by one, and drops the packet at 0.
     pub hops: u8,
     /// The type of service in IPv4, or the traffic class in IPv6.
     pub class: u8,

@@ -109,9 +109,10 @@ use crate::skb::Skb;
 use crate::socket::Socket;
 
 /// Converts the result of handling a packet to the tc verdict with which the program ends. If the
-/// packet is dropped for a `DropReason`, also counts it and sends an event. Packets that are
-/// answered with ICMP "no route" or "packet too big", or refused because an encryption key is
-/// missing, count as dropped too. They are counted before, in [`egress`], [`icmp`] and `encrypted`.
+/// packet is dropped for a `DropReason`, also counts it, and sends an event if a reader is
+/// attached. Packets that are answered with ICMP "no route" or "packet too big", or refused because
+/// an encryption key is missing, count as dropped too. They are counted before, in [`egress`],
+/// [`icmp`] and `encrypted`.
 #[inline(always)]
 fn end(skb: Skb, outcome: Outcome) -> i32 {
     let verdict = verdict(outcome);
@@ -200,7 +201,8 @@ fn raw_guard_ingress(ctx: TcContext) -> i32 {
     end(skb, tunnel_port::guard(skb, 0))
 }
 
-/// Handles packets that the host's processes send to published ports and to tasks.
+/// Handles packets that the host sends into the host link: packets to published ports and to
+/// overlay networks, replies to tasks, and probes.
 #[classifier]
 fn host_ingress(ctx: TcContext) -> i32 {
     let skb = Skb::new(&ctx);
@@ -219,7 +221,8 @@ const REFUSE: i32 = 0;
 /// Runs before a process connects an IPv4 socket. Refuses the call if a process of the host
 /// addresses the tunnel's UDP port on a cluster host. If a process of the host addresses a
 /// published port of this host, replaces the address by the fixed address `Address::MESH`, which is
-/// routed to [`host_ingress`]. Redirects containers from Docker's resolver to their gateway.
+/// routed to [`host_ingress`]; `Socket::is_published` has the exceptions. Redirects containers from
+/// Docker's resolver to their gateway.
 #[cgroup_sock_addr(connect4)]
 fn connect4(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -233,8 +236,8 @@ fn connect4(ctx: SockAddrContext) -> i32 {
 /// Runs before a process connects an IPv6 socket. Refuses the call if a process of the host
 /// addresses the tunnel's UDP port on a cluster host. If a process of the host addresses a
 /// published port of this host, replaces the address by the fixed address `Address::MESH_V6`
-/// (`Address::MESH` for mapped IPv4), which is routed to [`host_ingress`]. Redirects containers
-/// from Docker's resolver to their gateway.
+/// (`Address::MESH` for mapped IPv4), which is routed to [`host_ingress`]; `Socket::is_published`
+/// has the exceptions. Redirects containers from Docker's resolver to their gateway.
 #[cgroup_sock_addr(connect6)]
 fn connect6(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -248,8 +251,9 @@ fn connect6(ctx: SockAddrContext) -> i32 {
 /// Runs before a process sends a datagram to an IPv4 address that it gives in the call, by an IPv4
 /// or IPv6 socket. Refuses the call if a process of the host addresses the tunnel's UDP port on a
 /// cluster host. If a process of the host addresses a published port of this host, replaces the
-/// address by the fixed address `Address::MESH`, which is routed to [`host_ingress`]. Redirects
-/// containers from Docker's resolver to their gateway.
+/// address by the fixed address `Address::MESH`, which is routed to [`host_ingress`];
+/// `Socket::is_published` has the exceptions. Redirects containers from Docker's resolver to their
+/// gateway.
 #[cgroup_sock_addr(sendmsg4)]
 fn sendmsg4(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -260,11 +264,11 @@ fn sendmsg4(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs before a process sends a datagram to an IPv6 address that it gives in the call. Refuses the
-/// call if a process of the host addresses the tunnel's UDP port on a cluster host. If a process of
-/// the host addresses a published port of this host, replaces the address by the fixed address
-/// `Address::MESH_V6` (`Address::MESH` for mapped IPv4), which is routed to [`host_ingress`].
-/// Redirects containers from Docker's resolver to their gateway.
+/// Runs before a process sends a datagram to an IPv6 address that it gives in the call; for mapped
+/// IPv4, the kernel runs [`sendmsg4`] instead. Refuses the call if a process of the host addresses
+/// the tunnel's UDP port on a cluster host. If a process of the host addresses a published port of
+/// this host, replaces the address by the fixed address `Address::MESH_V6`, which is routed to
+/// [`host_ingress`]; `Socket::is_published` has the exceptions.
 #[cgroup_sock_addr(sendmsg6)]
 fn sendmsg6(ctx: SockAddrContext) -> i32 {
     let socket = Socket::new(&ctx);
@@ -275,16 +279,18 @@ fn sendmsg6(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Runs when a process receives a datagram on an IPv4 socket. If a socket hook has redirected the
-/// socket, replaces the sender's address by the address that the process originally asked for.
+/// Runs when a process receives a datagram on an IPv4 socket. If the datagram comes from an address
+/// to which a socket hook has redirected the socket, replaces that address by the one that the
+/// process originally asked for.
 #[cgroup_sock_addr(recvmsg4)]
 fn recvmsg4(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore4();
     PROCEED
 }
 
-/// Runs when a process receives a datagram on an IPv6 socket. If a socket hook has redirected the
-/// socket, replaces the sender's address by the address that the process originally asked for.
+/// Runs when a process receives a datagram on an IPv6 socket. If the datagram comes from an address
+/// to which a socket hook has redirected the socket, replaces that address by the one that the
+/// process originally asked for.
 #[cgroup_sock_addr(recvmsg6)]
 fn recvmsg6(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore6();
@@ -307,8 +313,8 @@ fn getpeername6(ctx: SockAddrContext) -> i32 {
     PROCEED
 }
 
-/// Rust requires this function, but it is never called: the verifier rejects programs that could
-/// panic.
+/// Rust requires this function, but it is never called: the verifier rejects a program that could
+/// reach this endless loop.
 #[panic_handler]
 fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
     loop {}

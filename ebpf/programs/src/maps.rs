@@ -213,15 +213,15 @@ pub fn config() -> Result<&'static Config, DropReason> {
     }
 }
 
-/// Whether a port of the host's ephemeral range has ever stood for a task's port outside of the
-/// cluster, see [`note_lent_port`]. Such a port may still do so.
+/// Whether a port of the host's ephemeral range has ever been the source port of a task's packets
+/// to the outside, see [`note_lent_port`]. Such a port may still be in use.
 #[inline(always)]
 pub fn has_lent_ports() -> bool {
     Shared::of_array(&LENT_PORTS, 0).is_some_and(|lent| lent.get() != 0)
 }
 
-/// Records that a port of the host's ephemeral range stands for a task's port outside of the
-/// cluster, but not which port. From then on, packets to any port of the host may belong to a task,
+/// Records that a port of the host's ephemeral range is the source port of a task's packets to the
+/// outside, but not which port. From then on, packets to any port of the host may belong to a task,
 /// and their flows are looked up.
 #[inline(always)]
 pub fn note_lent_port() {
@@ -248,9 +248,9 @@ pub fn held(place: u32) -> u32 {
 }
 
 /// Counts a conversation that a client or a service begins in the second `now`. Returns how many it
-/// has begun in this second so far. If two CPUs count at the same instant, only one of the two
-/// conversations may be counted. So a client or a service may get a few conversations more than its
-/// share.
+/// has begun in this second so far. If two CPUs count at the same instant, one of the two
+/// conversations may stay uncounted. So a client or a service may get a few conversations more than
+/// its share.
 #[inline(always)]
 pub fn count_opened(place: u32, now: u32) -> u32 {
     let Some(opened) = Shared::of_array(&OPENED, place) else {
