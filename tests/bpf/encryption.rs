@@ -6,7 +6,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use orch_ebpf_common::{Address, Be16, DropReason, EncryptedPath, FrontendKey, Network};
+use orch_ebpf_common::{
+    Address, Be16, DropReason, EncryptedPath, Endpoint, EndpointKey, FrontendKey, Network,
+};
 
 use crate::datagram::{Addresses, Carries, Datagram};
 use crate::frames::{
@@ -316,6 +318,23 @@ fn decrypted_packets_from_the_splitter_are_delivered_to_their_task() {
             let delivered = world.run("split_in_ingress", &decrypted(&packet.whole(TUNNEL)));
             assert_eq!(delivered, (REDIRECT, packet.whole(TO_LOCAL)), "{packet:?}");
         }
+    }
+}
+
+#[test]
+fn outside_client_of_a_removed_task_gets_a_reset_through_the_tunnel_to_its_ingress_host() {
+    for at in Addresses::BOTH {
+        let mut world = world();
+        // The frames of test runs arrive on the loopback device, so it stands in for the splitter.
+        world.change_config(|config| config.splitter_ifindex = LOOPBACK);
+        let (client, task) = ((at.outside, 50_000), (at.local, 80));
+        let opened = world.run("split_in_ingress", &decrypted(&syn(TUNNEL, client, task)));
+        assert_eq!(opened, (REDIRECT, syn(TO_LOCAL, client, task)));
+        let address = at.local.into();
+        world.delete::<_, Endpoint>("ENDPOINTS", EndpointKey { vni: VNI, address });
+        let late = decrypted(&segment(TUNNEL, client, task, b"hello"));
+        let expected = reset(TUNNEL, task, client, 5001, None);
+        assert_encrypted(world.run("split_in_ingress", &late), &expected);
     }
 }
 

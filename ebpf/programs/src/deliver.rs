@@ -275,11 +275,21 @@ fn try_encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Out
     Ok(sent)
 }
 
+/// Sends a packet that the caller has turned into an answer back the way it came: through the
+/// tunnel to the sending host, or by the device by which it arrived.
+#[inline(always)]
+pub fn answer(packet: &Packet) -> Outcome {
+    match packet.came_by_tunnel() {
+        true => Ok(back(packet)),
+        false => packet.reflect(),
+    }
+}
+
 /// Sends the packet back through the tunnel to the host from which it came, and returns the
 /// verdict. The packet must have arrived by the VXLAN device or the splitter, and the caller has
 /// already turned it into an answer.
 #[inline(never)]
-pub fn back(packet: &Packet) -> i32 {
+fn back(packet: &Packet) -> i32 {
     verdict(try_back(packet))
 }
 

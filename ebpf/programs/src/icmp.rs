@@ -82,10 +82,7 @@ fn try_too_big(packet: &Packet) -> Outcome {
     let room = room()?;
     let icmp = IcmpHeader::too_big(packet.ip.is_v4, room.mtu);
     turn_into_error(packet, &mut room.bytes, icmp)?;
-    match packet.came_by_tunnel() {
-        true => Ok(deliver::back(packet)),
-        false => packet.reflect(),
-    }
+    deliver::answer(packet)
 }
 
 #[inline(never)]
@@ -103,7 +100,7 @@ fn try_unreachable(packet: &Packet, scratch: &mut Scratch, what: Unreachable) ->
     }
     let icmp = IcmpHeader::unreachable(packet.ip.is_v4, what);
     turn_into_error(packet, &mut scratch.packet, icmp)?;
-    packet.reflect()
+    deliver::answer(packet)
 }
 
 /// Whether a packet may be answered with an ICMP error. Among ICMP messages, only an echo request

@@ -5,7 +5,7 @@ use orch_ebpf_common::{Be32, DropReason, Flow};
 
 use crate::decision::{Outcome, verdict};
 use crate::packet::Packet;
-use crate::reply;
+use crate::{deliver, reply};
 
 /// Gives an SCTP packet the ports of its flow, and corrects the checksum. Fails for a fragment
 /// whose ports would change: the checksum covers the whole packet, so it cannot be corrected there.
@@ -70,5 +70,5 @@ fn try_refuse(packet: &Packet) -> Outcome {
     let abort = header.abort(initiate_tag).ok_or(DropReason::NoBackend)?;
     let l4 = reply::begin(packet, SCTP, SctpHeader::LEN)?;
     packet.skb.store(l4, &abort)?;
-    packet.reflect()
+    deliver::answer(packet)
 }

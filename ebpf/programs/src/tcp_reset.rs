@@ -5,7 +5,7 @@ use orch_ebpf_common::{DropReason, checksum};
 
 use crate::decision::{Outcome, verdict};
 use crate::packet::Packet;
-use crate::reply;
+use crate::{deliver, reply};
 
 /// Turns a TCP segment into a reset for its sender, and returns the tc verdict that sends the reset
 /// back. A segment that is a reset itself gets no answer: the result then says to drop it.
@@ -23,5 +23,5 @@ fn try_refuse(packet: &Packet) -> Outcome {
     reset.checksum = checksum::finish(reset.sum() + pseudo);
     let l4 = reply::begin(packet, TCP, TcpHeader::LEN)?;
     packet.skb.store(l4, &reset)?;
-    packet.reflect()
+    deliver::answer(packet)
 }
