@@ -63,7 +63,8 @@ fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
             &["Creating network shop_front", "Creating secret shop_key"],
         )?;
         let place = |name: &str| output.find(&format!("Creating service {name}"));
-        ensure!(place("shop_db") < place("shop_web"), "{output}");
+        let places = place("shop_db").zip(place("shop_web"));
+        ensure!(places.is_some_and(|(db, web)| db < web), "{output}");
         let web = stage.running("shop_web", 1)?.remove(0);
         stage.running("shop_db", 1)?;
         let inside = |words: &str| stage.inside(&web, words);

@@ -27,16 +27,10 @@ impl<E> Queue<E> {
         self.next += 1;
     }
 
-    /// Removes and returns the earliest event, if its time is not after `end`.
-    pub(super) fn pop_until(&mut self, end: Timestamp) -> Option<E> {
-        let ((time, _), _) = self.events.first_key_value()?;
-        let due = *time <= end;
-        due.then(|| self.pop()).flatten().map(|(_, event)| event)
-    }
-
-    pub(super) fn pop(&mut self) -> Option<(Timestamp, E)> {
-        self.events
-            .pop_first()
-            .map(|((time, _), event)| (time, event))
+    /// Removes the earliest event and returns it with its time, if that is not after `end`.
+    pub(super) fn pop_until(&mut self, end: Timestamp) -> Option<(Timestamp, E)> {
+        let earliest = self.events.first_entry()?;
+        let (time, _) = *earliest.key();
+        (time <= end).then(|| (time, earliest.remove()))
     }
 }

@@ -259,7 +259,7 @@ impl Crowd {
     fn tick(&mut self) -> Result<(), Violation> {
         self.now = self.now + TICK;
         let now = self.moment();
-        while let Some(index) = self.beats.pop_until(self.now) {
+        while let Some((_, index)) = self.beats.pop_until(self.now) {
             let host = &self.hosts[index];
             if host.reachable() {
                 let alive = self.lead.beat(&host.id, &index.to_string(), now);
@@ -267,7 +267,7 @@ impl Crowd {
                 self.beat_later(index);
             }
         }
-        while let Some(node) = self.silent.pop_until(self.now) {
+        while let Some((_, node)) = self.silent.pop_until(self.now) {
             self.lead.asked(node, false, now);
         }
         self.decide()?;

@@ -59,7 +59,7 @@ pub fn bpf_linker() -> Result<()> {
     install
         .limit(secs(1800))
         .through_ok()
-        .context("cannot build bpf-linker, which links the BPF programs")
+        .context("cannot build bpf-linker, which links the BPF programs; it needs LLVM 22 (package llvm-22-dev) or 23")
 }
 
 /// Installs nightly Rust with its source code, unless it is installed already. From this source,

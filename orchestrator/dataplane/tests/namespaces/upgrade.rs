@@ -4,8 +4,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -51,9 +51,14 @@ impl Traffic {
         }
     }
 
+    /// Uses each TCP connection, and waits until each UDP client has sent some more questions. So
+    /// each stage of an upgrade has datagrams, however short it is.
     fn talk(&self, when: &str) {
         for stream in &self.streams {
             talk(stream, when);
+        }
+        for datagrams in &self.datagrams {
+            assert_eq!(datagrams.sending.iter().take(10).count(), 10, "{when}");
         }
     }
 
@@ -62,7 +67,6 @@ impl Traffic {
         self.talk("in the end");
         for datagrams in self.datagrams {
             let (sent, answered) = datagrams.finish();
-            assert!(sent > 100, "only {sent} datagrams were sent meanwhile");
             assert_eq!(sent, answered, "datagrams were lost");
         }
     }
@@ -71,6 +75,8 @@ impl Traffic {
 /// Sends a question to a server each millisecond, and counts the answers.
 struct Datagrams {
     stop: Arc<AtomicBool>,
+    /// Gives a value for each question that is sent while the test waits for one.
+    sending: mpsc::Receiver<()>,
     thread: JoinHandle<(u32, u32)>,
 }
 
@@ -82,11 +88,13 @@ impl Datagrams {
         socket.set_read_timeout(Some(pace)).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
+        let (progress, sending) = mpsc::sync_channel(0);
         let thread = thread::spawn(move || {
             let (mut sent, mut answered) = (0, 0);
             while !stopped.load(Ordering::Relaxed) {
                 socket.send(b"?").unwrap();
                 sent += 1;
+                _ = progress.try_send(());
                 let next = Instant::now() + pace;
                 while Instant::now() < next {
                     answered += u32::from(is_answered(&socket));
@@ -98,7 +106,11 @@ impl Datagrams {
             }
             (sent, answered)
         });
-        Self { stop, thread }
+        Self {
+            stop,
+            sending,
+            thread,
+        }
     }
 
     /// The numbers of questions and of answers.

@@ -311,15 +311,11 @@ impl<'t> World<'t> {
     }
 
     fn run_until(&mut self, end: Timestamp) -> Result<(), Violation> {
-        while let Some((time, event)) = self.queue.pop() {
-            if time > end {
-                self.queue.at(time, event);
-                self.now = end;
-                return Ok(());
-            }
+        while let Some((time, event)) = self.queue.pop_until(end) {
             self.now = time;
             self.happen(event)?;
         }
+        self.now = end;
         Ok(())
     }
 
