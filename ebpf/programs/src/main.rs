@@ -88,6 +88,7 @@ mod refusals;
 mod reply;
 mod scratch;
 mod sctp;
+mod sctp_abort;
 mod service;
 mod settle;
 mod share;

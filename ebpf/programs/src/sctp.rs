@@ -1,11 +1,9 @@
-//! Rewrites the ports of SCTP packets, and refuses SCTP associations if nothing listens.
+//! Rewrites the ports of SCTP packets.
 
-use orch_ebpf_common::headers::{Part, SCTP, SctpHeader, sctp};
-use orch_ebpf_common::{Be32, DropReason, Flow};
+use orch_ebpf_common::headers::{Part, SctpHeader, sctp};
+use orch_ebpf_common::{DropReason, Flow};
 
-use crate::decision::{Outcome, verdict};
 use crate::packet::Packet;
-use crate::{deliver, reply};
 
 /// Gives an SCTP packet the ports of its flow, and corrects the checksum. Fails for a fragment
 /// whose ports would change: the checksum covers the whole packet, so it cannot be corrected there.
@@ -49,26 +47,4 @@ fn try_replace_ports(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
 extern "C" fn sctp_checksum(checksum: u32, from: u32, to: u32, len: u32) -> u32 {
     let [checksum, from, to] = [checksum, from, to].map(u32::to_le_bytes);
     u32::from_le_bytes(sctp::replace_ports(checksum, from, to, len as u16))
-}
-
-/// Turns an SCTP packet into an ABORT for its sender, which is a host's usual answer if nothing
-/// listens on the port. Returns the tc verdict that sends the ABORT back. An ABORT or a SHUTDOWN
-/// COMPLETE gets no answer: the result then says to drop the packet.
-#[inline(never)]
-pub fn refuse(packet: &Packet) -> i32 {
-    verdict(try_refuse(packet))
-}
-
-#[inline(always)]
-fn try_refuse(packet: &Packet) -> Outcome {
-    let header: SctpHeader = packet.transport()?;
-    let initiate_tag = if header.opens() {
-        packet.skb.load(packet.ip.l4 + SctpHeader::LEN)?
-    } else {
-        Be32::ZERO
-    };
-    let abort = header.abort(initiate_tag).ok_or(DropReason::NoBackend)?;
-    let l4 = reply::begin(packet, SCTP, SctpHeader::LEN)?;
-    packet.skb.store(l4, &abort)?;
-    deliver::answer(packet)
 }

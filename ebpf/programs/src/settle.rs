@@ -8,7 +8,7 @@ use orch_ebpf_common::{Config, DropReason};
 use crate::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, verdict};
 use crate::packet::{Headers, Kind, Packet};
 use crate::scratch::{Scratch, scratch};
-use crate::{cut, deliver, icmp, new_flow, refusals, sctp, service, tcp_reset};
+use crate::{cut, deliver, icmp, new_flow, refusals, sctp_abort, service, tcp_reset};
 
 /// Carries out the decision in `outcome`, and returns the resulting tc verdict, or a reason to drop
 /// the packet as [`verdict`] encodes it. If `outcome` is not a decision, but already a tc verdict
@@ -86,7 +86,7 @@ fn answer_refused(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     match packet.kind {
         _ if packet.ip.part == Part::Later => Err(DropReason::Fragment),
         Kind::Tcp => Ok(tcp_reset::refuse(packet)),
-        Kind::Sctp => Ok(sctp::refuse(packet)),
+        Kind::Sctp => Ok(sctp_abort::refuse(packet)),
         Kind::Udp => Ok(icmp::port_unreachable(packet, scratch)),
         Kind::EchoRequest => Ok(icmp::host_unreachable(packet, scratch)),
         _ => Err(DropReason::NoBackend),
