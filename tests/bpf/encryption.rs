@@ -15,11 +15,11 @@ use crate::frames::{
     FROM_CLIENT, Link, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment, syn, udp,
     udp_without_checksum, wrapped,
 };
-use crate::mss;
 use crate::world::{
     CLIENT, ENCRYPTION_PORT, Fate, GATEWAY_MAC, INNER, LOCAL, LOCAL_MAC, LOOPBACK, NODE,
     OTHER_INNER, OTHER_NODE, OUTSIDE, PASS, REDIRECT, REMOTE, SHOT, VNI, World,
 };
+use crate::{mss, unwrap};
 
 const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
@@ -340,10 +340,16 @@ fn outside_client_of_a_removed_task_gets_a_reset_through_the_tunnel_to_its_ingre
 
 #[test]
 fn plain_packets_stay_in_order_when_a_decrypted_packet_leaves_the_splitter_between_them() {
-    let mut world = world();
-    world.set("NETWORKS", VNI, Network::default());
+    let mut world = unwrap::world();
+    world.prepare_encryption();
+    world.exchange_keys();
     let frame = udp(TUNNEL, (REMOTE, 40_000), (LOCAL, 53), &[7; 64]);
     let (plain, decrypted) = (wrapped(&frame), decrypted(&frame));
+    assert_eq!(
+        world.run("uplink_ingress", &plain).0,
+        REDIRECT,
+        "none waits"
+    );
     // In each of 50 rounds, the first plain packet waits for the VXLAN device, so the second must
     // be left to that device too. The programs forget a waiting packet after at most two ticks of
     // the kernel's clock, so the test requires this only of most rounds.

@@ -32,7 +32,7 @@ fn wrapped_in(vxlan: [u8; 8], from: Ipv4Addr, frame: &[u8]) -> Vec<u8> {
 
 /// A world in which the programs may unwrap the other host's tunnel packets. For each CPU, they
 /// remember the packets that wait for the tunnel's device, so the test stays on one CPU.
-fn world() -> World {
+pub fn world() -> World {
     let mut cpu = CpuSet::new();
     cpu.set(sched_getcpu().unwrap()).unwrap();
     sched_setaffinity(Pid::from_raw(0), &cpu).unwrap();

@@ -58,10 +58,8 @@ fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
                 .arg(&file)
         };
         let output = deploy().arg("shop").ok()?;
-        contains(
-            &output,
-            &["Creating network shop_front", "Creating secret shop_key"],
-        )?;
+        let created = ["Creating network shop_front", "Creating secret shop_key"];
+        contains(&output, &created)?;
         let place = |name: &str| output.find(&format!("Creating service {name}"));
         let places = place("shop_db").zip(place("shop_web"));
         ensure!(places.is_some_and(|(db, web)| db < web), "{output}");

@@ -101,8 +101,8 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// Starts the lab, and makes everything that the routes need. The hosts with many services take
-    /// long to make, so they are made only if one of `routes` needs them.
+    /// Starts the lab, and makes the clients and servers between which the benchmark measures. The
+    /// hosts with many services take long to make, so they are made only if `routes` needs them.
     pub fn build(routes: &[Route], implementation: Implementation) -> Result<Self> {
         let lack_of_esp = kernel::lack_of_esp()?;
         let bystanders = if lack_of_esp.is_some() { 2 } else { 4 };

@@ -8,8 +8,8 @@ use orch_core::store::{State, Tx};
 
 use crate::sim::dice::Dice;
 
-/// Creates a secret or config, replaces the content of one, or removes one that no task uses any
-/// more.
+/// Creates a secret or config, replaces the content of one, or removes one unless a task or a
+/// service's previous spec still uses it.
 pub(super) fn act(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> {
     let known = all(tx);
     match (dice.number(0..=3), dice.pick(&known)) {
