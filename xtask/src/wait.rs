@@ -37,7 +37,8 @@ pub fn until<T>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result
     })?
 }
 
-/// Repeats `attempt` like [`until`], but Ctrl-C does not end the waiting. Used for cleaning up.
+/// Repeats `attempt` until it succeeds or until `limit`, scaled by [`patient`], has passed. Unlike
+/// [`until`], continues after Ctrl-C, so it can be used for cleaning up.
 pub fn until_always<T>(
     what: &str,
     limit: Duration,

@@ -127,8 +127,8 @@ pub fn plug(name: &str, number: u8, mtu: u16) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the IPv4 address of a connected namespace by the one of another machine number, as DHCP
-/// may do.
+/// Changes the IPv4 address that the namespace `name` has on the hosts' network, as DHCP may do.
+/// `from` and `to` are the last bytes of the old and the new address.
 pub fn renumber(name: &str, from: u8, to: u8) -> Result<()> {
     let (host, old, new) = (netns(name), address(from), address(to));
     ip(&format!(
@@ -143,8 +143,9 @@ pub fn renumber(name: &str, from: u8, to: u8) -> Result<()> {
     ip(&format!("-n {host} route add default via {gateway}"))
 }
 
-/// Adds the IPv4 and IPv6 addresses of a machine number to an interface. The IPv6 address is usable
-/// without delay, because `nodad` turns off the check whether another machine has it.
+/// Gives an interface the IPv4 and IPv6 addresses of the hosts' network that end in `number`. The
+/// IPv6 address is usable without delay, because `nodad` turns off the check whether another
+/// machine has it.
 fn add_addresses(namespace: &str, device: &str, number: u8) -> Result<()> {
     let (v4, v6) = (address(number), address6(number));
     let add = format!("-n {namespace} addr add");

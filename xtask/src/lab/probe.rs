@@ -125,8 +125,9 @@ pub fn load(place: &Place, per_second: u32, targets: &[String]) -> Result<Load> 
     load_within(place, per_second, targets, LIMIT)
 }
 
-/// Like [`load`], but with another time limit, for slow machines. Connecting may take up to
-/// `limit`, and so may the answer.
+/// Begins to open `per_second` new connections a second to each target, in the background.
+/// Connecting may take up to `limit`, and so may the answer. This is for slow machines, on which
+/// the fixed time limit of [`load`] is too short.
 pub fn load_within(
     place: &Place,
     per_second: u32,

@@ -14,16 +14,17 @@ use anyhow::{Context, Result};
 
 use super::host::Host;
 
-/// File where the verifier's answer is kept. orchd asks the verifier again if this answer is for
-/// another kernel or for other BPF programs.
+/// Cached copy of the file in which orchd notes that the kernel's verifier accepts its BPF
+/// programs. orchd tests the programs again if the file is for another kernel or other programs.
 const KEPT: &str = "/var/cache/orchd-lab/accepted-programs";
 
 fn on_host(host: Host) -> PathBuf {
     host.run().join("orchd/accepted-programs")
 }
 
-/// Copies the kept answer of the BPF verifier to a host before orchd starts there. Does nothing if
-/// the host has an answer already, or if none has been kept yet.
+/// Gives a host the cached file in which orchd notes that the kernel's verifier accepts its BPF
+/// programs, so that orchd can skip this slow test when it starts there. Does nothing if the host
+/// has such a file already, or if none is cached yet.
 pub fn give(host: Host) -> Result<()> {
     let file = on_host(host);
     if file.exists() {
@@ -38,9 +39,10 @@ pub fn give(host: Host) -> Result<()> {
     }
 }
 
-/// Copies the BPF verifier's answer from a host to this machine's cache, unless the host has none
-/// or the same one is kept already. Writes a new file and renames it, because several labs may do
-/// this at the same time.
+/// Caches for later labs the file in which a host's orchd has noted that the kernel's verifier
+/// accepts its BPF programs. Does nothing if the host has no such file, or if the same one is
+/// cached already. Writes a new file and renames it, because several labs may do this at the same
+/// time.
 pub fn keep(host: Host) -> Result<()> {
     let Ok(answer) = fs::read(on_host(host)) else {
         return Ok(());

@@ -26,8 +26,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Makes a stage for commands on these hosts. The first host must be a manager, because the
-    /// cluster's state is read from it.
+    /// Makes a `Stage`, which runs the story's commands on these hosts and prints their results.
+    /// The first host must be a manager, because the cluster's state is read from it.
     pub fn new(hosts: &[Host]) -> Self {
         Self {
             cluster: Cluster::new(hosts),
@@ -111,7 +111,8 @@ impl Stage {
     }
 
     /// Repeats an `orchctl` command on a host until `check` accepts its standard output and
-    /// standard error, joined as one text. Prints, returns and fails like [`Self::until`].
+    /// standard error, joined as one text. Returns that output, or fails after the time limit
+    /// [`SOON`]. In both cases, prints the last output and whether `claim` has become true.
     pub fn orchctl_until(
         &self,
         host: Host,
@@ -125,8 +126,9 @@ impl Stage {
         })
     }
 
-    /// Repeats a command in a task's container until `check` accepts its output. Prints, returns
-    /// and fails like [`Self::until`].
+    /// Repeats a command in a task's container until `check` accepts its output. Returns that
+    /// output, or fails after the time limit [`SOON`]. In both cases, prints the last output and
+    /// whether `claim` has become true.
     pub fn inside_until(
         &self,
         task: &Task,

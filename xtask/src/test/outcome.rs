@@ -19,7 +19,8 @@ pub struct Outcome {
     reports: Vec<Report>,
     /// Time in seconds and name of each test.
     times: Vec<(f64, String)>,
-    /// Whether the lines that follow belong to the last entry of `reports`.
+    /// Whether the test runner is printing the output of a failed test. The lines that follow are
+    /// then added to the last entry of `reports`.
     inside: bool,
 }
 

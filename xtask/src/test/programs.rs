@@ -13,7 +13,8 @@ use crate::workspace;
 /// A test program. It contains the tests of one target of a Rust package.
 #[derive(Debug)]
 pub struct Program {
-    /// The name of the target.
+    /// The name of the cargo target whose tests the program contains, such as a library or an
+    /// integration test.
     pub name: String,
     /// Whether the program is an integration test.
     pub integration: bool,

@@ -103,7 +103,9 @@ pub fn play(
     Ok(failed == 0)
 }
 
-/// Runs scenarios on emulated machines, as [`play_in_turn`] does.
+/// Prepares the files that emulated machines need, and runs the scenarios whose names contain the
+/// filter, or all without a filter, one after the other. Passes each line of their output to
+/// `on_line`. Returns whether all scenarios passed.
 pub fn play_on_machines(
     program: &Program,
     filter: Option<&str>,
@@ -119,8 +121,9 @@ pub fn play_on_machines(
     play_in_turn(program, &names, "vm", on_line)
 }
 
-/// Runs scenarios one after the other, isolated under the name `place`. Passes each line of their
-/// output to `on_line` as soon as it arrives. Returns whether all scenarios passed.
+/// Runs scenarios one after the other, each in namespaces of its own. `place` names their cgroups
+/// and their folder for logs. Passes each line of their output to `on_line` as soon as it arrives.
+/// Returns whether all scenarios passed.
 pub fn play_in_turn(
     program: &Program,
     names: &[String],
@@ -183,7 +186,8 @@ fn play_at_once(
     })
 }
 
-/// The command that runs a test program isolated, with the chosen release of Docker Engine.
+/// The command that runs a test program in namespaces of its own, with the chosen release of Docker
+/// Engine. `place` names the program's cgroups and its folder for logs.
 fn isolated(program: &Program, place: &str) -> Result<Cmd> {
     let engine = Engine::chosen()?;
     Ok(program
