@@ -16,7 +16,7 @@ use crate::wait::{self, secs};
 use crate::workspace;
 
 /// Ports of the servers of the two routes. They differ because both servers may run in the same
-/// place.
+/// network namespace.
 pub const PORTS: [u16; 2] = [11_111, 11_112];
 
 /// Result of one comparison of a measured route with its baseline.

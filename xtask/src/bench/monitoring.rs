@@ -33,7 +33,7 @@ const AIMS: [f64; 3] = [5.0, 0.1, 20.0];
 #[derive(Debug, Clone, Copy)]
 struct Usage {
     megabytes: f64,
-    /// Percent of one processor.
+    /// Processor time that the idle daemon uses, in percent of one processor.
     processor: f64,
 }
 

@@ -196,7 +196,8 @@ pub struct Pair {
 
 /// Metrics: round trips between two threads, and throughput.
 const PLAIN: &[Metric] = &[Metric::P50, Metric::P99, Metric::Throughput];
-/// Metrics: those of `PLAIN`, and round trips without waking a thread.
+/// Metrics: round trips between two threads, round trips with one thread as both client and server,
+/// and throughput.
 const PATH: &[Metric] = &[
     Metric::P50,
     Metric::P99,

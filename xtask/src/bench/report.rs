@@ -30,7 +30,7 @@ pub struct NotMeasured {
     pub measured: String,
     /// Name of the route that would be the baseline.
     pub baseline: String,
-    /// The reason, on one line.
+    /// The reason why this machine cannot measure the pair of routes, on one line.
     pub reason: String,
 }
 

@@ -111,7 +111,8 @@ struct Scene {
     outside: Place,
     server: Place,
     outside_server: Place,
-    /// The service that `light` and `heavy` use.
+    /// The virtual address and port of the service to which the containers `light` (measured) and
+    /// `heavy` (the load) send UDP requests.
     service: SocketAddr,
     outside_service: SocketAddr,
     /// A name server that never answers.
@@ -205,8 +206,8 @@ impl Scene {
     }
 }
 
-/// Runs `work` on a new thread in the network namespace of a place. Waits for it and returns its
-/// result.
+/// Runs `work` on a new thread in the network namespace of `place`, such as a host or a container.
+/// Waits for it and returns its result.
 fn within<T: Send>(place: &Place, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let network = File::open(place.network()?)?;
     let inside = || {

@@ -243,7 +243,8 @@ fn remove(host: Host, container: &str) -> Result<()> {
     Ok(())
 }
 
-/// Starts one container on the plain network; returns its id.
+/// Starts one container directly with the host's engine, on the bridge network named `plain`.
+/// Returns the container's id.
 fn start(host: Host) -> Result<String> {
     let api = host.api(Daemon::Engine);
     let container = json!({

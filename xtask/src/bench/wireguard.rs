@@ -48,7 +48,7 @@ pub struct End {
     public_key: &'static str,
 }
 
-/// The end at which the client runs.
+/// The end of the baseline's WireGuard tunnel at which the benchmark's client runs.
 pub const CLIENT: End = End {
     namespace: "tunnel1",
     address: "10.255.6.1",
@@ -57,7 +57,7 @@ pub const CLIENT: End = End {
     public_key: "8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a",
 };
 
-/// The end at which the server runs.
+/// The end of the baseline's WireGuard tunnel at which the benchmark's server runs.
 pub const SERVER: End = End {
     namespace: "tunnel2",
     address: "10.255.6.2",

@@ -24,7 +24,8 @@ pub const BUSY: [Metric; 2] = [
     metric("create a service beside ten readers at the engine", "ms"),
     metric("create a service beside ten readers at the leader", "ms"),
 ];
-/// Like [`BUSY`], for a creation that comes after a pause.
+/// Time to create a service after a pause, while ten clients read a long log: first from the task's
+/// engine, then from the leader. [`BUSY`] is the same without the pause.
 pub const ALONE: [Metric; 2] = [
     metric(
         "a creation that comes alone, beside readers at the engine",
@@ -97,7 +98,8 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
     let path = format!("/containers/{container}/logs?stdout=1&stderr=1");
     let at_engine = Log(worker.api(Daemon::Engine), path);
     soon("the whole log", || at_engine.check())?;
-    // Docker's client asks for the details, which have the ids of task and node.
+    // Asks for the log with `details=1`, as Docker's client does. Each line then also has the ids
+    // of its task and node.
     let path = "/services/talking/logs?stdout=1&stderr=1&details=1";
     let follower = swarm.hosts().iter().find(|host| **host != client.leader);
     let follower = *follower.context("a lab has hosts")?;
@@ -138,7 +140,8 @@ fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
     Ok(())
 }
 
-/// Milliseconds of each creation of a service, for the metrics [`BUSY`] and [`ALONE`].
+/// Milliseconds of each creation of a service while clients read a log. `busy` has the creations
+/// that follow other changes at once, and `alone` those that come after a pause.
 #[derive(Default)]
 struct Times {
     busy: Vec<f64>,

@@ -45,7 +45,8 @@ impl Times {
         median(of_kind.map(|(_, time)| Ok(*time)))
     }
 
-    /// Adds the median of each of these kinds to `point`.
+    /// For each of these kinds of change, adds its median time to `point`, which collects the
+    /// figures for one size of the cluster.
     pub fn add_medians(&self, kinds: &[Metric], point: &mut Point) -> Result<()> {
         for kind in kinds {
             point.add(*kind, self.median(*kind)?);
@@ -119,7 +120,8 @@ impl Client {
         Ok([created, updated, scaled, self.remove("services", name)?])
     }
 
-    /// Runs a [`Self::round`] for each of these numbers.
+    /// Creates, updates, scales and removes one service for each number in `rounds`. The number is
+    /// part of the service's name. Adds the time of each change to `times`.
     pub fn changes(&self, rounds: Range<u32>, times: &mut Times) -> Result<()> {
         for number in rounds {
             let round = self.round(&format!("changing{number}"))?;

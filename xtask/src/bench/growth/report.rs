@@ -30,7 +30,8 @@ pub fn headline(docker: &Measured, orchd: &Measured) -> Result<String> {
     ))
 }
 
-/// The metrics of some points, in the order in which they were measured.
+/// The metrics of the first of `points`, in the order in which they were measured. A point has the
+/// figures for one size of the cluster.
 fn metrics(points: &[Point]) -> impl Iterator<Item = Metric> {
     let first = points.first().into_iter();
     first
@@ -60,8 +61,8 @@ pub fn curves(docker: &Measured, orchd: &Measured) -> Vec<Curve> {
     curves
 }
 
-/// The report with all results, in Markdown. `simulated` is the table of changes beside tasks that
-/// run on simulated hosts.
+/// The report with all results, in Markdown. `simulated` is a finished table from another
+/// benchmark: the leader's time for a change while tasks run on simulated hosts.
 pub fn markdown(
     machine: &Machine,
     (docker, orchd): (&Measured, &Measured),

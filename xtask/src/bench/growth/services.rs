@@ -38,8 +38,8 @@ const SMALL_SIZES: [u32; 2] = [10, 50];
 const GROUP: u32 = 10;
 /// The first published port. The cluster also begins at this port when it searches for a free one.
 const FIRST_PORT: u32 = 30_000;
-/// Prefix length of the groups' subnets. With it, each network has enough addresses for its
-/// services, and all networks fit into the default address pool.
+/// Prefix length of the subnet of each network, which [`GROUP`] services share. With it, each
+/// network has enough addresses for them, and all networks fit into the default address pool.
 const PREFIX: u32 = 26;
 /// Time for the hosts to finish the work that follows from changes.
 const SETTLING: Duration = Duration::from_secs(1);

@@ -54,8 +54,8 @@ pub fn write(host: Host, lab: &Description) -> Result<()> {
         ("etc/docker/daemon.json", engine.to_string()),
         (
             "etc/systemd/system/systemd-udev-trigger.service.d/lab.conf",
-            // At boot, this unit would replay the "add" events of all devices of this machine for
-            // udev. It is limited to network interfaces, because only these belong to the host.
+            // At boot, systemd-udev-trigger would replay the "add" events of all devices of this
+            // machine. This limits it to network interfaces, because only these belong to the host.
             "[Service]\nExecStart=\nExecStart=udevadm trigger --action=add --subsystem-match=net\n"
                 .to_owned(),
         ),
