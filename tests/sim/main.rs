@@ -131,8 +131,9 @@ fn messages_to_a_host_stay_below_200_kb_unless_it_needs_its_whole_assignment() {
     };
     for chapter in scale::play(size, 1).expect("no violation") {
         println!("{chapter:?}");
-        // A message may have 200 kB or more only in these two phases of the simulation, in which
-        // hosts get their whole assignment and not only its changes.
+        // A message to a host may have 200 kB or more only in these two parts of the simulation.
+        // Creating all services changes much of each assignment at once, and a new leader sends
+        // each host its whole assignment.
         let whole = ["services are created", "another manager leads"];
         assert!(chapter.largest < 200_000 || whole.contains(&chapter.what));
     }

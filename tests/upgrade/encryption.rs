@@ -79,7 +79,8 @@ fn play(stage: &Stage) -> Result<()> {
     capture.expect_encrypted(stage, "while n2 is upgraded again")
 }
 
-/// Waits for the manager's refusal in the log of the old orchd.
+/// Waits until the old orchd on `host` logs that the manager has refused it a session, because this
+/// orchd would send an encrypted network's packets in plain text.
 fn gets_no_session(stage: &Stage, host: Host) -> Result<()> {
     let refusal = format!("the orchd of n2 would send the encrypted network {NETWORK}");
     let logged = wait::until("the refusal", SOON, || {

@@ -45,7 +45,7 @@ fn encrypted_network_works_with_the_kernels_module_and_changes_its_keys() -> Res
 }
 
 /// Creates an encrypted network with a service on n2, and uses it through the published port of n1,
-/// which has the address `first`. Both hosts must use the kernel's module.
+/// which has the address `first`. Both hosts must use the kernel's WireGuard module.
 pub fn serves(machines: &Machines, first: &str) -> Result<()> {
     let network = "orchctl network create --driver overlay --opt encrypted private";
     run(machines, "n1", network)?;

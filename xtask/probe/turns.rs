@@ -123,7 +123,8 @@ struct Turn {
 
 /// The client of a route. Its server is already running.
 enum Client {
-    /// The client's end, and also the server's end if the same thread answers there.
+    /// A connection for measuring round trips: the client's socket, and also the server's socket if
+    /// one thread both sends the requests and answers them.
     Trips(TcpStream, Option<TcpStream>),
     /// The client's end, the bytes that the client has sent, and the bytes that the server's thread
     /// has received.

@@ -60,7 +60,8 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
 pub(super) fn may_overlap(state: &State, service: &ServiceId, slot: &SlotId) -> bool {
     let here = |t: &&Arc<Task>| t.service() == Some(service) && t.slot() == Some(slot);
     let mut hosts = state.tasks().filter(here).filter_map(|t| t.node.as_ref());
-    // If a node was just removed, its options are unknown, so the node counts as start-first.
+    // The drain options of a node that was just removed are unknown. So assumes that they let a
+    // replacement start before the old task stops (start-first).
     hosts.any(|id| {
         let node = state.node(id);
         node.is_none_or(|node| node.spec.options().drain_order == DrainOrder::StartFirst)

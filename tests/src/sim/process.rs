@@ -73,8 +73,8 @@ pub(super) struct Process {
     voters: BTreeSet<u64>,
     /// Maps the tag of each read that no leader has confirmed to the tick of its last request.
     reads: BTreeMap<u64, u64>,
-    /// Confirmed reads: the tag of each, and the index of the entry that has to be applied before
-    /// the answer.
+    /// Reads for which the leader has confirmed how far the log is committed. For each: the number
+    /// that identifies the read, and the index of the entry to apply before answering it.
     confirmed: Vec<(u64, u64)>,
 }
 

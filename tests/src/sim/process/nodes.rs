@@ -25,8 +25,8 @@ impl Process {
         }
     }
 
-    /// Adds a node's committed session to those for which [`Self::next_messages`] makes messages.
-    /// Does nothing unless this manager leads.
+    /// Makes [`Self::next_messages`] send assignments in a node's session, once the opening of the
+    /// session is committed to the raft log. Does nothing unless this manager leads.
     pub(in crate::sim) fn feed(&mut self, node: &NodeId, session: u64) {
         let feed = Feed {
             session,

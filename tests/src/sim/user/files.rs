@@ -31,7 +31,8 @@ pub(super) fn act(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
                 data: Content(vec![dice.number(0..=255) as u8]),
                 ..file.spec.clone()
             };
-            // Exempts one random service from the replacement: it keeps the old content for now.
+            // Chooses one random service that keeps the old content of the secret or config for
+            // now, while the other services get the new content.
             let except = BTreeSet::from([format!("s{}", dice.number(0..=5))]);
             control::replace_file(tx, &file.id, file.meta.version, spec, &except).map(drop)
         }

@@ -21,7 +21,7 @@ pub(in crate::sim) fn are_used(state: &State) -> bool {
 }
 
 /// Gives most jobs a schedule, and some services the labels for rebalancing and for a proxy. Does
-/// nothing unless `are_used` is true for the cluster.
+/// this only in the simulated clusters that test these features (`are_used`).
 pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     if !are_used(state) {
         return;
@@ -41,8 +41,8 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     }
 }
 
-/// If `are_used` is true, asks for a rebalancing of all services in 15% of the calls. Otherwise
-/// returns `None`, and the caller makes another request.
+/// In the simulated clusters that test rebalancing (`are_used`), asks for a rebalancing of all
+/// services in 15% of the calls. Otherwise returns `None`, and the caller makes another request.
 pub(super) fn rebalance(tx: &mut Tx<'_>, dice: &mut Dice) -> Option<Result<(), ControlError>> {
     (are_used(tx) && dice.percent(15)).then(|| control::rebalance(tx, &[]))
 }

@@ -162,7 +162,7 @@ struct World<'t> {
     /// Reads in progress: the tag of each, and the last entry that its answer has to include.
     reads: BTreeMap<u64, u64>,
     /// Whether there are no faults and no requests of users: while the cluster is founded, and
-    /// after the first phase.
+    /// once the phase of random faults and requests is over.
     quiet: bool,
     /// Messages between the managers are slow until this time.
     storm_until: Timestamp,

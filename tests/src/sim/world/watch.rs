@@ -23,7 +23,8 @@ const SILENT: Duration = Duration::from_secs(6);
 #[derive(Debug)]
 pub(super) struct Unled {
     since: Timestamp,
-    /// The index of each manager, and the number of its process.
+    /// The managers of the majority that has no leader. For each: its index in `World::managers`,
+    /// and how often its process has started, so that a restart is noticed.
     managers: Vec<(usize, u64)>,
 }
 
