@@ -20,8 +20,8 @@ pub fn rewrite(packet: &Packet, flow: &Flow) -> bool {
         return false;
     }
     if ip.part == Part::Later {
-        // A later fragment contains no ports. The checksum that covers ports and addresses is in
-        // the first fragment too.
+        // A fragment after the first one needs only new addresses, so the rewriting has succeeded.
+        // The ports and the transport checksum are in the first fragment.
         return true;
     }
     if packet.kind == Kind::Sctp {
@@ -178,10 +178,10 @@ fn ports(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
     }
 }
 
-/// The TCP, UDP or ICMP checksum that a packet had before it was rewritten. The packet is quoted in
-/// an ICMP error: `ports` are the quoted ports, `after` is the quoted checksum, and `flow` is the
-/// flow for replies to the packet. `difference` is the difference that changing the addresses back
-/// makes.
+/// The TCP, UDP or ICMP checksum that a packet had before its addresses and ports were rewritten.
+/// The packet is quoted in an ICMP error: `ports` are the quoted ports, `after` is the quoted
+/// checksum, and `flow` is the flow for replies to the packet. `difference` is the one's complement
+/// sum of the original addresses minus that of the quoted ones.
 #[inline(always)]
 pub fn checksum_before(
     quoted: &Ip,

@@ -231,8 +231,9 @@ fn claim(scratch: &mut Scratch, are_short: bool) -> bool {
             return false;
         }
         if FLOWS.remove(&scratch.reply_key).is_ok() {
-            // The table `OPENING` may still have an old copy of the removed flow. So the new flow
-            // replaces any entry with this key.
+            // An old flow with the key of the replies was just removed from the table `FLOWS`. The
+            // table `OPENING` may still have a copy of it. So the new flow for the replies is
+            // written with `BPF_ANY`, which replaces such a copy.
             return write_reply(scratch, BPF_ANY);
         }
     }

@@ -28,8 +28,10 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// After more clock ticks than this, the queue counts as empty, even if no packet was seen to
-    /// leave it. The device may have dropped the packets, or another CPU may have handled them.
+    /// This is how many ticks of the kernel's clock packets are assumed to wait at most in the
+    /// queue of the VXLAN device or the splitter. After that, the queue counts as empty, even if no
+    /// packet was seen to leave it: the device may have dropped the packets, or another CPU may
+    /// have handled them.
     const LONGEST: u64 = 1;
     const TURNS: usize = 256;
 
@@ -51,9 +53,10 @@ impl Queue {
         self.turns[place(port)] = self.turn;
     }
 
-    /// Records that the queue is empty. This is called as soon as a first packet has left it. For
-    /// the VXLAN device, the kernel takes out the others before it reads more packets from the
-    /// uplink, if there are at most 64 of them (`gro_cell_poll`). That is nearly always so.
+    /// Records that the queue of the VXLAN device or the splitter is empty. This is called as soon
+    /// as one packet has left the queue, although others may still wait in it. For the VXLAN
+    /// device, later packets nearly never overtake these: if at most 64 wait, the kernel takes them
+    /// all out before it reads more packets from the uplink (`gro_cell_poll`).
     #[inline(always)]
     pub fn clear(&mut self) {
         self.since = 0;

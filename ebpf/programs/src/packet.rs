@@ -40,7 +40,8 @@ pub enum Kind {
     /// A later fragment of a datagram, whose ports are unknown. If [`crate::fragment`] finds the
     /// ports, the fragment gets the kind of its datagram instead.
     Fragment,
-    /// Another protocol.
+    /// A packet of a protocol other than TCP, UDP, SCTP and ICMP, or one whose transport header has
+    /// not been read successfully.
     Other,
 }
 

@@ -64,9 +64,11 @@ pub fn is_question(packet: &Packet) -> bool {
 }
 
 /// Handles a probe, or the answer to one, that the host `node` sent through the tunnel. A probe is
-/// answered, except an encrypted one from `IN_USE_PORT` whose source is not the inner address that
-/// this host uses for `node`. An answer is passed on to the process that sent the probe. Any other
-/// packet is dropped.
+/// answered, and an answer is passed on to the process that sent the probe. Any other packet is
+/// dropped.
+///
+/// An encrypted probe with the source port [`IN_USE_PORT`] asks whether this host sends its packets
+/// for `node` to the inner address from which the probe comes. It is answered only if that is so.
 #[inline(always)]
 pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     let (skb, ip) = (packet.skb, &packet.ip);

@@ -75,15 +75,17 @@ pub struct Scratch {
 /// Keys and values of the maps that are used to choose a backend.
 #[repr(C)]
 pub struct Choice {
-    /// Key of `AFFINITY`.
+    /// Key of `AFFINITY`, the map that remembers the last backend of each client of a frontend.
     pub affinity_key: AffinityKey,
-    /// Value of `AFFINITY`.
+    /// Value of the map `AFFINITY`: a client's last backend, and when the client last began a
+    /// conversation.
     pub affinity: Affinity,
     /// Key of `MEMBERS`, the map that shows whether a backend is still in a frontend's set.
     pub member: MemberKey,
-    /// Key of `MAGLEV`.
+    /// Key of `MAGLEV`, the map of the tables that choose a frontend's backend by the hash of a
+    /// conversation.
     pub maglev: MaglevKey,
-    /// Key of `BACKENDS`.
+    /// Key of `BACKENDS`, the map that lists the backends of each frontend.
     pub backend: BackendKey,
 }
 
@@ -197,8 +199,8 @@ pub fn room() -> Result<&'static mut Room, DropReason> {
 #[map]
 static SCRATCH: PerCpuArray<Scratch> = PerCpuArray::with_max_entries(1, 0);
 
-/// Marks the key in the working memory as not set, because it belongs to the previous packet. Every
-/// program that handles packets calls this at its start.
+/// Marks the flow key in this CPU's [`Scratch`] as not set, because it belongs to the previous
+/// packet. Every program that handles packets calls this at its start.
 #[inline(always)]
 pub fn clear() {
     if let Ok(scratch) = scratch() {

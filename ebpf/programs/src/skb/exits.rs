@@ -31,7 +31,8 @@ impl Skb {
     /// refuses. The packet is then unchanged.
     #[inline(always)]
     pub fn make_room_for_tunnel(self, bytes: usize) -> bool {
-        /// The flag with the length of the inner Ethernet header (`BPF_F_ADJ_ROOM_ENCAP_L2`).
+        /// The flag that gives `bpf_skb_adjust_room` the length of the Ethernet header inside the
+        /// tunnel packet. The length is in the highest byte (`BPF_F_ADJ_ROOM_ENCAP_L2`).
         const CARRIED: u64 = (EthernetHeader::LEN as u64) << 56;
         let flags = BPF_F_ADJ_ROOM_FIXED_GSO
             | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4
