@@ -183,7 +183,8 @@ fn published_port_denies_or_allows_clients_by_address_range() {
         (ONLY, &[(range, 24, ALLOW)], true),
         (ONLY, &[(range, 24, ALLOW), (OUTSIDE, 32, DENY)], false),
         (ONLY, &[(Ipv4Addr::new(10, 0, 0, 0), 8, ALLOW)], false),
-        // Without the flag `SOURCES`, the programs ignore the ranges.
+        // If the frontend lacks the flag `SOURCES`, the programs ignore its rules for ranges of
+        // client addresses. So the client can connect, although its range is denied.
         (0, &[(range, 24, DENY)], true),
     ] {
         let mut world = World::new();

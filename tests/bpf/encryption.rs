@@ -58,7 +58,8 @@ fn decrypted(frame: &[u8]) -> Vec<u8> {
 /// header, because the kernel removes it.
 #[track_caller]
 fn assert_encrypted((verdict, sent): Fate, frame: &[u8]) {
-    // The source port follows from a hash, which the kernel seeds at random.
+    // Takes the tunnel's UDP source port from the sent frame. The test cannot predict that port,
+    // because it follows from a hash which the kernel seeds at random.
     let port = u16::from_be_bytes([sent[34], sent[35]]);
     let carried = [&VXLAN[..], frame].concat();
     let expected = udp_without_checksum(TUNNEL, (INNER, port), (OTHER_INNER, 4789), &carried);

@@ -102,8 +102,8 @@ fn client_gets_a_backends_port_unreachable_from_the_virtual_address() {
             world.serve(vip(), 1, &[(backend, None)]);
             let asked = build(FROM_CLIENT, CLIENT_SIDE, VIP_SIDE, b"x");
             world.run("task_ingress", &asked);
-            // In test runs, `task_ingress` takes every frame for one of the client's container. So
-            // that container also gets the backend's address, and can then answer as the backend.
+            // In test runs, `task_ingress` treats every frame as sent by the client's container. So
+            // the test also gives that container the backend's address, to answer as the backend.
             world.also_has(VNI, backend);
             let met = build(FROM_CLIENT, CLIENT_SIDE, (backend, 6379), b"x");
             let refused = world.run("task_ingress", &unreachable(FROM_CLIENT, &met, 3));
@@ -223,8 +223,8 @@ fn forged_icmp_error_about_another_tasks_packet_is_not_translated() {
         (REDIRECT, forged(TUNNEL)),
         "delivered untranslated, as any other packet"
     );
-    // The real error has the source address `LOCAL`. The programs drop it here, because the
-    // container that sends the test's frames does not have this address.
+    // Builds the ICMP error as the backend `LOCAL` would send it. The programs must drop it as
+    // spoofed, because the container that sends it here does not have that backend's address.
     let error = unreachable(FROM_CLIENT, &met, 3);
     world.assert_drop("task_ingress", &error, DropReason::SpoofedSource);
 }

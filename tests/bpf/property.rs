@@ -84,8 +84,8 @@ fn conversations() -> impl Strategy<Value = Vec<Conversation>> {
         |(way, protocol, (family, port), fragment, question, answer)| Conversation {
             family,
             way: match (way, protocol) {
-                // A conversation of pings always goes to a server outside, whichever way was drawn.
-                // Pings to a service or to the host would not reach a task.
+                // Pings always go to a server outside, whichever destination was chosen at random,
+                // because pings to a service or to the host would not reach a task.
                 (_, Protocol::Echo) => Way::Egress,
                 (Way::Crossing, Protocol::UdpUnchecked | Protocol::Sctp) => Way::Published,
                 _ => way,

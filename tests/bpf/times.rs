@@ -31,10 +31,11 @@ use world::{
     REMOTE_V6, VIP, VIP_V6, VNI, World, published, vip, vip_v6,
 };
 
-/// Number of runs in a row for a warm path. A single run is too short for the clock's resolution.
+/// Number of runs in a row on one packet, to measure a program with warm processor caches. A single
+/// run is too short for the clock's resolution.
 const WARM: u32 = 10_000;
-/// Number of runs for a cold path, each with its own packet. The result is the median of their
-/// times.
+/// Number of separate runs, each with its own packet, to measure a program without warming the
+/// processor's caches first. The result is the median of their times.
 const COLD: u16 = 2_000;
 /// Number of rounds. Each round measures every path once, so that slow changes of the machine
 /// affect all paths alike.
@@ -52,7 +53,8 @@ const LOCAL_PAIR_V6: [Ipv6Addr; 2] = [
 /// Two published ports, each of which is the other's backend. So the program can translate the same
 /// packet again and again.
 const PORT_PAIR: [u16; 2] = [8080, 8081];
-/// The name of the path with the least work, which serves to measure the overhead of a cold run.
+/// The name of the measured case in which a program does the least work. The time of a single run
+/// of it, minus its time per run in a long series, is the kernel's overhead for a single run.
 const CHEAPEST: &str = "uplink: not ours";
 
 /// A path through a program.

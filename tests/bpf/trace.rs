@@ -458,7 +458,8 @@ fn trace_matches_programs_for_random_packets_in_random_worlds() {
         if draw(&mut runner, any::<bool>()) {
             twins.internal();
         }
-        // Half of the worlds are encrypted, and half of these have keys.
+        // Half of the worlds have an encrypted network. In half of those, the hosts have also
+        // exchanged their WireGuard keys.
         if number % 4 >= 2 {
             twins.encrypt();
         }

@@ -40,8 +40,8 @@ fn connection_to_a_vip_reaches_its_backend_and_answers_come_from_the_vip() {
         (REDIRECT, syn(TUNNEL, CLIENT_SIDE, (REMOTE, 6379)))
     );
 
-    // In test runs, `task_ingress` takes every frame for one of the client's container. So that
-    // container also gets the backend's address, and can then answer as the backend.
+    // In test runs, `task_ingress` treats every frame as sent by the client's container. So the
+    // test also gives that container the backend's address, to answer as the backend.
     world.also_has(VNI, REMOTE);
     let answer = segment(FROM_CLIENT, (REMOTE, 6379), CLIENT_SIDE, b"+PONG\r\n");
     let back = world.run("task_ingress", &answer);

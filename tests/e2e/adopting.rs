@@ -31,7 +31,8 @@ const INTERRUPTED: &str = "for seconds in 1 1 2 2 3 3 4 300; do \
 const LATE: &str = "docker service create --detach=false --no-resolve-image \
     --mode replicated-job --restart-delay 1s --network shop_front --name late redis:7 \
     sh -c 'redis-cli -e -h queue ping && sleep 0.5'";
-/// Connections per second to the web server while it moves.
+/// Connections per second that the test opens to its web server, while that service moves between
+/// Docker Swarm and orchd.
 const PACE: u32 = 50;
 /// Number of new orders that the shop must accept each time the test checks that it still works.
 const ORDERS: usize = 3;
@@ -133,8 +134,9 @@ fn shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_
         a_service_of_the_same_name_is_left_alone(&terminal)?;
         an_encrypted_network_stays_encrypted(&terminal)?;
         nothing_is_left_of_the_swarm(&terminal)?;
-        // orchd's copy of the encrypted network has the subnet of a network that was just removed.
-        // orchd must not log the route to this subnet as one that it had to restore.
+        // Checks that orchd has not logged the repair of a route. The encrypted network that it
+        // took over from Docker Swarm reuses a removed network's subnet, but its route counts as
+        // new.
         let log = std::fs::read_to_string(stage.host(1)?.log(Daemon::Orchd))?;
         let is_clean = ensure(!log.contains("restored=\"route"), "a route was put back");
         stage.holds("the route of a new network is no repair", is_clean)?;

@@ -131,8 +131,8 @@ fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result
             stage.holds(&format!("`{words}`"), verdict)?;
         }
         for words in REFUSED {
-            // In messages, `docker` and `orchctl` each name their own commands. This difference is
-            // allowed.
+            // Replaces "docker swarm" with "orchctl swarm" before the two tools' messages are
+            // compared, because each tool names its own commands.
             let text = |output: &Output| {
                 output
                     .shown()

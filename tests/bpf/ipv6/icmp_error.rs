@@ -95,8 +95,8 @@ fn client_gets_a_backends_port_unreachable_from_the_virtual_address() {
         world.serve_v6(vip_v6(), 1, &[(backend, None)]);
         let asked = udp(FROM_CLIENT, CLIENT_SIDE, VIP_SIDE, b"x");
         world.run("task_ingress", &asked);
-        // In test runs, `task_ingress` takes every frame for one of the client's container. So that
-        // container also gets the backend's address, and can then answer as the backend.
+        // In test runs, `task_ingress` treats every frame as sent by the client's container. So the
+        // test also gives that container the backend's address, to answer as the backend.
         world.also_has(VNI, backend);
         let met = udp(FROM_CLIENT, CLIENT_SIDE, (backend, 6379), b"x");
         let refused = world.run("task_ingress", &unreachable(FROM_CLIENT, &met, 4));

@@ -342,7 +342,8 @@ fn ipv4_task_gets_a_routers_packet_too_big_with_an_mtu_that_is_20_bytes_lower() 
     );
     assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
 
-    // The task gets the same error if the router quotes the whole packet.
+    // The router's "packet too big" now quotes the whole packet, not only its beginning. The task
+    // must still get the same ICMP error "fragmentation needed".
     let quoted = &sent[ETHERNET..];
     let asked = icmp_error(FROM_OUTSIDE, router, NODE_V6, too_big(1280), quoted);
     let expected = error(
