@@ -259,7 +259,8 @@ fn tunnel(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
 /// Sends a packet to the host `node` through the VXLAN device, and returns the verdict. `port` is
 /// the published port for direct return, or zero. If the packet does not fit the tunnel, the kernel
 /// may fragment the tunnel packet; [`refuse`] has already refused the tasks' packets that are too
-/// big and must not be fragmented. Not inlined, because a tunnel key takes up much of the stack.
+/// big and must not be fragmented. Not inlined, because the structure that passes the tunnel's
+/// addresses and VNI to the kernel takes up much of the stack.
 #[inline(never)]
 pub fn encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> i32 {
     verdict(try_encapsulate(packet, vni, node, port))

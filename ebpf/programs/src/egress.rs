@@ -226,7 +226,7 @@ fn route(
     const FOUND_WITHOUT_SOURCE: i64 = BPF_FIB_LKUP_RET_NO_SRC_ADDR as i64;
     const FORWARDING_DISABLED: i64 = BPF_FIB_LKUP_RET_FWD_DISABLED as i64;
     let (is_v4, host) = (destination.is_v4(), config.host_ifindex);
-    // The look-up gets no source address, like that for a host's socket before it connects.
+    // The route is looked up without a source address, as for a socket that has none yet.
     // SAFETY: the structure has only integers, for which all zeros is a valid value.
     *lookup = unsafe { core::mem::zeroed() };
     lookup.l4_protocol = protocol;

@@ -18,9 +18,10 @@ use crate::scratch::{reread, room};
 use crate::skb::Skb;
 use crate::{maps, wrap};
 
-/// Whether packets of the network `vni` must use the encrypted tunnel between hosts. Always `false`
-/// without the flag [`Config::ENCRYPTS`]. With it, `true` for an encrypted network, and for one
-/// that this host does not know, because that might be encrypted.
+/// Whether packets of the network `vni` must use the encrypted tunnel between hosts. `true` for an
+/// encrypted network, and for one that this host does not know, because that might be encrypted.
+/// But always `false` without [`Config::ENCRYPTS`], the flag that says that encrypted networks may
+/// exist.
 #[inline(always)]
 pub fn is_required(config: &Config, vni: Vni) -> bool {
     config.flags & Config::ENCRYPTS != 0 && may_be_encrypted(vni.get())
@@ -32,9 +33,10 @@ extern "C" fn may_be_encrypted(vni: u32) -> bool {
     maps::network(&Vni::new(vni)).is_none_or(|network| network.flags & Network::ENCRYPTED != 0)
 }
 
-/// For a packet of an encrypted network: `None` if it can be sent to the host `node`. Otherwise, a
-/// packet that may begin a conversation is refused, so that its client does not wait. Packets from
-/// the middle of a connection are only dropped, so that the connection can continue later.
+/// For a packet of an encrypted network: `None` if WireGuard has the key of the host `node`, so
+/// that the packet can be sent there. Otherwise, a packet that may begin a conversation is refused,
+/// so that its client does not wait. Packets from the middle of a connection are only dropped, so
+/// that the connection can continue later.
 #[inline(always)]
 pub fn refuse_without_key(packet: &Packet, node: &Address) -> Option<Outcome> {
     if has_path(node) {

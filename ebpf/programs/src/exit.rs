@@ -66,8 +66,9 @@ impl ReplyPath {
 /// How packets leave this host for an address that is in no overlay network.
 #[repr(C)]
 pub struct Way {
-    /// The source address for these packets: an address of this host. Unspecified if the host has
-    /// no address of the destination's family.
+    /// The source address for packets that leave this host for a destination in no overlay network.
+    /// It is an address of this host, or unspecified if the host has none of the destination's
+    /// family.
     pub source: Address,
     /// The number of the device by which the packets leave, or 0 if there is no route.
     pub ifindex: u32,

@@ -104,7 +104,7 @@ pub fn goes_on(
     }
     let flow = &scratch.forward;
     // The packet is counted before the call of `note`, because `note` may copy the flow with its
-    // counters to the other table.
+    // counters from the table `OPENING` to `FLOWS`. The copy would lack a later count.
     count(packet, entry, flow.service);
     let may_prove = if packet.is_stateful() {
         !packet.opens()
@@ -159,9 +159,10 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
         return is_reply;
     }
     field!(entry.last_seen).set(now);
-    // For the other direction, the previous second is recorded, and not the current one. So the
-    // next packet of that direction still makes its own checks in this second. Otherwise, a steady
-    // stream of replies would hide a changed route from a client that sends little.
+    // The flow of the other direction is marked as last used in the previous second, not in the
+    // current one. A flow's route is checked only once a second, so the current second would make
+    // that direction skip its check. A steady stream of replies would then hide a changed route
+    // from a client that sends little.
     let last_seen = field!(other.last_seen);
     last_seen.set(last_seen.get().max(now.saturating_sub(1)));
     if scratch.forward.origin == PUBLISHED && field!(other.delivery).get() == UPLINK {
@@ -230,8 +231,8 @@ fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
     if scratch.reply.phase == Phase::Opening as u8 {
         scratch.reply.phase = Phase::Established as u8;
     }
-    // Failed inserts are ignored. If an entry is missing in `FLOWS`, a later packet repeats the
-    // copying or gets a new decision.
+    // Failed inserts are ignored. If a flow is then missing in `FLOWS`, a later packet copies it
+    // from the table `OPENING` again, or gets a new decision.
     _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, BPF_ANY.into());
     _ = FLOWS.insert(&scratch.key, &scratch.forward, BPF_ANY.into());
 }

@@ -120,9 +120,10 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         address: scratch.key.destination,
     }) {
         if packet.may_open() && new_flow::has_way_back(scratch) {
-            // A conversation through a service's virtual address has the same ports and the same
-            // two tasks. Replies to this packet would be taken for replies of that conversation. So
-            // this conversation gets a flow with another source port.
+            // This packet goes directly to a task, but the same two tasks already use the same
+            // ports in a conversation through a virtual address. Replies to this packet would be
+            // taken for replies of that conversation. So this packet gets a flow with another
+            // source port.
             return new_flow::direct(scratch, ReplyPath::TASK);
         }
         recent::remember(packet, Vni::HOST, endpoint);

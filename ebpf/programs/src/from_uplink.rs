@@ -152,9 +152,10 @@ fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
     (is_within || !serves) && host_socket::has(packet, &scratch.key, &mut scratch.socket)
 }
 
-/// Whether a packet that matches the flow for a task's replies is really a reply to a process of
-/// this host. That happens if a socket of the process later gets the port that stands for the task,
-/// and connects to the same server. A UDP socket on that port counts even if it is not connected.
+/// Whether a packet from outside that matches a flow for replies to a task is really for a process
+/// of this host. A task's packets leave with a source port of the host. A socket of a process may
+/// later get the same port, and connect to the same server. A UDP socket on that port counts even
+/// if it is not connected.
 #[inline(always)]
 fn is_for_host_socket(packet: &Packet, scratch: &mut Scratch) -> bool {
     flow::find(&scratch.key).is_some()

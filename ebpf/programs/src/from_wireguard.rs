@@ -120,14 +120,16 @@ fn try_read_carried(packet: &mut Packet) -> Outcome {
     Ok(PASS)
 }
 
-/// Removes the tunnel headers from a packet that is not merged, on any kernel.
+/// Removes the tunnel headers from a packet, which must not be a merged one. Works before Linux 6.3
+/// too, where the kernel cannot remove IPv4 tunnel headers from an IPv6 packet in one step.
 #[inline(always)]
 fn take_off_headers(skb: Skb) -> Result<(), DropReason> {
     let carried: Be16 = skb.load(CARRIED_TYPE)?;
     let bytes = match carried.get() {
         ETHERTYPE_IPV4 => TunnelHeaders::LEN,
         ETHERTYPE_IPV6 => {
-            // The inner packet is IPv6. `change_family` marks the packet so, and adds 20 bytes.
+            // The inner packet is IPv6, but the tunnel headers are IPv4. `change_family` marks the
+            // packet as IPv6. It also inserts 20 bytes, which are then removed with these headers.
             skb.change_family(ETHERTYPE_IPV6)?;
             TunnelHeaders::LEN + Ipv6Header::LEN - Ipv4Header::LEN
         }

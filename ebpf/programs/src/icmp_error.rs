@@ -125,8 +125,8 @@ fn translate(packet: &Packet, scratch: &mut Scratch, quote: &Quote) -> bool {
 fn try_translate(packet: &Packet, scratch: &mut Scratch, quote: &Quote) -> Result<(), DropReason> {
     let flow = &mut scratch.forward;
     if family::changes(packet, flow) {
-        // Nothing to change here: when the error is delivered, a new one is built for the other
-        // family.
+        // The flow translates between IPv4 and IPv6, so the ICMP error is left unchanged here. When
+        // it is delivered, `family_error` replaces it by a new error of the other IP version.
         return Ok(());
     }
     let difference = difference(quote.ip, &flow.destination, &flow.source);

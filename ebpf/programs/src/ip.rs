@@ -50,8 +50,9 @@ impl Ip {
     pub fn quoted() -> Result<&'static mut Self, DropReason> {
         let ip = QUOTED.get_ptr_mut(0).ok_or(DropReason::NotConfigured)?;
         // SAFETY: the memory belongs to this CPU, and programs on one CPU do not interrupt each
-        // other. A program no longer uses the first reference when it asks for the second. The
-        // booleans and the enumeration are only written as such, and zero is a value of them.
+        // other. A program that calls this function again no longer uses the reference from the
+        // earlier call. The booleans and the enumeration in `Ip` start as zero, which is valid for
+        // them, and only valid values are written to them.
         Ok(unsafe { &mut *ip })
     }
 

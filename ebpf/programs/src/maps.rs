@@ -247,10 +247,10 @@ pub fn held(place: u32) -> u32 {
     Shared::of_array(&HELD, place).map_or(0, Shared::get)
 }
 
-/// Counts a conversation that a client or a service begins in the second `now`. Returns how many it
-/// has begun in this second so far. If two CPUs count at the same instant, one of the two
-/// conversations may stay uncounted. So a client or a service may get a few conversations more than
-/// its share.
+/// Counts a new conversation in the second `now` for the client or the service with the index
+/// `place`. Returns its count in this second so far, which is used to limit its share of the
+/// connection table. If two CPUs count at the same instant, one of the two conversations may stay
+/// uncounted, so the limit may be exceeded by a few.
 #[inline(always)]
 pub fn count_opened(place: u32, now: u32) -> u32 {
     let Some(opened) = Shared::of_array(&OPENED, place) else {
@@ -261,8 +261,9 @@ pub fn count_opened(place: u32, now: u32) -> u32 {
         true => count.get() + 1,
         false => 1,
     };
-    // `count` is written before the time stamp `second`. In the other order, another CPU might read
-    // the new time stamp together with the old count, and refuse a conversation by mistake.
+    // The count of new conversations is written before `second`, the second to which it belongs. In
+    // the other order, another CPU might take an earlier second's count for the current one, and
+    // refuse a conversation as over the limit by mistake.
     count.set(number);
     second.set(now);
     number
