@@ -101,7 +101,8 @@ fn host_with_a_copied_state_folder_reports_that_and_the_original_keeps_working()
         // logs, so it ends first.
         watch.end()?;
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
-        // With short heartbeats, the managers soon notice that the original still runs.
+        // Shortens the heartbeat period. When a host starts with a copy of another host's state,
+        // the managers then soon notice that the other host still runs.
         stage.orchctl(n1, "swarm update --dispatcher-heartbeat 1s")?;
         let token = worker_token(stage, n1)?;
         // Gives n3 the state of n2 as a worker, then of n2 as a manager, and then of the leader n1.

@@ -93,8 +93,9 @@ fn completed_job_does_not_run_again_after_restarts_of_orchd() -> Result<()> {
             host.kill(Daemon::Orchd)?;
             lab::start(host, Daemon::Orchd)?;
         }
-        // When this later service runs, the restarted manager has also looked at the older job. If
-        // it had started the job again by mistake, the job would have new tasks by now.
+        // Creates a service only to wait for the restarted manager. When this service runs, the
+        // manager has also looked at the completed job `sums`. If it had started that job again by
+        // mistake, the job would have new tasks by now.
         stage.orchctl(n1, "service create --name later redis:7")?;
         let ids = |tasks: &[Task]| -> BTreeSet<String> {
             tasks.iter().map(|task| task.id.clone()).collect()

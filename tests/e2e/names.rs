@@ -161,7 +161,8 @@ fn containers_resolve_names_despite_a_loopback_resolver_and_firewall_of_the_host
                 &[&own],
             )?;
             for name in ["rabbit-1", "rabbit-2", "tool", "outside.example"] {
-                // Only n1 has a resolver for names outside the cluster.
+                // Skips the name outside the cluster for tasks on other hosts than n1, because only
+                // n1 has a resolver for such names.
                 if name == "outside.example" && stage.cluster.host_of(task)? != n1 {
                     continue;
                 }

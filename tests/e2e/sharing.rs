@@ -21,7 +21,7 @@ use crate::names::Resolver;
 
 /// The address of the DNS resolver, as each container sees it.
 const RESOLVER: &str = "127.0.0.11:53";
-/// Time limit for the answer to an ordinary client.
+/// Time limit for the answer to a DNS query of a container that does not send too many.
 const SOON: Duration = Duration::from_secs(2);
 /// The code of `SERVFAIL`, in the fourth byte of a DNS message.
 const FAILED: u8 = 2;

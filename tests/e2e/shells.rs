@@ -33,7 +33,8 @@ struct Scene<'a> {
     far: Task,
     /// A shell with a terminal and an open input.
     console: Task,
-    /// One task for each client. It prints lines until SIGUSR1 ends it with code 7.
+    /// One task for `orchctl attach` and one for `docker attach`. Each prints lines until SIGUSR1
+    /// ends it with code 7.
     tickers: Vec<Task>,
 }
 
@@ -48,7 +49,8 @@ fn tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine() 
     in_lab(options, |stage| {
         let scene = Scene::set_up(stage)?;
         let (far, console) = (&*scene.far.container, &*scene.console.container);
-        // `crowd.py` runs first, because it needs all other shells to be closed.
+        // `crowd.py` opens as many `exec` and `attach` streams as a manager allows. It runs first,
+        // because a stream that is still open from another check would count towards that limit.
         scene.python("crowd.py", &[far, console])?;
         for (client, ticker) in CLIENTS.into_iter().zip(&scene.tickers) {
             commands::all(&scene, client, ticker)?;

@@ -19,7 +19,8 @@ use crate::harness::in_lab;
 /// `sleep`, which never ends.
 const RECEIVE: &str = "sleep 1000000 | nc -l -p 9 >/dev/null";
 const SEND: &str = "until nc receiver 9 </dev/zero; do sleep 0.1; done";
-/// How often the packets from one host to the other change their path and change back.
+/// How often the test switches the sending of packets to another host from the BPF programs to the
+/// tunnel's device, and back.
 const CHANGES: usize = 10;
 /// Number of TCP segments that have to arrive between two changes of the path.
 const SEGMENTS: u64 = 1000;

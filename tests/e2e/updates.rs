@@ -11,7 +11,8 @@ use xtask::wait::secs;
 
 use crate::harness::in_swarm;
 
-/// Connections per second to each of the three targets: about 200 in all.
+/// Connections per second that clients open during updates to each of three targets: two services
+/// by name, and one published port. That makes about 200 in all.
 const PACE: u32 = 67;
 /// Least time for which one call of `update_under_load` repeats its updates.
 const LOADED: Duration = secs(18);

@@ -31,8 +31,8 @@ const SERVICES: [(&str, u16, &str, &str); 4] = [
     ),
     ("shop", HAPROXY, "--endpoint-mode dnsrr", KEEPING),
 ];
-/// The number of requests to all services in 25 s. In this time, Traefik asks for the tasks again,
-/// and the redirection of old addresses ends.
+/// The number of requests to all services in 25 s. That is long enough for Traefik to read the list
+/// of tasks again, and for the retired addresses of services behind Traefik to expire.
 const AFTERWARDS: usize = 25 * RATE as usize * SERVICES.len();
 /// Requests that begin later than this after the loss of a host must not fail.
 const NOTICED: Duration = secs(2);

@@ -18,7 +18,7 @@ use xtask::lab::CLIENT;
 use xtask::lab::place::Place;
 use xtask::wait::{self, secs};
 
-/// Requests in a second, for each site.
+/// HTTP requests per second that the test sends to each service through its proxy.
 pub const RATE: u32 = 40;
 /// A request without an answer fails after this time.
 const LIMIT: Duration = secs(10);

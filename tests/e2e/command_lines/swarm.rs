@@ -37,7 +37,7 @@ const TRANSCRIPTS: &[(&str, &str)] = &[
     ("nodes.txt", include_str!("nodes.txt")),
 ];
 
-/// One of the two swarms.
+/// One of the two swarms whose output is compared: Docker's own Swarm, or that of orchd.
 #[derive(Clone, Copy)]
 struct Side {
     daemon: Daemon,

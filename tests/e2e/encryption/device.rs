@@ -40,8 +40,8 @@ pub fn process(host: Host) -> Result<Option<u32>> {
     Ok(Some(number))
 }
 
-/// Checks that the `report` of a host's doctor names the implementation, and a working encrypted
-/// tunnel to every other host.
+/// Checks that the `report` of a host's doctor says whether the kernel or `orchd-wireguard`
+/// encrypts, and shows a working encrypted tunnel to every other host.
 pub fn check_report(stage: &Stage, host: Host, report: &str) -> Result<()> {
     let implementation = match process(host)? {
         Some(_) => "by the program orchd-wireguard",

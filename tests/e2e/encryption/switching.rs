@@ -71,8 +71,8 @@ fn update_is_refused(stage: &Stage, capture: &Capture) -> Result<()> {
     expect_readable(stage, capture, "net")
 }
 
-/// Follows the warnings as a user does: from the manager to the host's doctor, and to the firewall
-/// rule that the doctor suggests.
+/// Checks that the manager warns that a firewall blocks UDP 2377 on the host `closed`, and that
+/// this host's doctor suggests a firewall rule. Adds that rule, which must end the warning.
 fn closed_port_is_named_and_opened(stage: &Stage, manager: Host, closed: Host) -> Result<()> {
     let create = lab::orchctl(manager).words("network create -d overlay --opt encrypted second");
     prints(stage, create, "a new network names the host", &[CLOSED])?;

@@ -15,7 +15,8 @@ use super::{NETWORK, device, docker};
 const KEY_CHANGES: Duration = secs(120);
 /// Time limit from the removal of a node until no host accepts its packets any more.
 const LOCKOUT: Duration = secs(2);
-/// Pings count as shut out if none has arrived for this time, in which fifty are sent.
+/// The hosts count as rejecting a removed node's packets when none of its pings has arrived for
+/// this time. The node sends fifty pings to each host in this time.
 const QUIET: Duration = secs(1);
 /// Pings an address until the standard input ends, and then prints the statistics.
 const PING: &str = r#"ping -q -i 0.02 "$0" & read -r _; kill -INT $!; wait"#;

@@ -1,4 +1,5 @@
-//! The certificate and the two tokens of the scenario, and requests from outside of the cluster.
+//! The TLS certificate and the bearer tokens for orchd's metrics and for read-only use of its API,
+//! and requests that use them from outside of the cluster.
 
 use std::fs;
 use std::path::PathBuf;

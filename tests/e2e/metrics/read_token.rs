@@ -89,7 +89,8 @@ pub fn shows_nothing_private(stage: &Stage, access: &Access) -> Result<()> {
     // An update gives the service a previous spec. This one only adds a label, so that no task is
     // replaced while the test reads the tasks.
     stage.orchctl(manager, "service update --detach --label-add a=1 private")?;
-    // Full access must show the private text, or its absence below would prove nothing.
+    // Checks that full access to the API shows the password `PRIVATE`. Otherwise, its absence from
+    // the answers to the read-only token would prove nothing.
     let previous = stage.cluster.service("private")?["PreviousSpec"].to_string();
     ensure!(previous.matches(PRIVATE).count() == 6, "{previous}");
     let socket = stage.cluster.api()?;

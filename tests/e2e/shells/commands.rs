@@ -11,7 +11,8 @@ use xtask::wait;
 
 use super::{Scene, name_for};
 
-/// Checks each command of one client. The check of `attach` ends the task `ticker`.
+/// Checks `exec`, `logs`, `attach` and the other commands for containers with the program `client`,
+/// which is `orchctl` or `docker`. The check of `attach` ends the task `ticker`.
 pub fn all(scene: &Scene, client: &str, ticker: &Task) -> Result<()> {
     let far = name_for(client, &scene.far);
     let holds =
@@ -122,8 +123,9 @@ fn descriptions(scene: &Scene, client: &str, far: &str) -> Result<()> {
 }
 
 fn attach(scene: &Scene, client: &str, ticker: &str) -> Result<()> {
-    // The shell prints its process id, and then becomes the client. When the task's first line has
-    // come, the script sends SIGUSR1 to that process.
+    // The inner shell prints its process id, and then replaces itself by `orchctl attach` or
+    // `docker attach`. When the task's first line has come, the script sends SIGUSR1 to that
+    // process, which must pass the signal on to the task.
     let script = format!(
         "{{ sh -c 'echo $$; exec {client} attach --no-stdin {ticker}'; echo code $?; }} |
          {{ read -r pid; read -r line; echo $line; kill -USR1 $pid; tail -n 1; }}"
