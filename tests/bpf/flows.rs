@@ -65,7 +65,7 @@ fn take_ports(world: &mut World, ports: RangeInclusive<u16>, phase: Phase, idle:
 }
 
 #[test]
-fn direct_flow_to_a_backend_gets_another_source_port_than_the_flow_over_the_vip() {
+fn direct_flow_to_a_backend_gets_a_new_source_port_if_a_flow_over_the_vip_uses_the_same_one() {
     for (open, protocol) in [
         (syn as fn(Link, _, _) -> Vec<u8>, 6),
         (|link, from, to| udp(link, from, to, b"x"), 17),
@@ -138,7 +138,7 @@ fn translated_ports_of_open_connections_are_not_reused_when_none_is_free() {
 }
 
 #[test]
-fn task_gets_a_higher_port_of_the_host_when_all_ports_for_tasks_are_taken() {
+fn task_gets_a_source_port_from_the_hosts_ephemeral_range_when_the_other_ports_are_taken() {
     let mut world = World::new();
     let first = syn(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 80));
     world.run("task_ingress", &first);
@@ -179,7 +179,7 @@ fn host_socket_takes_over_the_packets_of_an_ephemeral_port_lent_to_a_task() {
 }
 
 #[test]
-fn both_table_entries_of_a_tcp_connection_change_their_phase_together() {
+fn fin_or_reset_marks_the_flows_of_both_directions_as_closing_or_closed() {
     type End = fn((Ipv4Addr, u16), (Ipv4Addr, u16)) -> Vec<u8>;
     let ends: [(End, Phase); 2] = [
         (|from, to| fin(FROM_CLIENT, from, to), Phase::Closing),
@@ -257,7 +257,7 @@ fn idle_flow_whose_translated_port_another_flow_took_over_gets_a_new_port() {
 }
 
 #[test]
-fn packets_of_a_sender_without_answers_keep_its_reply_entry_alive() {
+fn unanswered_datagrams_of_a_task_keep_the_flow_of_the_reply_direction_alive() {
     let mut world = World::new();
     let outside = (OUTSIDE, 514);
     let frame = udp(FROM_CLIENT, CLIENT_SIDE, outside, b"log line");
@@ -277,7 +277,7 @@ fn packets_of_a_sender_without_answers_keep_its_reply_entry_alive() {
 }
 
 #[test]
-fn reply_entry_that_leads_to_another_host_does_not_divert_packets_between_local_tasks() {
+fn flow_for_replies_to_another_host_does_not_divert_packets_between_local_tasks() {
     let mut world = World::new();
     world.run(
         "task_ingress",

@@ -22,7 +22,7 @@ fn lose_task(world: &mut World) {
 }
 
 #[test]
-fn vip_connection_to_a_lost_task_is_reset_and_a_new_one_gets_another_task() {
+fn vip_connection_to_a_task_of_a_lost_host_is_reset_and_a_new_connection_gets_another_task() {
     let mut world = World::new();
     let vip_side = (VIP, 6379);
     world.serve(vip(), 1, &[(REMOTE, None)]);
@@ -42,7 +42,7 @@ fn vip_connection_to_a_lost_task_is_reset_and_a_new_one_gets_another_task() {
 }
 
 #[test]
-fn direct_connection_to_a_lost_task_is_reset_and_a_new_one_is_unreachable() {
+fn direct_connection_to_a_task_of_a_lost_host_is_reset_and_a_new_one_gets_host_unreachable() {
     let mut world = World::new();
     let task = (REMOTE, 6379);
     lose_task(&mut world);

@@ -136,7 +136,7 @@ fn icmp_errors_and_later_fragments_too_big_for_the_tunnel_are_not_answered() {
 }
 
 #[test]
-fn merged_tcp_segments_pass_the_tunnel_if_each_of_them_fits() {
+fn merged_tcp_segments_enter_the_tunnel_if_each_of_them_fits_its_mtu() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         let payload = vec![7; 1800];

@@ -72,7 +72,7 @@ fn segment_with_a_spoofed_source_is_dropped_right_after_a_genuine_one() {
 }
 
 #[test]
-fn removed_task_gets_no_segments_of_earlier_connections_after_one_clock_tick() {
+fn removed_task_gets_no_segments_of_earlier_connections_after_one_tick_of_the_kernels_clock() {
     let mut world = World::new();
     let frame = segment(FROM_CLIENT, (CLIENT, 40_000), (LOCAL, 80), b"more");
     assert_eq!(world.run("task_ingress", &frame).0, REDIRECT);

@@ -82,7 +82,7 @@ fn service_without_backends_answers_sctp_with_an_abort() {
 }
 
 #[test]
-fn sctp_association_stays_with_a_backend_that_gets_no_new_associations() {
+fn sctp_association_keeps_its_backend_when_new_associations_go_to_another_one() {
     for at in Addresses::BOTH {
         let mut world = World::new();
         let vip = FrontendKey::vip(VNI, at.vip.into());

@@ -118,7 +118,7 @@ fn packets_from_another_hosts_tunnel_port_to_other_ports_are_dropped() {
 /// port from the programs, but not from the kernel. So if the tunnel uses IPv6, the programs drop
 /// all such packets to hosts of the cluster.
 #[test]
-fn ipv6_tunnel_packet_cannot_hide_behind_unusual_headers() {
+fn ipv6_tunnel_packet_with_a_udp_length_of_zero_or_seven_extension_headers_is_dropped() {
     let mut world = World::new();
     let at = Addresses::V6;
     world.change_config(|config| config.node = at.node.into());

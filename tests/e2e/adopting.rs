@@ -86,7 +86,7 @@ impl Terminal<'_> {
 }
 
 #[test]
-fn shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_go_back()
+fn sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_move_back()
 -> Result<()> {
     let options = Options::daemons(HOSTS.len().try_into()?);
     in_watched_lab(options, |stage, mut watch| {

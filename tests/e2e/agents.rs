@@ -94,7 +94,8 @@ fn overview(host: Host, container: &str) -> Result<()> {
 }
 
 #[test]
-fn agent_tasks_of_a_management_tool_find_each_other_and_see_their_own_hosts() -> Result<()> {
+fn tasks_of_a_global_service_with_dockers_socket_find_each_other_and_see_their_own_hosts()
+-> Result<()> {
     in_swarm(HOSTS, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(n1, "network create -d overlay --attachable agents")?;

@@ -101,7 +101,7 @@ const REFUSED: &[&str] = &[
 ];
 
 #[test]
-fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result<()> {
+fn orchctl_prints_at_least_what_docker_prints_for_a_list_of_commands() -> Result<()> {
     in_swarm(2, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(

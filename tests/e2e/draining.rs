@@ -9,7 +9,7 @@ use xtask::wait;
 use crate::harness::in_swarm;
 
 #[test]
-fn start_first_drain_keeps_tasks_until_their_replacements_run_and_can_end_early() -> Result<()> {
+fn start_first_drain_keeps_tasks_until_their_replacements_run_and_can_be_cancelled() -> Result<()> {
     in_swarm(3, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(

@@ -155,7 +155,8 @@ fn type_in(reader: &Reader, step: &Step, command: &str) -> Result<String> {
 }
 
 #[test]
-fn guide_pages_are_all_tested_and_some_page_runs_each_named_orchctl_command() -> Result<()> {
+fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_in_one()
+-> Result<()> {
     let named = Regex::new(r"`(orchctl(?: [a-z][a-z-]*\b)+)")?;
     let played: BTreeSet<&str> = PAGES
         .into_iter()

@@ -61,7 +61,7 @@ fn go_on_whoever_is_away(stage: &Stage) -> Result<()> {
 }
 
 #[test]
-fn service_logs_come_from_every_host_and_name_their_task() -> Result<()> {
+fn service_logs_come_from_every_reachable_host_and_name_their_task() -> Result<()> {
     in_watched_lab(three_managers(), |stage, watch| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         let create = "service create --detach --stop-grace-period 1s --name talk --replicas 3";

@@ -23,7 +23,8 @@ use prometheus::Prometheus;
 /// All checks of monitoring share this scenario to save time: the checks that need no Prometheus
 /// run while Prometheus is still finding the hosts.
 #[test]
-fn prometheus_monitors_a_cluster_with_the_packaged_files_and_two_tokens() -> Result<()> {
+fn prometheus_monitors_a_cluster_with_the_packaged_files_a_metrics_and_a_read_token() -> Result<()>
+{
     in_swarm(2, |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let access = Access::create(manager, worker)?;

@@ -39,7 +39,7 @@ struct Scene<'a> {
 }
 
 #[test]
-fn tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine() -> Result<()> {
+fn shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager() -> Result<()> {
     let (newest, oldest) = (Engine::all()[0], Engine::oldest()[0]);
     let options = Options {
         managers: 2,

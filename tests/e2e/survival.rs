@@ -197,7 +197,7 @@ fn alarms(all: &[Host]) -> Result<usize> {
 }
 
 #[test]
-fn managers_on_a_busy_machine_keep_their_leader_and_their_hosts() -> Result<()> {
+fn managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost() -> Result<()> {
     in_lab(three_managers(), |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         for host in all {

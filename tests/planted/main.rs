@@ -54,7 +54,7 @@ fn found(fault: Fault) -> Option<(u64, String)> {
 }
 
 #[test]
-fn simulator_finds_every_fault_that_is_planted_in_the_core() {
+fn simulator_finds_each_bug_of_a_list_that_is_deliberately_built_into_orchds_logic() {
     // Switches off the usual output of a panic. Here, panics are expected and caught.
     panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();

@@ -85,7 +85,7 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
 }
 
 #[test]
-fn simulated_clusters_keep_their_invariants_and_settle_after_all_faults() {
+fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ended() {
     let first = number("ORCH_SIM_SEED");
     let count = number("ORCH_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
     let time = number("ORCH_SIM_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));

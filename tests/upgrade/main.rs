@@ -28,12 +28,12 @@ use load::Load;
 const HOSTS: u8 = 4;
 
 #[test]
-fn hosts_go_from_the_first_release_to_today_and_back_under_load() -> Result<()> {
+fn hosts_go_from_the_first_release_to_the_current_build_and_back_under_load() -> Result<()> {
     go_to_today_and_back(&releases::FIRST)
 }
 
 #[test]
-fn hosts_go_from_the_second_release_to_today_and_back_under_load() -> Result<()> {
+fn hosts_go_from_the_second_release_to_the_current_build_and_back_under_load() -> Result<()> {
     go_to_today_and_back(&releases::SECOND)
 }
 

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_route_needs_two_namespaces_a_port_and_a_target_address() {
+    fn route_argument_of_the_probe_program_needs_two_namespaces_a_port_and_a_target_address() {
         let route: Route = "/run/netns/a,/proc/7/ns/net,80,10.0.0.1:8080"
             .parse()
             .unwrap();

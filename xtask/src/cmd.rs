@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_of_a_command_gets_each_line_of_its_output() {
+    fn command_passes_each_line_of_its_output_to_a_callback() {
         let mut seen = Vec::new();
         let status = Cmd::new("printf")
             .arg("a\nb\n")

@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn symbols_lose_only_the_id_of_their_crate() {
+    fn crate_id_in_a_mangled_symbol_is_replaced_by_zero_and_other_symbols_are_not_renamed() {
         let long = without_crate_id("_RNvNtCscmhL8nJCzn7_8orch_bpf3arp6answer");
         let short = without_crate_id("_RNvNtCsgaYfdICHmn_8orch_bpf3arp6answer");
         assert_eq!(long.as_deref(), Some("_RNvNtCs0_8orch_bpf3arp6answer"));

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn engine_is_found_as_release_20_10_but_not_as_20() {
+    fn engine_release_20_10_is_accepted_but_its_abbreviation_20_is_refused() {
         let old = Engine::try_from("20.10".to_owned()).unwrap();
         assert_eq!(String::from(old), "20.10");
         let error = Engine::try_from("20".to_owned()).unwrap_err().to_string();

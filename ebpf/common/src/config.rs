@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn random_fallback_port_is_between_1024_and_65535() {
+    fn fallback_for_a_translated_source_port_is_between_1024_and_65535() {
         let ports = (0..1 << 16).map(|random| Config::any_port(random << 16 | 0xffff));
         let (mut least, mut most) = (u16::MAX, 0);
         for port in ports {

@@ -271,7 +271,8 @@ mod tests {
     }
 
     #[test]
-    fn cache_indices_of_conversations_are_spread_out_and_mostly_differ_for_replies() {
+    fn cache_indices_of_conversations_are_spread_out_and_mostly_differ_between_the_two_directions()
+    {
         const PLACES: u32 = 256;
         let place = |client: u32, port: u16, answers: bool| {
             let client = Address::from_v4(Be32::new(client));

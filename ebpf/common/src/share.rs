@@ -128,7 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn client_may_have_as_many_conversations_as_are_free_and_a_service_four_times_as_many() {
+    fn client_may_hold_as_many_conversations_as_there_is_room_left_and_a_service_four_times_as_many()
+     {
         assert!(SHARING.has_room(999, 0) && !SHARING.has_room(1000, 0));
         assert!(SHARING.has_room(0, 249) && !SHARING.has_room(0, 250));
         assert!(SHARING.has_room_for_service(3999, 0) && !SHARING.has_room_for_service(4000, 0));
@@ -136,7 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn no_counter_is_shared_by_more_than_six_of_8192_clients_and_4096_services() {
+    fn conversation_counter_is_shared_by_at_most_six_in_a_sample_of_8192_clients_and_4096_services()
+    {
         let v4 = |last| Address::from_v4(Be32::new(0x0a00_0000 + last));
         let mut seen = [0_u8; PLACES as usize];
         for last in 0..4096 {
@@ -162,7 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn client_can_use_half_of_the_ports_and_shares_about_half_of_these_with_another_client() {
+    fn client_can_get_half_of_the_translated_source_ports_and_shares_about_half_with_another_client()
+     {
         let may_have = |client: u32, port: u16| port_of_client(port, client) == port;
         let all = || 1024..=u16::MAX;
         for client in [1, 2] {

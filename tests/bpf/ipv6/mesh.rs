@@ -44,7 +44,7 @@ fn answer_of_a_local_task_to_an_outside_client_has_the_hosts_address() {
 }
 
 #[test]
-fn published_port_has_separate_backends_for_each_family() {
+fn published_port_has_separate_backends_for_ipv4_and_ipv6() {
     let mut world = World::new();
     world.serve(published(8080), 1, &[(LOCAL, Some(80))]);
     let frame = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);

@@ -118,7 +118,7 @@ fn current_read_of_an_older_value_than_an_earlier_read_is_a_contradiction() {
 }
 
 #[test]
-fn stale_answer_that_was_never_true_is_a_contradiction() {
+fn read_marked_as_possibly_stale_is_a_contradiction_if_its_value_was_not_written_yet() {
     let writes = [
         write(Some(1), (0, 1), Acknowledged),
         write(Some(2), (2, 3), Acknowledged),

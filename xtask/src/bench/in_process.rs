@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn scheduler_headline_is_about_a_million_tasks_without_a_constraint() {
+    fn scheduler_headline_has_the_rate_measured_with_a_million_tasks_without_a_constraint() {
         let printed = "\
 | 10000 | 100000 | none | 344418 | 329 MB |
 | 10000 | 1000000 | none | 198065 | 3021 MB |

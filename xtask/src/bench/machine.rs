@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_description_of_a_machine_has_only_the_major_and_minor_kernel_version() {
+    fn short_description_of_a_machine_cuts_the_kernel_version_to_major_and_minor() {
         let short = Machine::example().short();
         assert_eq!(short, "2 processors, a processor; Linux 6.1");
     }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn axis_steps_are_round() {
+    fn axis_steps_of_a_plot_are_round_numbers() {
         assert_eq!(step(600.0), 100.0);
         assert_eq!(step(1.3), 0.5);
         assert_eq!(step(9.0), 2.0);

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headline_has_the_ratio_of_each_kind_of_load() {
+    fn headline_has_the_slowdown_of_dns_queries_and_of_connections_beside_a_flooding_container() {
         let lines = [(What::Names, 1.1), (What::Conversations, 1.5)].map(|(what, within)| Line {
             what,
             pairs: vec![(1.0, within)],

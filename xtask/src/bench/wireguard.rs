@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_both_ends_have_32_bytes() {
+    fn wireguard_keys_of_the_benchmarks_client_and_server_have_32_bytes() {
         assert_eq!(bytes("00ff1a").unwrap(), [0, 255, 26]);
         for end in [CLIENT, SERVER] {
             assert_eq!(bytes(end.private_key).unwrap().len(), 32);

@@ -118,7 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn http_answer_has_its_status_and_json_and_may_be_old_if_a_header_warns() {
+    fn http_answer_is_parsed_into_status_and_json_and_a_warning_header_marks_it_as_possibly_stale()
+    {
         let text = "HTTP/1.0 404 Not Found\r\nA: b\r\n\r\n{\"message\":\"no such\"}";
         let wanted = answer(404, false, json!({"message": "no such"}));
         assert_eq!(parse(text).unwrap(), wanted);

@@ -31,7 +31,7 @@ const LONG: &[&str] = &[
     "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
     "engines::demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases",
-    "shells::tasks_of_another_host_are_reached_through_a_manager_as_at_their_own_engine",
+    "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
     "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
     "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
@@ -45,13 +45,13 @@ const ALONE: &[&str] = &[
     // This scenario runs alone because its clients count every failed look-up, and it has two
     // clusters on the same hosts. If a host gets too little processor time, its cluster counts it
     // as lost, and the names of its tasks no longer resolve.
-    "adopting::shop_moves_from_docker_swarm_to_orchd_without_a_lost_order_and_a_service_can_go_back",
-    "survival::managers_on_a_busy_machine_keep_their_leader_and_their_hosts",
+    "adopting::sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_move_back",
+    "survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
     "updates::updates_of_services_with_a_health_check_lose_no_short_request",
     // The two scenarios that upgrade hosts under load run alone, because their clients count every
     // request that takes too long.
-    "hosts_go_from_the_first_release_to_today_and_back_under_load",
-    "hosts_go_from_the_second_release_to_today_and_back_under_load",
+    "hosts_go_from_the_first_release_to_the_current_build_and_back_under_load",
+    "hosts_go_from_the_second_release_to_the_current_build_and_back_under_load",
 ];
 
 /// Scenarios whose names begin with this text use full hosts, which boot Debian with systemd. So

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn fragments_of_a_cut_packet_or_fragment_follow_each_other() {
+    fn ipv4_packet_or_fragment_is_split_into_fragments_with_consecutive_offsets() {
         let whole = Ipv4Header {
             total_len: Be16::new(20 + 3000),
             fragment: Be16::ZERO,
