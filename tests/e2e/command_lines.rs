@@ -101,7 +101,7 @@ const REFUSED: &[&str] = &[
 ];
 
 #[test]
-fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result<()> {
+fn orchctl_prints_at_least_what_docker_prints_for_a_list_of_commands() -> Result<()> {
     in_swarm(2, |stage| {
         let n1 = stage.host(1)?;
         stage.orchctl(
@@ -131,8 +131,8 @@ fn orchctl_prints_everything_that_docker_prints_about_the_same_swarm() -> Result
             stage.holds(&format!("`{words}`"), verdict)?;
         }
         for words in REFUSED {
-            // In messages, `docker` and `orchctl` each name their own commands. This difference is
-            // allowed.
+            // Replaces "docker swarm" with "orchctl swarm" before the two tools' messages are
+            // compared, because each tool names its own commands.
             let text = |output: &Output| {
                 output
                     .shown()

@@ -85,7 +85,7 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
 }
 
 #[test]
-fn simulated_clusters_keep_their_invariants_and_settle_after_all_faults() {
+fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ended() {
     let first = number("ORCH_SIM_SEED");
     let count = number("ORCH_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
     let time = number("ORCH_SIM_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
@@ -131,8 +131,9 @@ fn messages_to_a_host_stay_below_200_kb_unless_it_needs_its_whole_assignment() {
     };
     for chapter in scale::play(size, 1).expect("no violation") {
         println!("{chapter:?}");
-        // A message may have 200 kB or more only in these two phases of the simulation, in which
-        // hosts get their whole assignment and not only its changes.
+        // A message to a host may have 200 kB or more only in these two parts of the simulation.
+        // Creating all services changes much of each assignment at once, and a new leader sends
+        // each host its whole assignment.
         let whole = ["services are created", "another manager leads"];
         assert!(chapter.largest < 200_000 || whole.contains(&chapter.what));
     }

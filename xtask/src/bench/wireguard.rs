@@ -48,7 +48,7 @@ pub struct End {
     public_key: &'static str,
 }
 
-/// The end at which the client runs.
+/// The end of the baseline's WireGuard tunnel at which the benchmark's client runs.
 pub const CLIENT: End = End {
     namespace: "tunnel1",
     address: "10.255.6.1",
@@ -57,7 +57,7 @@ pub const CLIENT: End = End {
     public_key: "8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a",
 };
 
-/// The end at which the server runs.
+/// The end of the baseline's WireGuard tunnel at which the benchmark's server runs.
 pub const SERVER: End = End {
     namespace: "tunnel2",
     address: "10.255.6.2",
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_both_ends_have_32_bytes() {
+    fn wireguard_keys_of_the_benchmarks_client_and_server_have_32_bytes() {
         assert_eq!(bytes("00ff1a").unwrap(), [0, 255, 26]);
         for end in [CLIENT, SERVER] {
             assert_eq!(bytes(end.private_key).unwrap().len(), 32);
