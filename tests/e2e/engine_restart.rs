@@ -132,8 +132,7 @@ fn tasks_that_ended_with_their_engine_are_replaced() -> Result<()> {
 /// orchd stores everything that a container of `docker run` needs on the host's disk. So the
 /// container can start again while no manager is reachable.
 #[test]
-fn restart_always_container_serves_its_port_after_an_engine_restart_without_a_manager() -> Result<()>
-{
+fn restart_always_container_serves_again_after_an_engine_restart_without_a_manager() -> Result<()> {
     in_lab(Options::swarm(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay --attachable net")?;

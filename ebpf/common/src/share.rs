@@ -128,8 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn client_may_hold_as_many_conversations_as_there_is_room_left_and_a_service_four_times_as_many()
-     {
+    fn client_may_hold_as_many_conversations_as_there_is_room_and_a_service_four_times_as_many() {
         assert!(SHARING.has_room(999, 0) && !SHARING.has_room(1000, 0));
         assert!(SHARING.has_room(0, 249) && !SHARING.has_room(0, 250));
         assert!(SHARING.has_room_for_service(3999, 0) && !SHARING.has_room_for_service(4000, 0));
@@ -164,8 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn client_can_get_half_of_the_translated_source_ports_and_shares_about_half_with_another_client()
-     {
+    fn client_can_get_half_of_the_translated_ports_and_shares_about_half_with_another_client() {
         let may_have = |client: u32, port: u16| port_of_client(port, client) == port;
         let all = || 1024..=u16::MAX;
         for client in [1, 2] {
