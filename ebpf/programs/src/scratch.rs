@@ -128,7 +128,7 @@ impl Place {
 }
 
 /// Copies a value with a volatile read, which the compiler cannot leave out. This puts a map's key
-/// on the stack. It also reads a number anew after a call of a function that is not exported.
+/// on the stack. It also reads a number again after a call of a function that is not exported.
 ///
 /// The new read is needed before Linux 6.5, where the verifier loses track of the numbers that the
 /// caller keeps during such a call. It may then mistake several paths for one, and remove the code

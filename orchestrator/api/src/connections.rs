@@ -486,6 +486,6 @@ mod tests {
         let _streaming = connection.request();
         let (_client, heeded) = ended();
         connection.hand_over();
-        timeout(SOON, heeded).await.expect("the engine is told");
+        timeout(SOON, heeded).await.expect("the engine gets it");
     }
 }

@@ -23,7 +23,7 @@ pub fn status(words: &str) {
 /// Never ends before the daemon does.
 pub async fn follow(mut membership: watch::Receiver<Membership>, state_dir: PathBuf) {
     let (measured, mut shortage) = watch::channel(None);
-    // Apart from the loop below, because a disk in the network may not answer.
+    // The disk is measured in its own task, because a disk in the network may not answer.
     tokio::spawn(measure(state_dir, measured));
     loop {
         let part = describe(&membership.borrow_and_update());

@@ -21,10 +21,10 @@ const PROPERTIES: &str = "LoadState,ActiveState,SubState,Result,ExecMainStatus,S
                           WatchdogTimestampMonotonic";
 /// The socket of the journal's native protocol.
 const JOURNAL: &str = "/run/systemd/journal/socket";
-/// The longest time between two signs of life to systemd. It is well below [`HANG`].
-const HEARTBEAT: Duration = Duration::from_secs(5);
+/// The longest time between two signs of life to systemd, well below [`SILENCE_LIMIT`].
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
 /// A service whose last sign of life is older than this hangs.
-const HANG: Duration = Duration::from_secs(15);
+const SILENCE_LIMIT: Duration = Duration::from_secs(15);
 /// The reason for an orchd that runs and does nothing.
 pub(crate) const HANGS: &str = "it hangs, and is restarted within a minute";
 
@@ -56,7 +56,7 @@ pub async fn report_life() {
     };
     loop {
         notify("WATCHDOG=1");
-        tokio::time::sleep(HEARTBEAT.min(Duration::from_micros(limit) / 4)).await;
+        tokio::time::sleep(REPORT_PAUSE.min(Duration::from_micros(limit) / 4)).await;
     }
 }
 
@@ -139,7 +139,7 @@ fn reason(properties: &str, now: Duration) -> Option<String> {
         (_, "active") => {
             let microseconds = known("WatchdogTimestampMonotonic").parse().ok();
             let last_sign = Duration::from_micros(microseconds.filter(|&time| time > 0)?);
-            (now.saturating_sub(last_sign) > HANG).then(|| HANGS.to_owned())?
+            (now.saturating_sub(last_sign) > SILENCE_LIMIT).then(|| HANGS.to_owned())?
         }
         // Between two starts the unit is in the sub-state "auto-restart".
         (_, "activating") if known("SubState").starts_with("start") => return None,

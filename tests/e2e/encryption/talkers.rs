@@ -15,7 +15,7 @@ use super::capture::SECRET;
 
 /// A script that runs two `ping` processes to the name `$0`, with the hexadecimal pattern `$1`. The
 /// first keeps the address that it has found, so it goes on while names cannot be looked up. The
-/// second starts anew every 2 s, so it finds a listener that has a new address.
+/// second restarts every 2 s, so it finds a listener that has a new address.
 const TALK: &str = r#"
     talk="/usr/local/bin/ping -4 -n -q -i 0.05 -p $1"
     until $talk "$0"; do sleep 0.1; done >/dev/null 2>&1 &

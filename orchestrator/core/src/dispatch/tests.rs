@@ -95,7 +95,7 @@ proptest! {
                     }
                     let sent = session.send_changes(&publication, node);
                     let due = concerned.includes(node) || std::mem::take(&mut session.behind);
-                    prop_assert!(due || !sent, "{node} is told what does not concern it");
+                    prop_assert!(due || !sent, "{node} gets a change that does not concern it");
                     let whole = assignment(&bench.state, node).unwrap();
                     prop_assert!(session.knows.same_content(&whole));
                 }

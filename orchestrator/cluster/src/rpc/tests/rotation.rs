@@ -49,7 +49,7 @@ impl Member {
         let updated = self.latest.wait_for(|own| own.tls_info().roots == alone);
         let updated = tokio::time::timeout(PATIENCE, updated).await;
         let tls = updated
-            .expect("it is told in time")
+            .expect("it arrives in time")
             .unwrap()
             .tls_info()
             .clone();
