@@ -146,8 +146,9 @@ pub struct Attachment {
     /// The IPv6 source address that is allowed on this veth, as `v4` is for IPv4; unspecified if
     /// there is none. Link-local addresses are allowed for neighbour discovery only.
     pub v6: Address,
-    /// Zero.
-    pub reserved: u32,
+    /// The key of another attachment of the container; 0 if it has only this one. These numbers
+    /// lead through all attachments of the container, and back to this one.
+    pub next_ifindex: u32,
 }
 
 impl Attachment {

@@ -27,9 +27,10 @@ pub fn is_required(config: &Config, vni: Vni) -> bool {
     config.flags & Config::ENCRYPTS != 0 && may_be_encrypted(vni.get())
 }
 
+/// Whether the network `vni` is encrypted, or unknown to this host.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn may_be_encrypted(vni: u32) -> bool {
+pub extern "C" fn may_be_encrypted(vni: u32) -> bool {
     maps::network(&Vni::new(vni)).is_none_or(|network| network.flags & Network::ENCRYPTED != 0)
 }
 

@@ -14,8 +14,8 @@ use crate::packet::{Headers, Kind, Packet};
 use crate::scratch::{Scratch, scratch};
 use crate::skb::Skb;
 use crate::{
-    arp, deliver, dns as names, egress, follow, fragment, maps, ndp, new_flow, recent, service,
-    settle,
+    arp, asked_address, deliver, dns as names, egress, follow, fragment, maps, ndp, new_flow,
+    recent, service, settle,
 };
 
 /// Handles one frame that a task has sent through its veth.
@@ -47,8 +47,8 @@ fn send(mut packet: Packet) -> Outcome {
         return settle::settle(&packet, deliver::again(&packet, way.vni, endpoint));
     }
     let scratch = scratch()?;
-    let vni = match way {
-        Some(way) => way.vni,
+    match way {
+        Some(way) => packet.note_key(&mut scratch.key, way.vni),
         None => {
             let attachment = attachment(packet.skb)?;
             if packet.kind == Kind::Neighbour {
@@ -64,10 +64,10 @@ fn send(mut packet: Packet) -> Outcome {
                 return outcome;
             }
             fragment::follow_first(&mut packet, vni);
-            vni
+            packet.note_key(&mut scratch.key, vni);
+            asked_address::correct_key(&packet, scratch, attachment);
         }
-    };
-    packet.note_key(&mut scratch.key, vni);
+    }
     let outcome = match follow::follow(&packet, scratch, way) {
         Some(outcome) => outcome,
         None => Ok(decide(&packet, scratch)),

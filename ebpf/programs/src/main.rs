@@ -43,6 +43,7 @@
 #![feature(asm_experimental_arch)]
 
 mod arp;
+mod asked_address;
 mod backend;
 mod clock;
 mod congestion;

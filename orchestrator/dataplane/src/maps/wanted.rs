@@ -101,6 +101,7 @@ impl Wanted {
         for (ifindex, attachment) in host.attachments {
             add_attachment(&mut tables, host, *ifindex, attachment);
         }
+        link_attachments(&mut tables.attachments);
         Self { tables, ..self }
     }
 
@@ -402,6 +403,21 @@ fn add_attachment(
     if let Some(slot) = networks.networks.get_mut(networks.count as usize) {
         *slot = vni;
         networks.count += 1;
+    }
+}
+
+/// Links the attachments of each container that has several to a ring.
+fn link_attachments(attachments: &mut BTreeMap<u32, Attachment>) {
+    let mut by_container = BTreeMap::<_, Vec<u32>>::new();
+    for (ifindex, attachment) in &*attachments {
+        let own = by_container.entry(attachment.sandbox).or_default();
+        own.push(*ifindex);
+    }
+    for ring in by_container.values().filter(|ring| ring.len() > 1) {
+        for (ifindex, next) in ring.iter().zip(ring.iter().cycle().skip(1)) {
+            let entry = attachments.entry(*ifindex);
+            entry.and_modify(|attachment| attachment.next_ifindex = *next);
+        }
     }
 }
 

@@ -86,7 +86,12 @@ impl<'a> Cluster<'a> {
 
     /// Sets how the first network's packets travel.
     pub fn encryption(&mut self, encryption: Encryption) -> &mut Self {
-        self.desired.networks[&VNI].encryption = encryption;
+        self.encryption_of(VNI, encryption)
+    }
+
+    /// Sets how a network's packets travel.
+    pub fn encryption_of(&mut self, vni: Vni, encryption: Encryption) -> &mut Self {
+        self.desired.networks[&vni].encryption = encryption;
         self.desired.note_encryption();
         self
     }

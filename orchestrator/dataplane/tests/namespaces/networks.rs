@@ -73,13 +73,18 @@ fn container_on_two_networks_serves_and_connects_in_both() {
     }
     // A published port reaches either address, even that in the network without the container's
     // default route: the answer leaves through another interface than the one by which the question
-    // came. This does not work for datagrams: the container's stack would answer from its address
-    // in the other network.
-    cluster.publish_second(Protocol::Tcp, of_both).apply();
+    // came. A datagram even has the container's address in the other network as its source.
+    for direct_return in [false, true] {
+        for protocol in PROTOCOLS {
+            cluster.publish_second(protocol, of_both);
+        }
+        cluster.each_pool(|pool| pool.direct_return = direct_return);
+        cluster.apply();
+        assert_published(&lab);
+    }
     for host in &lab.hosts {
-        let stream = connect(&lab.client, host.address, PUBLISHED).unwrap();
-        assert_eq!(greeting(&stream), format!("task {}", underlay(100)));
-        talk(&stream, &"x".repeat(1 << 16));
+        let answer = udp_ask(&host.namespace, of_both, PORT, true).unwrap();
+        assert_eq!(answer, format!("task {}", host.address));
     }
     for protocol in PROTOCOLS {
         cluster.publish(protocol, &[&both]);

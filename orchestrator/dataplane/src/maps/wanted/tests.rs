@@ -127,6 +127,21 @@ fn container_on_two_networks_has_one_sandbox_entry() {
 }
 
 #[test]
+fn attachments_of_one_container_form_a_ring() {
+    let attachments = BTreeMap::from([
+        (17, attached("10.0.10.7", 4096, "box")),
+        (18, attached("10.0.10.8", 4096, "other")),
+        (19, attached("10.0.11.7", 4097, "box")),
+        (20, attached("10.0.12.7", 4098, "box")),
+    ]);
+
+    let tables = wanted(&DesiredNetwork::default(), &attachments).tables;
+
+    let next = tables.attachments.values().map(|entry| entry.next_ifindex);
+    assert_eq!(Vec::from_iter(next), [19, 0, 20, 17]);
+}
+
+#[test]
 fn networks_beyond_the_limit_of_a_container_are_left_out() {
     let attachments = (0..12)
         .map(|n| (n, attached(&format!("10.0.{n}.7"), 4096 + n, "box")))

@@ -3,13 +3,14 @@
 use std::net::UdpSocket;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use orch_core::network::Protocol;
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::Reached;
 
 use super::{Pair, echo_secret, expect_sessions};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
-use crate::lab::{Lab, overlay, overlay_v6, underlay, underlay_v6};
+use crate::lab::{Lab, SECOND_VNI, overlay, overlay_v6, underlay, underlay_v6};
 use crate::sizes::{mtu_of, try_sizes};
 use crate::sockets::{PATIENCE, connect, greeting};
 
@@ -96,6 +97,49 @@ fn datagrams_that_the_kernel_has_merged_arrive_one_by_one() {
         }
     }
     capture.expect_encrypted();
+}
+
+/// The server listens on all addresses, so it answers from its address in the first network, which
+/// has the default route and stays plain.
+#[test]
+fn udp_answers_are_encrypted_after_a_published_port_has_moved_to_an_encrypted_network() {
+    let lab = Lab::new(2);
+    let mut pair = Pair::plain(&lab);
+    let second = pair.two.connect(&pair.task, 3);
+    let cluster = pair.cluster.second_endpoint(second, pair.two);
+    cluster.publish(Protocol::Udp, &[&pair.task]).apply();
+    let bind = |port| move || UdpSocket::bind(("0.0.0.0", port)).unwrap();
+    let server = pair.task.namespace.run(bind(PORT));
+    let [outside, host] = [&lab.client, &pair.one.namespace].map(|at| at.run(bind(0)));
+    outside.connect((underlay(1), PUBLISHED)).unwrap();
+    let capture = Capture::start(&lab);
+    echo_datagram(&outside, &server, 10);
+    assert!(capture.end().readable > 0);
+
+    let cluster = cluster.encryption_of(SECOND_VNI, Encryption::Encrypted);
+    cluster.publish_second(Protocol::Udp, second).keys().apply();
+    expect_sessions(&lab);
+    host.connect((second, PORT)).unwrap();
+    let capture = Capture::start(&lab);
+    // The longer answer leaves the container in fragments.
+    for repeats in [10, 400] {
+        echo_datagram(&outside, &server, repeats);
+        echo_datagram(&host, &server, repeats);
+    }
+    capture.expect_encrypted();
+}
+
+/// Sends the secret text from a connected client to a server, which answers with that text repeated.
+fn echo_datagram(client: &UdpSocket, server: &UdpSocket, repeats: usize) {
+    let (answer, mut datagram) = (SECRET.repeat(repeats), [0; 8000]);
+    for socket in [client, server] {
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    }
+    client.send(SECRET.as_bytes()).unwrap();
+    let (_, peer) = server.recv_from(&mut datagram).unwrap();
+    server.send_to(answer.as_bytes(), peer).unwrap();
+    let length = client.recv(&mut datagram).unwrap();
+    assert_eq!(&datagram[..length], answer.as_bytes());
 }
 
 #[test]
