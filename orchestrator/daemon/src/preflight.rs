@@ -140,7 +140,7 @@ pub async fn tunnels(prober: Prober, port: u16) -> Result<Vec<Check>, LifecycleE
     let reached = probe(move |nonce| prober.run(nonce))
         .await
         .map_err(untried)?;
-    let check = |(peer, reached)| tunnel(format!("tunnel to {peer}"), reached, port);
+    let check = |(peer, reached)| tunnel(format!("tunnel to {peer}"), reached, [port; 2]);
     Ok(reached.into_iter().map(check).collect())
 }
 
@@ -176,23 +176,41 @@ pub async fn encrypted_tunnels(plane: &NetPlane, port: u16) -> Result<Vec<Check>
     let (reached, closed) = tested.map_err(untried)?;
     for (peer, reached) in reached {
         let name = format!("encrypted tunnel to {peer}");
-        if !closed.contains(&peer) {
-            checks.push(tunnel(name, reached, port));
-            continue;
-        }
-        let port = state.published.get(&peer).map_or(port, |keys| keys.port);
-        let rule = Firewall::of_host().allow_udp(port);
-        let fix = format!("see whether that host runs, and open the port there: {rule}");
-        checks.push(Check::new(
-            name,
-            Err(format!("its UDP port {port} is closed")),
-            &fix,
-        ));
+        let other = state.published.get(&peer).map_or(port, |keys| keys.port);
+        checks.push(match closed.contains(&peer) {
+            true => closed_port(name, other),
+            false => tunnel(name, reached, [port, other]),
+        });
     }
     Ok(checks)
 }
 
-fn tunnel(name: String, reached: Reached, port: u16) -> Check {
+fn closed_port(name: String, port: u16) -> Check {
+    let fix = format!(
+        "see whether that host runs, and open the port there; with a firewall like this host's: {}",
+        Firewall::of_host().allow_udp(port)
+    );
+    Check::new(name, Err(format!("its UDP port {port} is closed")), &fix)
+}
+
+/// Advice for a tunnel without an answer, between this host's UDP port and the other host's.
+fn open_ports([own, other]: [u16; 2]) -> String {
+    let rule = |port| Firewall::of_host().allow_udp(port);
+    let advice = match own == other {
+        true => format!(
+            "port {own} pass between the hosts in both directions: on each of them {}",
+            rule(own)
+        ),
+        false => format!(
+            "pass between port {own} here and port {other} there: on this host {}, on that one {}",
+            rule(own),
+            rule(other)
+        ),
+    };
+    format!("see whether orchd runs there, and let UDP {advice}")
+}
+
+fn tunnel(name: String, reached: Reached, ports: [u16; 2]) -> Check {
     let (found, fix) = match reached {
         Reached::Whole(size) => (
             Ok(format!("packets of up to {size} bytes come back")),
@@ -220,14 +238,7 @@ fn tunnel(name: String, reached: Reached, port: u16) -> Check {
              swarm set-address --advertise-addr DEVICE`"
                 .to_owned(),
         ),
-        Reached::Silent => (
-            Err("no answer".to_owned()),
-            format!(
-                "see whether orchd runs there, and let UDP port {port} pass between the hosts in \
-                 both directions: on each of them {}",
-                Firewall::of_host().allow_udp(port)
-            ),
-        ),
+        Reached::Silent => (Err("no answer".to_owned()), open_ports(ports)),
     };
     Check::new(name, found, &fix)
 }
@@ -307,9 +318,23 @@ mod tests {
     }
 
     #[test]
+    fn advice_for_a_silent_tunnel_names_the_port_of_each_host() {
+        let fix = |ports| tunnel("tunnel to n2".to_owned(), Reached::Silent, ports).fix;
+        assert!(fix([4789; 2]).contains("port 4789 pass between the hosts"));
+        let fix = fix([2377, 4000]);
+        let (here, there) = fix.split_once("on that one").unwrap();
+        assert!(here.contains("port 2377 here and port 4000 there"), "{fix}");
+        assert!(there.contains("4000") && !there.contains("2377"), "{fix}");
+    }
+
+    #[test]
     fn host_without_its_tunnel_address_is_advised_to_set_one_and_not_to_open_a_port() {
         let own = "192.0.2.1".parse().unwrap();
-        let check = tunnel("tunnel to n2".to_owned(), Reached::NoAddress(own), 4789);
+        let check = tunnel(
+            "tunnel to n2".to_owned(),
+            Reached::NoAddress(own),
+            [4789; 2],
+        );
         assert!(check.failed(), "{check}");
         assert!(check.detail.contains("192.0.2.1"), "{check}");
         assert!(check.fix.contains("swarm set-address"), "{check}");

@@ -2,6 +2,7 @@
 //!
 //! Thin hosts cannot reboot, so the module `real_hosts` tests a reboot.
 
+mod by_default;
 pub mod capture;
 pub mod device;
 mod switching;

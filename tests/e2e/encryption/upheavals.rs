@@ -21,13 +21,18 @@ const QUIET: Duration = secs(1);
 /// Pings an address until the standard input ends, and then prints the statistics.
 const PING: &str = r#"ping -q -i 0.02 "$0" & read -r _; kill -INT $!; wait"#;
 
-/// Lets the third host join. Its talker starts while the hosts exchange their keys.
-pub fn join(stage: &Stage, host: Host) -> Result<()> {
+/// Lets a host join the cluster of n1.
+pub fn join_as_worker(stage: &Stage, host: Host) -> Result<()> {
     let manager = stage.host(1)?;
     let token = stage.orchctl(manager, "swarm join-token -q worker")?;
     let (own, token, manager) = (host.address(), token.trim(), manager.address());
     let join = format!("swarm join --advertise-addr {own} --token {token} {manager}:2377");
-    stage.orchctl(host, &join)?;
+    stage.orchctl(host, &join).map(drop)
+}
+
+/// Lets the third host join. Its talker starts while the hosts exchange their keys.
+pub fn join(stage: &Stage, host: Host) -> Result<()> {
+    join_as_worker(stage, host)?;
     await_all_tunnels(stage)?;
     let report = stage.orchctl(host, "doctor")?;
     let checked = device::check_report(stage, host, &report);

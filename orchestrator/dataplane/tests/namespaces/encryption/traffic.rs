@@ -129,7 +129,7 @@ fn udp_answers_are_encrypted_after_a_published_port_has_moved_to_an_encrypted_ne
     capture.expect_encrypted();
 }
 
-/// Sends the secret text from a connected client to a server, which answers with that text repeated.
+/// Sends the secret text from a connected client to a server, which answers with copies of it.
 fn echo_datagram(client: &UdpSocket, server: &UdpSocket, repeats: usize) {
     let (answer, mut datagram) = (SECRET.repeat(repeats), [0; 8000]);
     for socket in [client, server] {

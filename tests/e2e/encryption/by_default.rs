@@ -1,0 +1,81 @@
+//! A cluster that encrypts every network from its beginning, on hosts that differ: one has another
+//! port, and later a router with a small MTU is between them.
+
+use anyhow::{Result, ensure};
+use xtask::lab::place::Place;
+use xtask::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
+use xtask::story::stage::Stage;
+
+use super::capture::Capture;
+use super::{echo, expect_listed, is_echoed, upheavals};
+use crate::harness::in_unwatched_lab;
+
+/// The second host's port for the encrypted tunnel.
+const PORT: u16 = 4000;
+const PUBLISHED: u16 = 8088;
+
+/// This scenario runs without the watch, because hosts rightly drop packets that are too big for
+/// the new path.
+#[test]
+fn encrypted_ingress_works_between_different_ports_and_follows_a_smaller_path() -> Result<()> {
+    in_unwatched_lab(Options::daemons(2), |stage| {
+        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
+        n2.end(Daemon::Orchd, "TERM")?;
+        lab::start_with(n2, &[format!("--encryption-port={PORT}")])?;
+        let init = "swarm init --encrypt-networks --advertise-addr";
+        stage.orchctl(n1, &format!("{init} {}", n1.address()))?;
+        upheavals::join_as_worker(stage, n2)?;
+        expect_listed(stage, "ingress", true)?;
+
+        let capture = Capture::begin()?;
+        let create = "service create --name db --constraint node.hostname==n2 --publish";
+        stage.orchctl(n1, &format!("{create} {PUBLISHED}:6379 redis:7"))?;
+        let ask = echo(&n1.address(), PUBLISHED);
+        let ask = || Ok(host::cmd_on(CLIENT, "sh")?.args(["-c", &ask]));
+        stage.until(CLIENT, "a client reaches the task by n1", ask, is_echoed)?;
+        capture.expect_encrypted(stage, "for a service that names no network")?;
+
+        closed_port_is_named_by_the_other_host(stage, n1, n2)?;
+        smaller_path_is_noticed(stage, n1, n2)?;
+        capture.expect_encrypted(stage, "on the smaller path")
+    })
+}
+
+/// The firewall of `closed` lets answers in, so the tunnel goes on working for the moment.
+fn closed_port_is_named_by_the_other_host(stage: &Stage, asking: Host, closed: Host) -> Result<()> {
+    let rule = format!("INPUT -p udp --dport {PORT} -m conntrack --ctstate NEW -j DROP");
+    closed.cmd("iptables")?.arg("-A").words(&rule).ok()?;
+    let report = stage.refused(asking, "doctor")?;
+    let found = format!("its UDP port {PORT} is closed");
+    let advice = format!("iptables -I INPUT -p udp --dport {PORT} -j ACCEPT");
+    stage.says("doctor names the port", &report, &[&found, &advice])?;
+    closed.cmd("iptables")?.arg("-D").words(&rule).ok()?;
+    Ok(())
+}
+
+/// Leads the packets between both hosts through the lab's client, which then is a router with an
+/// MTU of 1400. No device of a host changes, so only the router's ICMP errors show the size.
+fn smaller_path_is_noticed(stage: &Stage, n1: Host, n2: Host) -> Result<()> {
+    let on_router = |script: &str| host::cmd_on(CLIENT, "sh")?.args(["-c", script]).ok();
+    on_router(
+        "cd /proc/sys/net/ipv4 && echo 1 >ip_forward && \
+         for device in conf/*; do echo 0 >$device/send_redirects; done",
+    )?;
+    for (from, to) in [(n1, n2.address()), (n2, n1.address())] {
+        on_router(&format!("ip route add {to} dev eth0 mtu lock 1400"))?;
+        let route = format!("route add {to} via {}", client_address());
+        Place::Host(from).cmd("ip")?.words(&route).ok()?;
+    }
+    let task = stage.cluster.only("db")?;
+    let claim = "the running task gets an MTU that fits the path";
+    stage.inside_until(&task, "cat /sys/class/net/eth0/mtu", claim, |output| {
+        ensure!(output.stdout.trim() == "1290", "{}", output.shown());
+        Ok(())
+    })?;
+    let redis = format!("timeout 10 redis-cli -h {} -p {PUBLISHED}", n1.address());
+    let transfer = format!(
+        "head -c 1000000 /dev/zero | tr '\\0' x | {redis} -x set big && {redis} get big | wc -c"
+    );
+    let moved = on_router(&transfer)?;
+    stage.says("1 MB passes in both directions", &moved, &["OK", "1000001"])
+}
