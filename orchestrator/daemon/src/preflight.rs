@@ -1,6 +1,7 @@
 //! Checks what a host needs to be a node. `doctor` shows the same texts as the refusals of `swarm
 //! init` and `swarm join`.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,7 +141,14 @@ pub async fn tunnels(prober: Prober, port: u16) -> Result<Vec<Check>, LifecycleE
     let reached = probe(move |nonce| prober.run(nonce))
         .await
         .map_err(untried)?;
-    let check = |(peer, reached)| tunnel(format!("tunnel to {peer}"), reached, [port; 2]);
+    let check = |(peer, reached)| {
+        tunnel(
+            format!("tunnel to {peer}"),
+            reached,
+            port,
+            (peer, port).into(),
+        )
+    };
     Ok(reached.into_iter().map(check).collect())
 }
 
@@ -177,25 +185,28 @@ pub async fn encrypted_tunnels(plane: &NetPlane, port: u16) -> Result<Vec<Check>
     for (peer, reached) in reached {
         let name = format!("encrypted tunnel to {peer}");
         let other = state.published.get(&peer).map_or(port, |keys| keys.port);
+        let other = SocketAddr::new(peer, other);
         checks.push(match closed.contains(&peer) {
             true => closed_port(name, other),
-            false => tunnel(name, reached, [port, other]),
+            false => tunnel(name, reached, port, other),
         });
     }
     Ok(checks)
 }
 
-fn closed_port(name: String, port: u16) -> Check {
+fn closed_port(name: String, other: SocketAddr) -> Check {
+    let port = other.port();
     let fix = format!(
         "see whether that host runs, and open the port there; with a firewall like this host's: {}",
-        Firewall::of_host().allow_udp(port)
+        Firewall::of_host().allow_udp(port, other.ip())
     );
     Check::new(name, Err(format!("its UDP port {port} is closed")), &fix)
 }
 
 /// Advice for a tunnel without an answer, between this host's UDP port and the other host's.
-fn open_ports([own, other]: [u16; 2]) -> String {
-    let rule = |port| Firewall::of_host().allow_udp(port);
+fn open_ports(own: u16, other: SocketAddr) -> String {
+    let rule = |port| Firewall::of_host().allow_udp(port, other.ip());
+    let other = other.port();
     let advice = match own == other {
         true => format!(
             "port {own} pass between the hosts in both directions: on each of them {}",
@@ -210,7 +221,7 @@ fn open_ports([own, other]: [u16; 2]) -> String {
     format!("see whether orchd runs there, and let UDP {advice}")
 }
 
-fn tunnel(name: String, reached: Reached, ports: [u16; 2]) -> Check {
+fn tunnel(name: String, reached: Reached, port: u16, other: SocketAddr) -> Check {
     let (found, fix) = match reached {
         Reached::Whole(size) => (
             Ok(format!("packets of up to {size} bytes come back")),
@@ -238,7 +249,7 @@ fn tunnel(name: String, reached: Reached, ports: [u16; 2]) -> Check {
              swarm set-address --advertise-addr DEVICE`"
                 .to_owned(),
         ),
-        Reached::Silent => (Err("no answer".to_owned()), open_ports(ports)),
+        Reached::Silent => (Err("no answer".to_owned()), open_ports(port, other)),
     };
     Check::new(name, found, &fix)
 }
@@ -318,10 +329,11 @@ mod tests {
     }
 
     #[test]
-    fn advice_for_a_silent_tunnel_names_the_port_of_each_host() {
-        let fix = |ports| tunnel("tunnel to n2".to_owned(), Reached::Silent, ports).fix;
-        assert!(fix([4789; 2]).contains("port 4789 pass between the hosts"));
-        let fix = fix([2377, 4000]);
+    fn advice_for_a_silent_tunnel_names_the_port_of_each_host_and_fits_the_address_family() {
+        let fix = |other: &str| open_ports(2377, other.parse().unwrap());
+        assert!(fix("192.0.2.2:2377").contains("port 2377 pass between the hosts"));
+        let fix = fix("[2001:db8::2]:4000");
+        assert!(!fix.contains("`iptables"), "{fix}");
         let (here, there) = fix.split_once("on that one").unwrap();
         assert!(here.contains("port 2377 here and port 4000 there"), "{fix}");
         assert!(there.contains("4000") && !there.contains("2377"), "{fix}");
@@ -333,7 +345,8 @@ mod tests {
         let check = tunnel(
             "tunnel to n2".to_owned(),
             Reached::NoAddress(own),
-            [4789; 2],
+            4789,
+            "192.0.2.2:4789".parse().unwrap(),
         );
         assert!(check.failed(), "{check}");
         assert!(check.detail.contains("192.0.2.1"), "{check}");

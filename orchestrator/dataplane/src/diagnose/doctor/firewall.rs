@@ -1,6 +1,7 @@
 //! The program that manages this host's firewall, and its commands for opening that.
 
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 
 use crate::devices;
@@ -43,15 +44,22 @@ impl Firewall {
         }
     }
 
-    /// The command that lets packets in for a UDP port.
-    pub fn allow_udp(self, port: u16) -> String {
+    /// The command that lets packets in for a UDP port, in the address family of the host `peer`.
+    pub fn allow_udp(self, port: u16, peer: IpAddr) -> String {
         match self {
             Self::Ufw => format!("`ufw allow {port}/udp`"),
             Self::Firewalld => {
                 format!("`firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload`")
             }
             Self::Nftables => nft(&format!("udp dport {port}")),
-            Self::Other => format!("`iptables -I INPUT -p udp --dport {port} -j ACCEPT`"),
+            Self::Other => {
+                let program = if peer.is_ipv4() {
+                    "iptables"
+                } else {
+                    "ip6tables"
+                };
+                format!("`{program} -I INPUT -p udp --dport {port} -j ACCEPT`")
+            }
         }
     }
 
@@ -94,7 +102,11 @@ mod tests {
         let engine = r#"{ "live-restore": true, "firewall-backend" : "nftables" }"#;
         let firewall = Firewall::find("", false, engine);
         assert_eq!(firewall, Firewall::Nftables);
-        for command in [firewall.allow_udp(4789), firewall.allow_device("orch0")] {
+        let peer = IpAddr::from([192, 0, 2, 1]);
+        for command in [
+            firewall.allow_udp(4789, peer),
+            firewall.allow_device("orch0"),
+        ] {
             assert!(command.starts_with("`nft insert rule"), "{command}");
         }
     }
