@@ -1,5 +1,7 @@
 //! Encrypted networks with the kernel's WireGuard module, which the lab's kernel may lack.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use xtask::lab::address;
 use xtask::story::stage::contains;
@@ -11,11 +13,14 @@ use crate::{install, run, until};
 
 /// Prints the alias of a host's WireGuard device, which has the host's public key in it.
 const KEY: &str = "cat /sys/class/net/orch-wg/ifalias";
+/// Removes the kernel's module with its devices, and keeps it from being loaded again.
+const WITHOUT_MODULE: &str =
+    "echo 'install wireguard /bin/false' >/etc/modprobe.d/wireguard.conf && rmmod wireguard";
 /// The start of a command that runs a script in the task of the service `client`.
 const IN_TASK: &str = "docker exec $(docker ps --quiet --filter name=client) sh -c";
 
 #[test]
-fn encrypted_network_works_with_the_kernels_module_and_changes_its_keys() -> Result<()> {
+fn kernels_module_changes_keys_works_with_the_program_and_forgets_a_removed_node() -> Result<()> {
     let machines = Machines::boot(2, Release::Trixie)?;
     install(&machines)?;
     form_cluster(&machines, [&address(1), &address(2)])?;
@@ -28,10 +33,28 @@ fn encrypted_network_works_with_the_kernels_module_and_changes_its_keys() -> Res
     let ping = format!("{IN_TASK} 'redis-cli -h vault ping'");
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
+    changes_keys_without_loss(&machines)?;
+    transfers_between_tasks(&machines)?;
 
-    let keys = [run(&machines, "n1", KEY)?, run(&machines, "n2", KEY)?];
+    run(&machines, "n2", WITHOUT_MODULE)?;
+    let doctor = "orchctl doctor | grep 'by the program orchd-wireguard'";
+    until(&machines, "n2", doctor)?;
+    until(&machines, "n1", &ping)?;
+    transfers_between_tasks(&machines)?;
+    forgets_removed_node(&machines)
+}
+
+/// Gives both hosts new keys, while n1 pings the task on n2.
+fn changes_keys_without_loss(machines: &Machines) -> Result<()> {
+    let address = task_address(machines, "n2", "vault")?;
+    let ping = format!(
+        "systemd-run --unit pings -p KillSignal=SIGINT -p StandardOutput=file:/root/pings \
+         ping -i 0.05 {address}"
+    );
+    run(machines, "n1", &ping)?;
+    let keys = [run(machines, "n1", KEY)?, run(machines, "n2", KEY)?];
     let rotate = "docker -H unix:///run/orchd/docker.sock swarm ca --rotate";
-    run(&machines, "n1", rotate)?;
+    run(machines, "n1", rotate)?;
     for (place, old) in ["n1", "n2"].into_iter().zip(keys) {
         contains(&old, &["orchd key "])?;
         let has_changed = format!(
@@ -39,9 +62,40 @@ fn encrypted_network_works_with_the_kernels_module_and_changes_its_keys() -> Res
              test ! -e /sys/class/net/orch-wg-detour",
             old.trim()
         );
-        until(&machines, place, &has_changed)?;
+        until(machines, place, &has_changed)?;
     }
-    transfers_between_tasks(&machines)
+    let printed = run(machines, "n1", "systemctl stop pings && cat /root/pings")?;
+    let numbers = printed.split("icmp_seq=").skip(1);
+    let numbers = numbers.filter_map(|rest| rest.split_once(" ttl=")?.0.parse().ok());
+    let answered: BTreeSet<usize> = numbers.collect();
+    // The last pings may still have been under way, so the statistics of `ping` are not used.
+    let (count, last) = (answered.len(), answered.last().copied().unwrap_or_default());
+    ensure!(count > 10 && count == last, "{count} of {last} answered");
+    Ok(())
+}
+
+/// Removes n2 while its orchd is stopped, so that it goes on sending. The module on n1 must not
+/// decrypt its packets any more.
+fn forgets_removed_node(machines: &Machines) -> Result<()> {
+    let ping = format!("ping -c 3 -W 3 {}", task_address(machines, "n1", "client")?);
+    run(machines, "n2", &format!("systemctl stop orchd && {ping}"))?;
+    run(machines, "n1", "orchctl node rm --force n2")?;
+    until(machines, "n2", &format!("! {ping}"))?;
+    let decrypted = "cat /sys/class/net/orch-wg/statistics/rx_packets";
+    let before = run(machines, "n1", decrypted)?;
+    run(machines, "n2", &format!("! {ping}"))?;
+    let after = run(machines, "n1", decrypted)?;
+    ensure!(after == before, "{before} packets have become {after}");
+    Ok(())
+}
+
+/// The address of the task of `service` that runs on the host `place`.
+fn task_address(machines: &Machines, place: &str, service: &str) -> Result<String> {
+    let inspect = format!(
+        "docker inspect --format '{{{{.NetworkSettings.Networks.private.IPAddress}}}}' \
+         $(docker ps --quiet --filter name={service})"
+    );
+    Ok(run(machines, place, &inspect)?.trim().to_owned())
 }
 
 /// Creates an encrypted network with a service on n2, and uses it through the published port of n1,
