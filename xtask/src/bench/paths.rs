@@ -83,6 +83,9 @@ pub enum Route {
     Nft(u16),
     /// Like `Underlay`, but through a WireGuard tunnel between the two namespaces.
     WireGuard(Implementation),
+    /// Like `WireGuard`, but the two namespaces track connections for address translation, as each
+    /// host with a Docker Engine does.
+    TrackedWireGuard(Implementation),
     /// Like `TaskThere`, but on an encrypted network.
     EncryptedTask(Implementation),
     /// Like `VipThere`, but on an encrypted network.
@@ -118,6 +121,9 @@ impl Route {
             Self::Orchd(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
             Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
+            Self::TrackedWireGuard(by) => {
+                return format!("WireGuard with connection tracking ({by})");
+            }
             Self::EncryptedTask(by) => return format!("task to task, encrypted ({by})"),
             Self::EncryptedVip(by) => return format!("VIP, encrypted ({by})"),
             Self::DockerEncrypted => "Docker's encrypted overlay",
@@ -254,6 +260,21 @@ const fn encrypted_against(by: Implementation, baseline: Route) -> Pair {
     pair(Route::EncryptedTask(by), baseline, PLAIN, &[])
 }
 
+/// Compares a route with WireGuard between namespaces that track connections. Has no aim.
+const fn against_tracked(measured: Route, by: Implementation) -> Pair {
+    pair(measured, Route::TrackedWireGuard(by), PLAIN, &[])
+}
+
+/// Shows the cost of connection tracking for a WireGuard tunnel without orchd. Has no aim.
+const fn tracking(by: Implementation) -> Pair {
+    pair(
+        Route::TrackedWireGuard(by),
+        Route::WireGuard(by),
+        PLAIN,
+        &[],
+    )
+}
+
 /// All comparisons. Those without aims only help to judge the others.
 pub const PAIRS: &[Pair] = &[
     pair(Route::TaskHere, Route::Veth, PATH, SAME_HOST),
@@ -270,10 +291,16 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::VipThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
     against_wireguard(Route::EncryptedTask(Userspace), Userspace),
     against_wireguard(Route::EncryptedVip(Userspace), Userspace),
+    tracking(Userspace),
+    against_tracked(Route::EncryptedTask(Userspace), Userspace),
+    against_tracked(Route::EncryptedVip(Userspace), Userspace),
     encrypted_against(Userspace, Route::TaskThere),
     encrypted_against(Userspace, Route::DockerEncrypted),
     against_wireguard(Route::EncryptedTask(Module), Module),
     against_wireguard(Route::EncryptedVip(Module), Module),
+    tracking(Module),
+    against_tracked(Route::EncryptedTask(Module), Module),
+    against_tracked(Route::EncryptedVip(Module), Module),
     encrypted_against(Module, Route::TaskThere),
     encrypted_against(Module, Route::DockerEncrypted),
     pair(Route::PublishedDirect, Route::Underlay, PLAIN, &[]),

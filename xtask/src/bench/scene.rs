@@ -17,7 +17,7 @@ use anyhow::{Result, bail};
 use super::many::{self, Many};
 use super::measure::{self, PORTS};
 use super::paths::{Implementation, Route};
-use super::wireguard::{self, Tunnel};
+use super::wireguard::{self, End, Tunnels};
 use super::{kernel, plain};
 use crate::lab::place::{Place, inspect};
 use crate::lab::{self, CLIENT, Daemon, Host, Lab, Options};
@@ -92,11 +92,11 @@ pub struct Scene {
     second: Host,
     /// Two hosts outside of orchd's cluster. Their engines form a Docker swarm.
     docker: [Host; 2],
-    /// The implementation of WireGuard that orchd's hosts and the baseline's tunnel use.
+    /// The implementation of WireGuard that orchd's hosts and the baselines' tunnels use.
     implementation: Implementation,
     /// The route through Docker's encrypted overlay, or the reason why there is none.
     docker_encrypted: Result<Probe, String>,
-    _tunnel: Tunnel,
+    _tunnels: Tunnels,
     _many: Option<Many>,
 }
 
@@ -139,7 +139,7 @@ impl Scene {
             docker,
             implementation,
             docker_encrypted,
-            _tunnel: wireguard::create(implementation)?,
+            _tunnels: wireguard::create(implementation)?,
             _many: routes
                 .iter()
                 .any(needs_many)
@@ -153,7 +153,10 @@ impl Scene {
         if route == Route::DockerEncrypted {
             return self.docker_encrypted.as_ref().err().map(String::as_str);
         }
-        let (Route::WireGuard(by) | Route::EncryptedTask(by) | Route::EncryptedVip(by)) = route
+        let (Route::WireGuard(by)
+        | Route::TrackedWireGuard(by)
+        | Route::EncryptedTask(by)
+        | Route::EncryptedVip(by)) = route
         else {
             return None;
         };
@@ -219,7 +222,8 @@ impl Scene {
             }
             Route::DockerBridge => between([second; 2], BRIDGED_CLIENT, BRIDGED_SERVER),
             Route::DockerOverlay => between(self.docker, OVERLAY_CLIENT, OVERLAY_SERVER),
-            Route::WireGuard(_) => Ok(through_bare_tunnel()),
+            Route::WireGuard(_) => Ok(through(&wireguard::BARE)),
+            Route::TrackedWireGuard(_) => Ok(through(&wireguard::TRACKED)),
             Route::EncryptedTask(_) => {
                 encrypted(cluster.address(&cluster.only(ENCRYPTED_FAR)?, ENCRYPTED_NETWORK)?)
             }
@@ -246,8 +250,7 @@ fn between(hosts: [Host; 2], client: &str, server: &str) -> Result<Probe> {
 }
 
 /// The route between two plain namespaces through WireGuard.
-fn through_bare_tunnel() -> Probe {
-    let (client, server) = (wireguard::CLIENT, wireguard::SERVER);
+fn through([client, server]: &[End; 2]) -> Probe {
     Probe::new(
         Place::Namespace(client.namespace.to_owned()),
         server.address.to_owned(),

@@ -1,4 +1,4 @@
-//! The baseline of encrypted networks: WireGuard between two plain namespaces on the lab's switch.
+//! The baselines of encrypted networks: WireGuard between two plain namespaces on the lab's switch.
 //!
 //! On a kernel without the module, the baseline and orchd's hosts run the same release build of
 //! `orchd-wireguard`. A debug build is so slow that it would hide the cost of everything else. The
@@ -48,8 +48,33 @@ pub struct End {
     public_key: &'static str,
 }
 
+/// The ends of the tunnel between namespaces without a firewall: the client's, then the server's.
+pub const BARE: [End; 2] = [CLIENT, SERVER];
+/// The ends of a second tunnel, whose namespaces have the rules [`ENGINES_NAT`].
+pub const TRACKED: [End; 2] = [
+    End {
+        namespace: "tunnel3",
+        number: MAX_NODES + 7,
+        ..CLIENT
+    },
+    End {
+        namespace: "tunnel4",
+        number: MAX_NODES + 8,
+        ..SERVER
+    },
+];
+
+/// Chains like those that a Docker Engine makes for its own bridge. No rule matches the tunnel's
+/// packets, but the kernel tracks every connection because of them.
+const ENGINES_NAT: &str = "table ip nat {
+    chain DOCKER { }
+    chain PREROUTING { type nat hook prerouting priority dstnat; fib daddr type local jump DOCKER; }
+    chain OUTPUT { type nat hook output priority -100; fib daddr type local jump DOCKER; }
+    chain POSTROUTING { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }
+}";
+
 /// The end of the baseline's WireGuard tunnel at which the benchmark's client runs.
-pub const CLIENT: End = End {
+const CLIENT: End = End {
     namespace: "tunnel1",
     address: "10.255.6.1",
     number: MAX_NODES + 5,
@@ -58,7 +83,7 @@ pub const CLIENT: End = End {
 };
 
 /// The end of the baseline's WireGuard tunnel at which the benchmark's server runs.
-pub const SERVER: End = End {
+const SERVER: End = End {
     namespace: "tunnel2",
     address: "10.255.6.2",
     number: MAX_NODES + 6,
@@ -82,10 +107,10 @@ impl End {
     }
 }
 
-/// The tunnel's `orchd-wireguard` processes; none with the kernel's module. They end when this
+/// The tunnels' `orchd-wireguard` processes; none with the kernel's module. They end when this
 /// value is dropped.
 #[derive(Debug)]
-pub struct Tunnel {
+pub struct Tunnels {
     _programs: Vec<Background>,
 }
 
@@ -112,10 +137,11 @@ fn release_build() -> PathBuf {
     workspace::target().join("release").join(PROGRAM)
 }
 
-/// Makes the namespaces [`CLIENT`] and [`SERVER`], and the tunnel between them.
-pub fn create(implementation: Implementation) -> Result<Tunnel> {
+/// Makes the namespaces of [`BARE`] and [`TRACKED`], and the tunnels between them.
+pub fn create(implementation: Implementation) -> Result<Tunnels> {
     let mut programs = Vec::new();
-    for (end, peer) in [(&CLIENT, &SERVER), (&SERVER, &CLIENT)] {
+    let tunnels = [&BARE, &TRACKED].into_iter();
+    for (end, peer) in tunnels.flat_map(|[client, server]| [(client, server), (server, client)]) {
         links::plug(end.namespace, end.number, DEFAULT_MTU)?;
         match implementation {
             Implementation::Module => add_module_device(end, peer)?,
@@ -127,7 +153,10 @@ pub fn create(implementation: Implementation) -> Result<Tunnel> {
         end.ip(&format!("address add {}/24 dev {DEVICE}", end.address))?;
         end.ip(&format!("link set {DEVICE} mtu {MTU} up"))?;
     }
-    Ok(Tunnel {
+    for end in &TRACKED {
+        cmd_in(end.namespace, "nft").arg(ENGINES_NAT).ok()?;
+    }
+    Ok(Tunnels {
         _programs: programs,
     })
 }
