@@ -20,8 +20,18 @@ const WITHOUT_MODULE: &str =
 const IN_TASK: &str = "docker exec $(docker ps --quiet --filter name=client) sh -c";
 
 #[test]
-fn kernels_module_changes_keys_works_with_the_program_and_forgets_a_removed_node() -> Result<()> {
-    let machines = Machines::boot(2, Release::Trixie)?;
+fn encryption_works_with_the_module_and_the_program_on_debian_13() -> Result<()> {
+    encrypts(Release::Trixie)
+}
+
+#[test]
+fn encryption_works_with_the_module_and_the_program_on_debian_12s_kernel() -> Result<()> {
+    encrypts(Release::Bookworm)
+}
+
+/// Two hosts with the module change their keys. Then n2 loses the module, and is removed at last.
+fn encrypts(release: Release) -> Result<()> {
+    let machines = Machines::boot(2, release)?;
     install(&machines)?;
     form_cluster(&machines, [&address(1), &address(2)])?;
     serves(&machines, &address(1))?;
@@ -39,6 +49,8 @@ fn kernels_module_changes_keys_works_with_the_program_and_forgets_a_removed_node
     run(&machines, "n2", WITHOUT_MODULE)?;
     let doctor = "orchctl doctor | grep 'by the program orchd-wireguard'";
     until(&machines, "n2", doctor)?;
+    let merges = "test $(cat /sys/class/net/orch-wg/gro_flush_timeout) -gt 0";
+    run(&machines, "n2", merges)?;
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
     forgets_removed_node(&machines)

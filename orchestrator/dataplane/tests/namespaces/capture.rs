@@ -10,7 +10,8 @@ use nix::sys::socket::sockopt::RcvBufForce;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket};
 use orch_dataplane::ENCRYPTION_PORT;
 
-use crate::lab::{Lab, underlay, underlay_v6};
+use crate::cluster::PORT;
+use crate::lab::{Lab, Namespace, underlay, underlay_v6};
 
 /// The text that tests send, and that must not be seen.
 pub const SECRET: &str = "TOP-SECRET";
@@ -24,6 +25,8 @@ pub struct Seen {
     pub encrypted: usize,
     /// IPv4 fragments.
     pub fragments: usize,
+    /// Bytes of the largest frame to the port of the tests' servers.
+    pub largest_to_server: usize,
 }
 
 /// A running capture.
@@ -33,11 +36,16 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// Begins to read.
+    /// Begins to read on the switch.
     pub fn start(lab: &Lab) -> Self {
+        Self::start_in(&lab.switch)
+    }
+
+    /// Begins to read on all devices of a namespace.
+    pub fn start_in(namespace: &Namespace) -> Self {
         let (family, flags) = (AddressFamily::Packet, SockFlag::SOCK_CLOEXEC);
         let open = || socket(family, SockType::Raw, flags, SockProtocol::EthAll);
-        let socket = UdpSocket::from(lab.switch.run(open).unwrap());
+        let socket = UdpSocket::from(namespace.run(open).unwrap());
         setsockopt(&socket, RcvBufForce, &(256 << 20)).unwrap();
         socket
             .set_read_timeout(Some(Duration::from_millis(20)))
@@ -93,6 +101,9 @@ impl Seen {
         self.readable += usize::from(String::from_utf8_lossy(beginning).contains(SECRET));
         let port = frame.get(udp + 2..udp + 4);
         self.encrypted += usize::from(port == Some(&ENCRYPTION_PORT.to_be_bytes()));
+        if port == Some(&PORT.to_be_bytes()) {
+            self.largest_to_server = self.largest_to_server.max(frame.len());
+        }
         self.fragments += usize::from(is_v4 && (frame[20] & 0x3f != 0 || frame[21] != 0));
     }
 }

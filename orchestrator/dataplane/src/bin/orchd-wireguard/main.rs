@@ -4,6 +4,7 @@
 //! implements WireGuard; this program gives it a TUN device and a UDP socket. It ends when its
 //! device is removed.
 
+mod merging;
 mod tun;
 mod udp;
 
@@ -79,6 +80,11 @@ impl Tunnel {
         let tun = Tun::open(name, mtu.subscribe()).map_err(|error| {
             format!("the kernel has no WireGuard, and /dev/net/tun gives no device: {error}")
         })?;
+        if let Err(error) = merging::allow(name) {
+            let effect = "encrypted streams are slower, because their segments are not merged";
+            // The message is lost if orchd has no standard error.
+            _ = writeln!(io::stderr(), "{effect}: cannot write to sysfs: {error}");
+        }
         let device = device::build()
             .with_udp(sockets)
             .with_ip(tun)

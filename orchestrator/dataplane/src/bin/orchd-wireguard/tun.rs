@@ -48,7 +48,9 @@ impl Tun {
         for (to, from) in request.ifr_name.iter_mut().zip(name) {
             *to = *from as libc::c_char;
         }
-        request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
+        // `IFF_NAPI` is for `crate::merging`.
+        let flags = libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_NAPI;
+        request.ifr_ifru.ifru_flags = flags as libc::c_short;
         // SAFETY: the kernel reads and writes one `ifreq`, which lives until the call returns.
         if unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw mut request) } < 0 {
             return Err(io::Error::last_os_error());

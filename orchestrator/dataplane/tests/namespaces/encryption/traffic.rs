@@ -75,6 +75,17 @@ fn encrypted_packets_of_every_size_arrive_or_their_sender_gets_an_mtu_error() {
 }
 
 #[test]
+fn decrypted_segments_reach_their_task_merged() {
+    let lab = Lab::new(2);
+    let pair = Pair::encrypted(&lab);
+    let capture = Capture::start_in(&pair.task.namespace);
+    let stream = pair.connect();
+    (0..10).for_each(|_| echo_secret(&stream));
+    let largest = capture.end().largest_to_server;
+    assert!(largest > 1500, "{largest}");
+}
+
+#[test]
 fn datagrams_that_the_kernel_has_merged_arrive_one_by_one() {
     let lab = Lab::new(2);
     let pair = Pair::encrypted(&lab);
