@@ -81,14 +81,10 @@ pub async fn switch(
 /// Lets the hosts test their tunnels first. The leader refuses the switch if one does not work.
 /// Fails unless every host has switched in the end, because one that has not sends plain text.
 async fn encrypt(manager: &Control, id: NetworkId) -> Result<(), ApiError> {
-    let unavailable = |words| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, words);
     take(manager, id.clone(), Switch::Prepare).await?;
     let switching = async {
         // A node counts as ready for a while after its orchd has stopped.
-        let late = behind(manager).await?.join("; ");
-        if !late.is_empty() {
-            return Err(unavailable(format!("the network was not switched: {late}")));
-        }
+        everywhere(manager, &id).await?;
         until_tested(manager).await;
         take(manager, id.clone(), Switch::On).await
     };
@@ -96,12 +92,23 @@ async fn encrypt(manager: &Control, id: NetworkId) -> Result<(), ApiError> {
         take(manager, id, Switch::Cancel).await?;
         return Err(error);
     }
-    match behind(manager).await?.join("; ").as_str() {
-        "" => Ok(()),
-        late => Err(unavailable(format!(
-            "the network is encrypted, but not everywhere yet: {late}"
-        ))),
+    everywhere(manager, &id).await
+}
+
+/// Fails unless all hosts follow the last change. The error says whether the network is encrypted,
+/// which it also is if a user repeats a switch that has not reached every host.
+async fn everywhere(manager: &Control, id: &NetworkId) -> Result<(), ApiError> {
+    let late = behind(manager).await?.join("; ");
+    if late.is_empty() {
+        return Ok(());
     }
+    let state = manager.state();
+    let outcome = match state.network(id).is_some_and(|it| it.spec.is_encrypted()) {
+        true => "is encrypted, but not everywhere yet",
+        false => "was not switched",
+    };
+    let words = format!("the network {outcome}: {late}");
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, words))
 }
 
 async fn take(manager: &Control, id: NetworkId, step: Switch) -> Result<(), ApiError> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use xtask::lab::place::Place;
-use xtask::lab::{self, Host, Options, probe};
+use xtask::lab::{self, Daemon, Host, Options, probe};
 use xtask::story::stage::{SOON, Stage};
 use xtask::wait;
 
@@ -49,7 +49,8 @@ fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connectio
         talkers::are_answered(stage, "net", 3)?;
         stage.holds("a connection survives the update", connection.end())?;
         capture.expect_encrypted(stage, "as soon as the update has returned")?;
-        new_networks_are_encrypted_by_default(stage, n1)
+        new_networks_are_encrypted_by_default(stage, n1)?;
+        switch_fails_without_a_host(stage, n1, n3)
     })
 }
 
@@ -100,4 +101,17 @@ fn new_networks_are_encrypted_by_default(stage: &Stage, manager: Host) -> Result
     docker(manager, "network create --driver overlay later").ok()?;
     expect_listed(stage, "later", true)?;
     expect_listed(stage, "earlier", false)
+}
+
+/// Checks that a switch fails while a host's orchd is stopped, and says whether the network is
+/// encrypted.
+fn switch_fails_without_a_host(stage: &Stage, manager: Host, absent: Host) -> Result<()> {
+    absent.end(Daemon::Orchd, "TERM")?;
+    let refused = stage.refused(manager, "network update --encrypted earlier")?;
+    stage.says("a plain network stays so", &refused, &["was not switched"])?;
+    expect_listed(stage, "earlier", false)?;
+    let refused = stage.refused(manager, "network update --encrypted net")?;
+    let wanted = ["is encrypted, but not everywhere yet"];
+    stage.says("a repeated switch does not deny it", &refused, &wanted)?;
+    expect_listed(stage, "net", true)
 }
