@@ -98,6 +98,14 @@ mod tests {
     }
 
     #[test]
+    fn firewall_advice_names_the_program_for_the_address_family_of_the_other_host() {
+        for (peer, program) in [("192.0.2.1", "iptables"), ("2001:db8::1", "ip6tables")] {
+            let rule = format!("`{program} -I INPUT -p udp --dport 2377 -j ACCEPT`");
+            assert_eq!(Firewall::Other.allow_udp(2377, peer.parse().unwrap()), rule);
+        }
+    }
+
+    #[test]
     fn firewall_advice_uses_nft_if_the_engine_uses_nftables() {
         let engine = r#"{ "live-restore": true, "firewall-backend" : "nftables" }"#;
         let firewall = Firewall::find("", false, engine);

@@ -61,11 +61,25 @@ fn encrypted_tunnel_works_between_hosts_with_ipv6_only() {
     let capture = Capture::start(&lab);
     echo_secret(&pair.connect());
     capture.expect_encrypted();
+    assert_eq!(reached(&pair), Reached::Whole(1370));
+}
+
+#[test]
+fn encrypted_probe_reports_a_path_that_loses_large_packets() {
+    let lab = Lab::new(2);
+    let pair = Pair::encrypted(&lab);
+    // The other host does not notice this: it sends by the MTU of its own device.
+    pair.two.namespace.ip("link set eth0 mtu 1300");
+    assert_eq!(reached(&pair), Reached::OnlySmall(1390));
+}
+
+/// The answer of the second host to the first one's probes of both sizes.
+fn reached(pair: &Pair) -> Reached {
     let prober = pair
         .one
         .run(|_, plane| plane.as_ref().unwrap().encrypted_prober(None));
     let reached = pair.one.namespace.run(|| prober.unwrap().run(7).unwrap());
-    assert_eq!(reached[&pair.two.address], Reached::Whole(1370));
+    reached[&pair.two.address]
 }
 
 #[test]
@@ -74,15 +88,38 @@ fn encrypted_packets_of_every_size_arrive_or_their_sender_gets_an_mtu_error() {
     try_sizes(9000, false, Encryption::Encrypted);
 }
 
+/// A pair whose second host lets a decrypted segment wait for the next one for longer than a test
+/// runs. So a busy processor does not change which packets are merged.
+fn merging_patiently(lab: &Lab) -> Pair<'_> {
+    const SCRIPT: &str = "mount -t sysfs sysfs /sys && cd /sys/class/net/orch-wg && \
+         { test ! -e tun_flags || test $(cat gro_flush_timeout) -gt 0; } && \
+         echo 600000000000 >gro_flush_timeout";
+    let pair = Pair::encrypted(lab);
+    let host = &pair.two.namespace;
+    host.shell(&["unshare", "-m", "sh", "-c", SCRIPT]);
+    pair
+}
+
 #[test]
 fn decrypted_segments_reach_their_task_merged() {
     let lab = Lab::new(2);
-    let pair = Pair::encrypted(&lab);
+    let pair = merging_patiently(&lab);
     let capture = Capture::start_in(&pair.task.namespace);
-    let stream = pair.connect();
-    (0..10).for_each(|_| echo_secret(&stream));
+    echo_secret(&pair.connect());
     let largest = capture.end().largest_to_server;
     assert!(largest > 1500, "{largest}");
+}
+
+#[test]
+fn decrypted_pings_and_datagrams_do_not_wait_to_be_merged() {
+    let lab = Lab::new(2);
+    let pair = merging_patiently(&lab);
+    let ping = format!("-c1 -W5 {}", pair.task.address);
+    assert!(pair.asker.namespace.ping(&ping).answered);
+    let bind = |port| move || UdpSocket::bind(("0.0.0.0", port)).unwrap();
+    let client = pair.asker.namespace.run(bind(0));
+    client.connect((pair.task.address, PORT)).unwrap();
+    echo_datagram(&client, &pair.task.namespace.run(bind(PORT)), 1);
 }
 
 #[test]
@@ -138,6 +175,26 @@ fn udp_answers_are_encrypted_after_a_published_port_has_moved_to_an_encrypted_ne
         echo_datagram(&host, &server, repeats);
     }
     capture.expect_encrypted();
+}
+
+/// Both kinds of datagram leave the task from the same socket and address.
+#[test]
+fn datagram_of_a_task_on_two_networks_is_an_answer_only_for_a_port_that_has_asked() {
+    let lab = Lab::new(2);
+    let mut pair = Pair::plain(&lab);
+    let second = pair.two.connect(&pair.task, 3);
+    let cluster = pair.cluster.second_endpoint(second, pair.two);
+    cluster.publish_second(Protocol::Udp, second).apply();
+    let bind = |port| move || UdpSocket::bind(("0.0.0.0", port)).unwrap();
+    let server = pair.task.namespace.run(bind(PORT));
+    let [asking, silent] = [4001, 4002].map(|port| lab.client.run(bind(port)));
+    asking.connect((underlay(1), PUBLISHED)).unwrap();
+    echo_datagram(&asking, &server, 1);
+    for (client, port, sender) in [(asking, 4001, underlay(1)), (silent, 4002, underlay(2))] {
+        server.send_to(b"later", (underlay(100), port)).unwrap();
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(client.recv_from(&mut [0; 16]).unwrap().1.ip(), sender);
+    }
 }
 
 /// Sends the secret text from a connected client to a server, which answers with copies of it.
