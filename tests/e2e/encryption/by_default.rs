@@ -4,15 +4,17 @@
 use anyhow::{Result, ensure};
 use xtask::lab::place::Place;
 use xtask::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
-use xtask::story::stage::Stage;
+use xtask::story::stage::{SOON, Stage};
+use xtask::wait;
 
-use super::capture::Capture;
+use super::capture::{Capture, SECRET};
 use super::{echo, expect_listed, is_echoed, upheavals};
 use crate::harness::in_unwatched_lab;
 
 /// The second host's port for the encrypted tunnel.
 const PORT: u16 = 4000;
 const PUBLISHED: u16 = 8088;
+const METRICS: &str = "127.0.0.1:9323";
 
 /// This scenario runs without the watch, because hosts rightly drop packets that are too big for
 /// the new path.
@@ -20,11 +22,17 @@ const PUBLISHED: u16 = 8088;
 fn encrypted_ingress_works_between_different_ports_and_follows_a_smaller_path() -> Result<()> {
     in_unwatched_lab(Options::daemons(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        n2.end(Daemon::Orchd, "TERM")?;
-        lab::start_with(n2, &[format!("--encryption-port={PORT}")])?;
+        let (metrics, port) = (
+            format!("--metrics-addr={METRICS}"),
+            format!("--encryption-port={PORT}"),
+        );
+        for (host, option) in [(n1, metrics), (n2, port)] {
+            host.end(Daemon::Orchd, "TERM")?;
+            lab::start_with(host, &[option])?;
+        }
         let init = "swarm init --encrypt-networks --advertise-addr";
         stage.orchctl(n1, &format!("{init} {}", n1.address()))?;
-        upheavals::join_as_worker(stage, n2)?;
+        host_joins_with_a_closed_port(stage, n1, n2)?;
         expect_listed(stage, "ingress", true)?;
 
         let capture = Capture::begin()?;
@@ -35,22 +43,38 @@ fn encrypted_ingress_works_between_different_ports_and_follows_a_smaller_path() 
         stage.until(CLIENT, "a client reaches the task by n1", ask, is_echoed)?;
         capture.expect_encrypted(stage, "for a service that names no network")?;
 
-        closed_port_is_named_by_the_other_host(stage, n1, n2)?;
         smaller_path_is_noticed(stage, n1, n2)?;
         capture.expect_encrypted(stage, "on the smaller path")
     })
 }
 
-/// The firewall of `closed` lets answers in, so the tunnel goes on working for the moment.
-fn closed_port_is_named_by_the_other_host(stage: &Stage, asking: Host, closed: Host) -> Result<()> {
+/// The firewall of `closed` lets answers in, so only a knock of the manager finds the closed port.
+/// Opens the port in the end.
+fn host_joins_with_a_closed_port(stage: &Stage, manager: Host, closed: Host) -> Result<()> {
     let rule = format!("INPUT -p udp --dport {PORT} -m conntrack --ctstate NEW -j DROP");
     closed.cmd("iptables")?.arg("-A").words(&rule).ok()?;
-    let report = stage.refused(asking, "doctor")?;
+    upheavals::join_as_worker(stage, closed)?;
+    metrics_show_faults(stage, manager, &[&closed.name()])?;
+    let report = stage.refused(manager, "doctor")?;
     let found = format!("its UDP port {PORT} is closed");
     let advice = format!("iptables -I INPUT -p udp --dport {PORT} -j ACCEPT");
     stage.says("doctor names the port", &report, &[&found, &advice])?;
     closed.cmd("iptables")?.arg("-D").words(&rule).ok()?;
-    Ok(())
+    metrics_show_faults(stage, manager, &[])
+}
+
+/// Waits until the leader's metrics show a fault of the encrypted tunnel for exactly these nodes.
+fn metrics_show_faults(stage: &Stage, leader: Host, nodes: &[&str]) -> Result<()> {
+    let shown = wait::until("it", SOON, || {
+        let curl = leader.cmd("curl")?.words("--silent --fail");
+        let metrics = curl.arg(format!("http://{METRICS}/metrics")).ok()?;
+        let faulty = metrics.lines().filter(|line| line.ends_with(" 1"));
+        let faulty = faulty.filter_map(|it| it.strip_prefix("orchd_node_encryption_fault{node=\""));
+        let faulty = Vec::from_iter(faulty.filter_map(|labels| labels.split('"').next()));
+        ensure!(faulty == nodes, "they show {faulty:?}");
+        Ok(())
+    });
+    stage.holds(&format!("the metrics show faults of {nodes:?}"), shown)
 }
 
 /// Leads the packets between both hosts through the lab's client, which then is a router with an
@@ -73,9 +97,8 @@ fn smaller_path_is_noticed(stage: &Stage, n1: Host, n2: Host) -> Result<()> {
         Ok(())
     })?;
     let redis = format!("timeout 10 redis-cli -h {} -p {PUBLISHED}", n1.address());
-    let transfer = format!(
-        "head -c 1000000 /dev/zero | tr '\\0' x | {redis} -x set big && {redis} get big | wc -c"
-    );
+    let transfer =
+        format!("yes {SECRET} | head -c 1000000 | {redis} -x set big && {redis} get big | wc -c");
     let moved = on_router(&transfer)?;
     stage.says("1 MB passes in both directions", &moved, &["OK", "1000001"])
 }

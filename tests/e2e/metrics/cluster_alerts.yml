@@ -241,6 +241,26 @@ tests:
                 on a manager.
       - {alertname: OrchdNodeNotReady, eval_time: 10m, exp_alerts: []}
 
+  - name: fault of an encrypted tunnel is reported if it lasts, also under a new leader
+    interval: 1m
+    input_series:
+      - series: 'orchd_node_encryption_fault{job="orchd", instance="n1", node="n4", node_id="d"}'
+        values: 1x2 stale
+      - series: 'orchd_node_encryption_fault{job="orchd", instance="n2", node="n4", node_id="d"}'
+        values: _x4 1x5 0x5
+      - series: 'orchd_node_encryption_fault{job="orchd", instance="n2", node="n5", node_id="e"}'
+        values: _x4 1 0x10
+    alert_rule_test:
+      - {alertname: OrchdEncryptionFault, eval_time: 4m, exp_alerts: []}
+      - alertname: OrchdEncryptionFault
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: orchd, node: n4, node_id: d, severity: warning}
+            exp_annotations:
+              summary: The encrypted tunnel of node n4 has a fault.
+              description: Run `orchctl info` on a manager to see the reason, such as a closed port.
+      - {alertname: OrchdEncryptionFault, eval_time: 10m, exp_alerts: []}
+
   - name: addresses are low only if all subnets of a network together are nearly full
     interval: 1m
     input_series:

@@ -52,7 +52,7 @@ const SERVICES: [&str; 4] = [
     "--name job --mode replicated-job --restart-condition none busybox:1.35 false",
 ];
 /// The manager's values when [`SERVICES`] have settled.
-const SETTLED: [(&str, f64); 15] = [
+const SETTLED: [(&str, f64); 16] = [
     ("orchd_service_tasks_wanted service=web", 2.0),
     ("orchd_service_tasks service=web state=running", 2.0),
     ("orchd_service_tasks service=web state=waiting", 0.0),
@@ -63,6 +63,7 @@ const SETTLED: [(&str, f64); 15] = [
     ("orchd_service_update_unfinished service=web", 0.0),
     ("orchd_job_failed service=job", 1.0),
     ("orchd_node_ready node=n2", 1.0),
+    ("orchd_node_encryption_fault node=n2", 0.0),
     ("orchd_nodes role=worker state=ready", 1.0),
     ("orchd_raft_voters_ready", 1.0),
     ("orchd_manager_is_leader", 1.0),

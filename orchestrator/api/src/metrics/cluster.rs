@@ -1,11 +1,14 @@
 //! The metrics of managers. Only the leader describes services, nodes and networks, so that sums
 //! over all hosts count each of them once.
 
+use std::collections::BTreeSet;
+
 use orch_core::allocate::AddressBook;
 use orch_core::consensus::Group;
+use orch_core::control::encryption_faults;
 use orch_core::health::{Condition, Health};
 use orch_core::objects::node::{NodeState, Role};
-use orch_core::objects::{FileKind, Service};
+use orch_core::objects::{FileKind, Node, Service};
 use orch_core::store::State;
 use orch_core::task_state::TaskState;
 use orchd_cluster::manager::ManagerHandle;
@@ -34,6 +37,7 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
     as_swarm(&state, sheet);
     if leadership.established {
         services(&state, sheet);
+        each_node(&state, sheet);
         nodes(&state, &manager.group(), sheet);
         networks(&state, sheet);
     }
@@ -113,19 +117,30 @@ fn services(state: &State, sheet: &mut Sheet) {
     );
 }
 
-fn nodes(state: &State, group: &Group, sheet: &mut Sheet) {
-    let each = sheet
-        .bounded("nodes", state.nodes())
-        .into_iter()
-        .map(|node| {
-            let labels = [
-                label("node", node.name()),
-                label("node_id", node.id.as_str()),
-            ]
-            .concat();
-            (labels, u64::from(node.status.state == NodeState::Ready))
+fn each_node(state: &State, sheet: &mut Sheet) {
+    let nodes = sheet.bounded("nodes", state.nodes());
+    let mut gauge = |name, help, holds: &dyn Fn(&Node) -> bool| {
+        let series = nodes.iter().map(|node| {
+            let id = label("node_id", node.id.as_str());
+            (
+                [label("node", node.name()), id].concat(),
+                holds(node).into(),
+            )
         });
-    sheet.gauge("orchd_node_ready", "Whether a node is ready.", each);
+        sheet.gauge(name, help, series);
+    };
+    gauge("orchd_node_ready", "Whether a node is ready.", &|node| {
+        node.status.state == NodeState::Ready
+    });
+    let faults = encryption_faults(state).into_iter();
+    let faulty = BTreeSet::from_iter(faults.map(|(node, _)| &node.id));
+    let help = "Whether the encrypted tunnel of a ready node has a fault.";
+    gauge("orchd_node_encryption_fault", help, &|node| {
+        faulty.contains(&node.id)
+    });
+}
+
+fn nodes(state: &State, group: &Group, sheet: &mut Sheet) {
     let states = [
         ("ready", NodeState::Ready),
         ("down", NodeState::Down),

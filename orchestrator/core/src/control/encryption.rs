@@ -148,45 +148,55 @@ pub fn untested_hosts(state: &State) -> Vec<String> {
     words.collect()
 }
 
-/// A sentence for each ready host that cannot encrypt, or whose port is closed.
+/// A sentence for each of the [`encryption_faults`].
 pub fn encryption_warnings(state: &State) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let mut working: BTreeMap<IpAddr, (&str, &EncryptionReport)> = BTreeMap::new();
+    let faults = encryption_faults(state).into_iter();
+    faults.map(|(_, sentence)| sentence).collect()
+}
+
+/// Each ready host that cannot encrypt, whose port is closed, or whose encrypted tunnel does not
+/// reach another host; with a sentence about that.
+pub fn encryption_faults(state: &State) -> Vec<(&Node, String)> {
+    let mut faults = Vec::new();
+    let mut working: BTreeMap<IpAddr, (&Node, &EncryptionReport)> = BTreeMap::new();
     for node in ready(state) {
         let (Some(address), Some(known)) = (node.underlay(), &node.encryption) else {
             continue;
         };
+        let name = node.name();
         match &known.report.fault {
-            Some(fault) => warnings.push(format!("host {} cannot encrypt: {fault}", node.name())),
-            None => drop(working.insert(address, (node.name(), &known.report))),
+            Some(fault) => faults.push((node, format!("host {name} cannot encrypt: {fault}"))),
+            None => drop(working.insert(address, (node, &known.report))),
         }
     }
     let closed = closed_ports(&working);
-    for (name, report) in closed.iter().filter_map(|host| working.get(host)) {
-        warnings.push(format!(
-            "UDP port {} of host {name} is closed, and encrypted networks need it: \"orchctl \
-             doctor\" on another host names the firewall rule",
-            report.keys.port
-        ));
+    for (node, report) in closed.iter().filter_map(|host| working.remove(host)) {
+        let (name, port) = (node.name(), report.keys.port);
+        let sentence = format!(
+            "UDP port {port} of host {name} is closed, and encrypted networks need it: \"orchctl \
+             doctor\" on another host names the firewall rule"
+        );
+        faults.push((node, sentence));
     }
-    working.retain(|host, _| !closed.contains(host));
-    for (name, report) in working.values() {
+    for (node, report) in working.values() {
         let failed = report.unreached.iter().flatten().chain(&report.closed);
-        let failed = failed.filter_map(|host| Some(working.get(host)?.0));
+        let failed = failed.filter_map(|host| Some(working.get(host)?.0.name()));
         let names = Vec::from_iter(BTreeSet::from_iter(failed)).join(", ");
         if !names.is_empty() {
-            warnings.push(format!(
-                "the encrypted tunnel of host {name} does not reach {names}: run \"orchctl \
-                 doctor\" there"
-            ));
+            let sentence = format!(
+                "the encrypted tunnel of host {} does not reach {names}: run \"orchctl doctor\" \
+                 there",
+                node.name()
+            );
+            faults.push((*node, sentence));
         }
     }
-    warnings
+    faults
 }
 
 /// The hosts whose port most of the other hosts have found closed. Reports of fewer hosts show a
 /// fault of these hosts, or of the way from them.
-fn closed_ports(hosts: &BTreeMap<IpAddr, (&str, &EncryptionReport)>) -> BTreeSet<IpAddr> {
+fn closed_ports(hosts: &BTreeMap<IpAddr, (&Node, &EncryptionReport)>) -> BTreeSet<IpAddr> {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for closed in hosts.values().flat_map(|(_, report)| &report.closed) {
         *counts.entry(*closed).or_default() += 1;

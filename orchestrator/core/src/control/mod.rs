@@ -27,8 +27,8 @@ pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, upda
 pub use command::{Command, run};
 pub use container::{TaskContainer, choose_container, find_container, task_name};
 pub use encryption::{
-    Switch, absent_hosts, check_session_level, encryption_warnings, report_encryption,
-    switch_encryption, untested_hosts,
+    Switch, absent_hosts, check_session_level, encryption_faults, encryption_warnings,
+    report_encryption, switch_encryption, untested_hosts,
 };
 pub use file::{create_file, label_file, remove_file, replace_file};
 pub use find::{find_file, find_network, find_node, find_service, find_task};

@@ -109,6 +109,14 @@ groups:
             Run `orchctl doctor` on that host. If it is gone for good, run
             `orchctl node rm {{ $labels.node_id }}` on a manager.
 
+      - alert: OrchdEncryptionFault
+        expr: min by (job, node, node_id) (last_over_time(orchd_node_encryption_fault[2m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The encrypted tunnel of node {{ $labels.node }} has a fault.
+          description: Run `orchctl info` on a manager to see the reason, such as a closed port.
+
       # A full subnet is harmless while another subnet of the network has room.
       - alert: OrchdAddressesLow
         expr: |
