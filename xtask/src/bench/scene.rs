@@ -252,9 +252,9 @@ fn between(hosts: [Host; 2], client: &str, server: &str) -> Result<Probe> {
 /// The route between two plain namespaces through WireGuard.
 fn through([client, server]: &[End; 2]) -> Probe {
     Probe::new(
-        Place::Namespace(client.namespace.to_owned()),
+        Place::Namespace(client.inside.to_owned()),
         server.address.to_owned(),
-        Place::Namespace(server.namespace.to_owned()),
+        Place::Namespace(server.inside.to_owned()),
     )
 }
 

@@ -36,8 +36,10 @@ const RUN_PROGRAM: &str = r#"setsid setpriv --pdeathsig KILL "$@" <"$0" & exec >
 /// One end of the WireGuard tunnel between two plain namespaces.
 #[derive(Debug)]
 pub struct End {
-    /// Name of this end's network namespace.
-    pub namespace: &'static str,
+    /// Name of the network namespace on the lab's switch, which has this end's UDP socket.
+    namespace: &'static str,
+    /// Name of the network namespace that has this end's device, and the client or the server.
+    pub inside: &'static str,
     /// This end's IP address inside the WireGuard tunnel.
     pub address: &'static str,
     /// This end's number on the lab's switch.
@@ -50,15 +52,18 @@ pub struct End {
 
 /// The ends of the tunnel between namespaces without a firewall: the client's, then the server's.
 pub const BARE: [End; 2] = [CLIENT, SERVER];
-/// The ends of a second tunnel, whose namespaces have the rules [`ENGINES_NAT`].
+/// The ends of a second tunnel, whose namespaces have the rules [`ENGINES_NAT`]. Its devices are in
+/// other namespaces, because a host tracks only the tunnel's packets and not those of tasks.
 pub const TRACKED: [End; 2] = [
     End {
         namespace: "tunnel3",
+        inside: "inside3",
         number: MAX_NODES + 7,
         ..CLIENT
     },
     End {
         namespace: "tunnel4",
+        inside: "inside4",
         number: MAX_NODES + 8,
         ..SERVER
     },
@@ -76,6 +81,7 @@ const ENGINES_NAT: &str = "table ip nat {
 /// The end of the baseline's WireGuard tunnel at which the benchmark's client runs.
 const CLIENT: End = End {
     namespace: "tunnel1",
+    inside: "tunnel1",
     address: "10.255.6.1",
     number: MAX_NODES + 5,
     private_key: "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a",
@@ -85,6 +91,7 @@ const CLIENT: End = End {
 /// The end of the baseline's WireGuard tunnel at which the benchmark's server runs.
 const SERVER: End = End {
     namespace: "tunnel2",
+    inside: "tunnel2",
     address: "10.255.6.2",
     number: MAX_NODES + 6,
     private_key: "5dab087e624a8a4b79e17f8b83800ee66f3bb1292618b6fd1c2f8b27ff88e0eb",
@@ -102,9 +109,21 @@ impl End {
         Path::new(lab::RUN).join(format!("{}.{extension}", self.namespace))
     }
 
-    fn ip(&self, words: &str) -> Result<()> {
-        cmd_in(self.namespace, "ip").words(words).ok().map(drop)
+    /// Moves the device to the namespace `inside`, and switches it on there.
+    fn set_up(&self) -> Result<()> {
+        if self.inside != self.namespace {
+            links::create_namespace(self.inside)?;
+            let inside = lab::netns(self.inside);
+            ip(self.namespace, &format!("link set {DEVICE} netns {inside}"))?;
+        }
+        let address = format!("address add {}/24 dev {DEVICE}", self.address);
+        ip(self.inside, &address)?;
+        ip(self.inside, &format!("link set {DEVICE} mtu {MTU} up"))
     }
+}
+
+fn ip(namespace: &str, words: &str) -> Result<()> {
+    cmd_in(namespace, "ip").words(words).ok().map(drop)
 }
 
 /// The tunnels' `orchd-wireguard` processes; none with the kernel's module. They end when this
@@ -150,8 +169,7 @@ pub fn create(implementation: Implementation) -> Result<Tunnels> {
                 send_peer(end, peer)?;
             }
         }
-        end.ip(&format!("address add {}/24 dev {DEVICE}", end.address))?;
-        end.ip(&format!("link set {DEVICE} mtu {MTU} up"))?;
+        end.set_up()?;
     }
     for end in &TRACKED {
         cmd_in(end.namespace, "nft").arg(ENGINES_NAT).ok()?;
@@ -202,7 +220,7 @@ fn check_answer(line: &str) -> Result<()> {
 /// Makes a device of the kernel's module, with its only peer.
 fn add_module_device(end: &End, peer: &End) -> Result<()> {
     let wg = setup::find("wg").context("wg is missing: install the package wireguard-tools")?;
-    end.ip(&format!("link add {DEVICE} type wireguard"))?;
+    ip(end.namespace, &format!("link add {DEVICE} type wireguard"))?;
     let settings = format!(
         "[Interface]\nPrivateKey = {}\nListenPort = {PORT}\n\
          [Peer]\nPublicKey = {}\nAllowedIPs = {}/32\nEndpoint = {}\n",

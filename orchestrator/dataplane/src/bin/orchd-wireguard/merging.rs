@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags, openat};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
 /// Nanoseconds for which a segment waits for the next one. It must be longer than the time between
-/// two calls, which is a few microseconds. Other protocols do not wait, and neither does the last
+/// two calls, which is a few microseconds. UDP and ICMP do not wait, and neither does the last
 /// segment of a sender's message, which has the flag PSH.
 const WAIT: &[u8] = b"50000";
 
