@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use xtask::lab::address;
 use xtask::story::stage::contains;
 use xtask::vm::kernel::Release;
 use xtask::vm::machine::Machines;
 
+use crate::capture::{Capture, SECRET};
 use crate::uplinks::{BIG, form_cluster};
-use crate::{install, run, until};
+use crate::{install, run, step, until};
 
 /// Prints the alias of a host's WireGuard device, which has the host's public key in it.
 const KEY: &str = "cat /sys/class/net/orch-wg/ifalias";
@@ -34,6 +35,8 @@ fn encrypts(release: Release) -> Result<()> {
     let machines = Machines::boot(2, release)?;
     install(&machines)?;
     form_cluster(&machines, [&address(1), &address(2)])?;
+    let capture = Capture::begin()?;
+    let is_encrypted = || step("no frame is readable", || capture.take()?.are_encrypted());
     serves(&machines, &address(1))?;
     let create = "orchctl service create --name client --network private \
          --constraint node.hostname==n1 redis:7";
@@ -43,8 +46,10 @@ fn encrypts(release: Release) -> Result<()> {
     let ping = format!("{IN_TASK} 'redis-cli -h vault ping'");
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
+    is_encrypted()?;
     changes_keys_without_loss(&machines)?;
     transfers_between_tasks(&machines)?;
+    is_encrypted()?;
 
     run(&machines, "n2", WITHOUT_MODULE)?;
     let doctor = "orchctl doctor | grep 'by the program orchd-wireguard'";
@@ -53,17 +58,29 @@ fn encrypts(release: Release) -> Result<()> {
     run(&machines, "n2", merges)?;
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
-    forgets_removed_node(&machines)
+    forgets_removed_node(&machines)?;
+    is_encrypted()?;
+
+    // A ping outside of the tunnel proves that the capture would have found a leak.
+    run(&machines, "n1", &ping_secret("-c 1", &address(2)))?;
+    let frames = capture.take()?;
+    ensure!(frames.readable > 0, "{frames:?}");
+    Ok(())
+}
+
+/// A `ping` command whose packets are filled with [`SECRET`].
+fn ping_secret(options: &str, address: &str) -> String {
+    let digits = Vec::from_iter(SECRET.bytes().map(|byte| format!("{byte:02x}")));
+    format!("ping -p {} {options} {address}", digits.concat())
 }
 
 /// Gives both hosts new keys, while n1 pings the task on n2.
 fn changes_keys_without_loss(machines: &Machines) -> Result<()> {
     let address = task_address(machines, "n2", "vault")?;
-    let ping = format!(
-        "systemd-run --unit pings -p KillSignal=SIGINT -p StandardOutput=file:/root/pings \
-         ping -i 0.05 {address}"
-    );
-    run(machines, "n1", &ping)?;
+    let ping = ping_secret("-i 0.05", &address);
+    let unit = format!("systemd-run --unit pings -p StandardOutput=file:/root/pings {ping}");
+    run(machines, "n1", &unit)?;
+    until(machines, "n1", "grep icmp_seq= /root/pings")?;
     let keys = [run(machines, "n1", KEY)?, run(machines, "n2", KEY)?];
     let rotate = "docker -H unix:///run/orchd/docker.sock swarm ca --rotate";
     run(machines, "n1", rotate)?;
@@ -76,20 +93,31 @@ fn changes_keys_without_loss(machines: &Machines) -> Result<()> {
         );
         until(machines, place, &has_changed)?;
     }
+    answers_every_ping(machines)
+}
+
+/// Checks that each ping that the unit `pings` has sent so far gets its answer. Stops the unit.
+fn answers_every_ping(machines: &Machines) -> Result<()> {
+    // At this signal, `ping` prints "ANSWERED/SENT packets" and goes on.
+    run(machines, "n1", "systemctl kill --signal QUIT pings")?;
+    let sent = until(machines, "n1", r"grep -oP '/\K\d+(?= packets)' /root/pings")?;
+    let sent: usize = sent.trim().parse().with_context(|| sent.clone())?;
+    // The last of them may still be under way.
+    let last = format!("grep 'icmp_seq={sent} ttl=' /root/pings");
+    until(machines, "n1", &last)?;
     let printed = run(machines, "n1", "systemctl stop pings && cat /root/pings")?;
     let numbers = printed.split("icmp_seq=").skip(1);
     let numbers = numbers.filter_map(|rest| rest.split_once(" ttl=")?.0.parse().ok());
     let answered: BTreeSet<usize> = numbers.collect();
-    // The last pings may still have been under way, so the statistics of `ping` are not used.
-    let (count, last) = (answered.len(), answered.last().copied().unwrap_or_default());
-    ensure!(count > 10 && count == last, "{count} of {last} answered");
+    let lost = Vec::from_iter((1..=sent).filter(|number| !answered.contains(number)));
+    ensure!(sent > 10 && lost.is_empty(), "of {sent}, lost: {lost:?}");
     Ok(())
 }
 
 /// Removes n2 while its orchd is stopped, so that it goes on sending. The module on n1 must not
 /// decrypt its packets any more.
 fn forgets_removed_node(machines: &Machines) -> Result<()> {
-    let ping = format!("ping -c 3 -W 3 {}", task_address(machines, "n1", "client")?);
+    let ping = ping_secret("-c 3 -W 3", &task_address(machines, "n1", "client")?);
     run(machines, "n2", &format!("systemctl stop orchd && {ping}"))?;
     run(machines, "n1", "orchctl node rm --force n2")?;
     until(machines, "n2", &format!("! {ping}"))?;
@@ -134,6 +162,7 @@ pub fn serves(machines: &Machines, first: &str) -> Result<()> {
 
 /// Sends 1 MB from the task on n1 to that on n2, and fetches it again.
 fn transfers_between_tasks(machines: &Machines) -> Result<()> {
+    ensure!(BIG.contains(SECRET), "the capture could not find a leak");
     let store = format!("{IN_TASK} \"{BIG} vault -x set other\"");
     let stored = run(machines, "n1", &store)?;
     ensure!(stored.trim() == "OK", "the answer is {stored}");

@@ -11,7 +11,7 @@ use crate::{JOINS_LATER, encryption, install, run, step, until};
 
 /// The start of a command that pipes 1 MB into `redis-cli`, so that many packets of full size are
 /// sent. The caller appends the server's address and the Redis command.
-pub const BIG: &str = "head -c 1000000 /dev/zero | tr '\\0' x | redis-cli -h";
+pub const BIG: &str = "yes TOP-SECRET | head -c 1000000 | redis-cli -h";
 
 #[test]
 fn cluster_works_over_a_vlan_and_over_wireguard() -> Result<()> {

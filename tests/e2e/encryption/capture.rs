@@ -89,10 +89,7 @@ impl Capture {
     /// Checks that some frames were encrypted, and that none had `SECRET` in plain text, since the
     /// counts were last reset. Resets the counts.
     pub fn expect_encrypted(&self, stage: &Stage, when: &str) -> Result<()> {
-        let checked = self.take().and_then(|frames| {
-            ensure!(frames.readable == 0 && frames.encrypted > 0, "{frames:?}");
-            Ok(())
-        });
+        let checked = self.take().and_then(Frames::are_encrypted);
         let claim = format!("the switch has encrypted frames and no readable one {when}");
         stage.holds(&claim, checked)
     }
@@ -112,6 +109,12 @@ impl Reader {
 }
 
 impl Frames {
+    /// Fails unless some frames were encrypted, and none had [`SECRET`] in plain text.
+    pub fn are_encrypted(self) -> Result<()> {
+        ensure!(self.readable == 0 && self.encrypted > 0, "{self:?}");
+        Ok(())
+    }
+
     fn count(&mut self, frame: &[u8], client: Ipv4Addr) {
         const UDP: u8 = 17;
         let has = |offset: usize, bytes: &[u8]| {
