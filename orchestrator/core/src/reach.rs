@@ -1,5 +1,4 @@
-//! Which hosts the encrypted tunnel does not reach although the plain one does, and when a host
-//! tests that again.
+//! Which running hosts the encrypted tunnel does not reach, and when a host tests that again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,6 +22,8 @@ const STAYS_OPEN: Duration = Duration::from_secs(25);
 pub struct Test {
     /// The hosts that answered through the plain tunnel.
     pub present: BTreeSet<IpAddr>,
+    /// The hosts that the managers count as down, or that cannot encrypt.
+    pub down: BTreeSet<IpAddr>,
     /// The hosts that have published their keys.
     pub with_keys: BTreeSet<IpAddr>,
     /// The hosts that were asked through the encrypted tunnel.
@@ -62,8 +63,10 @@ impl Reach {
             false => (*host, now),
         };
         self.open = test.asked.difference(&test.closed).map(found).collect();
-        let silent = &(&test.asked - &test.answering) & &test.present;
-        let closed = &test.closed & &test.present;
+        // A firewall may close the ports of both tunnels, so the managers' view counts too.
+        let running = &test.present | &(&test.asked - &test.down);
+        let silent = &(&test.asked - &test.answering) & &running;
+        let closed = &test.closed & &running;
         let since = |host: &IpAddr| (*host, self.failing.get(host).copied().unwrap_or(now));
         self.failing = silent.union(&closed).map(since).collect();
 
@@ -94,6 +97,7 @@ mod tests {
         let one = BTreeSet::from([HOST]);
         Test {
             present: one.clone(),
+            down: BTreeSet::new(),
             with_keys: one.clone(),
             asked: one.clone(),
             answering: one,
@@ -138,9 +142,24 @@ mod tests {
     }
 
     #[test]
-    fn host_that_answers_through_neither_tunnel_is_not_reported() {
+    fn host_that_answers_through_neither_tunnel_is_reported_if_it_is_not_down() {
+        let behind_firewall = Test {
+            present: BTreeSet::new(),
+            closed: [HOST].into(),
+            ..silent()
+        };
+        let mut reach = Reach::default();
+        reach.note(&behind_firewall, Duration::ZERO);
+        reach.note(&behind_firewall, DOUBT);
+        assert_eq!(reach.unreached, Some([HOST].into()));
+        assert_eq!(reach.closed, [HOST].into());
+    }
+
+    #[test]
+    fn host_that_is_down_and_answers_through_neither_tunnel_is_not_reported() {
         let absent = Test {
             present: BTreeSet::new(),
+            down: [HOST].into(),
             closed: [HOST].into(),
             ..silent()
         };

@@ -49,17 +49,18 @@ fn encrypted_ingress_works_between_different_ports_and_follows_a_smaller_path() 
 }
 
 /// The firewall of `closed` lets answers in, so only a knock of the manager finds the closed port.
-/// Opens the port in the end.
+/// It closes the plain tunnel too, so that only its session shows that the host runs. Opens both
+/// ports in the end.
 fn host_joins_with_a_closed_port(stage: &Stage, manager: Host, closed: Host) -> Result<()> {
-    let rule = format!("INPUT -p udp --dport {PORT} -m conntrack --ctstate NEW -j DROP");
-    closed.cmd("iptables")?.arg("-A").words(&rule).ok()?;
+    let rule = "INPUT -p udp -m conntrack --ctstate NEW -j DROP";
+    closed.cmd("iptables")?.arg("-A").words(rule).ok()?;
     upheavals::join_as_worker(stage, closed)?;
     metrics_show_faults(stage, manager, &[&closed.name()])?;
     let report = stage.refused(manager, "doctor")?;
     let found = format!("its UDP port {PORT} is closed");
     let advice = format!("iptables -I INPUT -p udp --dport {PORT} -j ACCEPT");
     stage.says("doctor names the port", &report, &[&found, &advice])?;
-    closed.cmd("iptables")?.arg("-D").words(&rule).ok()?;
+    closed.cmd("iptables")?.arg("-D").words(rule).ok()?;
     metrics_show_faults(stage, manager, &[])
 }
 

@@ -99,11 +99,11 @@ pub struct EncryptionReport {
     pub keys: HostKeys,
     /// Why it cannot encrypt at the moment, as a message for users.
     pub fault: Option<String>,
-    /// Underlay addresses of the hosts that answer in the plain tunnel, but not in the encrypted
-    /// one. `None` until the node has tested that.
+    /// Underlay addresses of the running hosts that do not answer in the encrypted tunnel. `None`
+    /// until the node has tested that.
     pub unreached: Option<BTreeSet<IpAddr>>,
-    /// Underlay addresses of the hosts that answer in the plain tunnel, but whose port takes no new
-    /// conversation. A firewall that tracks connections may still let the tunnel's packets pass.
+    /// Underlay addresses of the running hosts whose port takes no new conversation. A firewall
+    /// that tracks connections may still let the tunnel's packets pass.
     pub closed: BTreeSet<IpAddr>,
 }
 

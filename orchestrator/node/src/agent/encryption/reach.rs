@@ -34,6 +34,7 @@ pub async fn test(
     plain.retain(|_, reached| !matches!(reached, Reached::Silent | Reached::NoAddress(_)));
     let test = Test {
         present: plain.into_keys().collect(),
+        down: tunnel.down.clone(),
         with_keys: tunnel.published.keys().copied().collect(),
         asked: encrypted.hosts().collect(),
         answering,
