@@ -150,6 +150,9 @@ fn devices_addresses_and_routes_are_restored_after_foreign_changes() {
         assert_eq!(scene.broken().next().is_some(), breaks, "{change}");
         let repaired = repair(scene.host());
         assert!(repaired.contains(again), "{change}: {repaired}");
+        // A search for a neighbour that the container began while its device was down may have sent
+        // its last ARP request already. It would fail, and so would a connection that waits for it.
+        scene.client.namespace.ip("neighbour flush dev eth0");
         scene.assert_works(&format!("{change}: {repaired}"));
         assert_eq!(repair(scene.host()), "", "{change}");
     }
