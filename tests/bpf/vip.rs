@@ -10,8 +10,8 @@ use crate::frames::{
     udp_without_checksum, unreachable,
 };
 use crate::world::{
-    CLIENT, CLIENT_MAC, GATEWAY_MAC, LOCAL, LOCAL_MAC, REDIRECT, REMOTE, TASK_PORTS, VIP, VNI,
-    World, vip,
+    CLIENT, CLIENT_MAC, GATEWAY_MAC, LOCAL, LOCAL_MAC, OTHER_NODE, REDIRECT, REMOTE, TASK_PORTS,
+    VIP, VNI, World, vip,
 };
 
 const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
@@ -47,6 +47,30 @@ fn connection_to_a_vip_reaches_its_backend_and_answers_come_from_the_vip() {
     let back = world.run("task_ingress", &answer);
     let expected = segment(TO_CLIENT, VIP_SIDE, CLIENT_SIDE, b"+PONG\r\n");
     assert_eq!(back, (REDIRECT, expected));
+}
+
+#[test]
+fn answer_is_not_translated_after_the_clients_address_has_moved_to_another_host() {
+    let mut world = World::new();
+    world.serve(vip(), 1, &[(LOCAL, None)]);
+    world.also_has(VNI, LOCAL);
+    let question = udp(FROM_CLIENT, CLIENT_SIDE, VIP_SIDE, b"?");
+    let answer = |link, from| udp(link, from, CLIENT_SIDE, b"!");
+    let sent = answer(FROM_CLIENT, (LOCAL, 6379));
+    world.run("task_ingress", &question);
+    let translated = (REDIRECT, answer(TO_CLIENT, VIP_SIDE));
+    assert_eq!(world.run("task_ingress", &sent), translated);
+
+    let address = CLIENT.into();
+    let elsewhere = Endpoint {
+        node: OTHER_NODE.into(),
+        ..Endpoint::default()
+    };
+    world.set("ENDPOINTS", EndpointKey { vni: VNI, address }, elsewhere);
+    // The programs check a flow's client once a second.
+    world.age("FLOWS", 1);
+    let unchanged = (REDIRECT, answer(TUNNEL, (LOCAL, 6379)));
+    assert_eq!(world.run("task_ingress", &sent), unchanged);
 }
 
 #[test]

@@ -149,6 +149,11 @@ pub struct Attachment {
     /// The key of another attachment of the container; 0 if it has only this one. These numbers
     /// lead through all attachments of the container, and back to this one.
     pub next_ifindex: u32,
+    /// The number by which the host's network namespace knows that of the container, as `ip link`
+    /// shows it after `link-netnsid`; only valid with `has_namespace`.
+    pub namespace: i32,
+    /// 1 once the container's end of the veth is in the container's namespace.
+    pub has_namespace: u32,
 }
 
 impl Attachment {

@@ -33,6 +33,14 @@ pub fn find(key: &FlowKey) -> Option<Shared<Flow>> {
     Shared::of_table(&FLOWS, key).or_else(|| Shared::of_table(&OPENING, key))
 }
 
+/// Whether `flow` is for packets that come through the tunnel from the host `node`. If `node` is
+/// unspecified: whether it is for packets that enter the cluster on this host. Replies may come
+/// either way.
+#[inline(always)]
+pub fn came_through(flow: &Flow, node: &Address) -> bool {
+    flow.origin == REPLY || flow.node.is(node)
+}
+
 /// Counts a packet and its bytes for its flow and for its service. Several CPUs may count for the
 /// same flow at the same time, because the additions are atomic.
 #[inline(always)]

@@ -17,6 +17,7 @@ use crate::{deliver, egress, family, frontend, icmp_error, ingress, service};
 const INGRESS: u8 = Origin::Ingress as u8;
 const DIRECT: u8 = Origin::Direct as u8;
 const PUBLISHED: u8 = Origin::Published as u8;
+const ENDPOINT: u8 = Delivery::Endpoint as u8;
 const TUNNEL: u8 = Delivery::Tunnel as u8;
 const UPLINK: u8 = Delivery::Uplink as u8;
 
@@ -46,10 +47,10 @@ pub fn follow_from(
         return None;
     }
     let (mut entry, mut proven) = flow::look_up(scratch)?;
-    if scratch.forward.origin == INGRESS && scratch.forward.node != *node {
+    if !flow::came_through(&scratch.forward, node) {
         ingress::take_over(packet, scratch, entry, node);
         (entry, proven) = flow::look_up(scratch)?;
-        if scratch.forward.node != *node {
+        if !flow::came_through(&scratch.forward, node) {
             return Some(Err(DropReason::IngressCollision));
         }
     }
@@ -122,7 +123,7 @@ pub fn goes_on(
 /// and its flows are in the table `FLOWS`.
 ///
 /// `false` if the packet needs a new decision. There are three reasons: the packet must not leave
-/// by the old way any more, see [`egress::keeps_way`]; the flow treats a task as an outside client;
+/// by the old way any more, see [`egress::keeps_way`]; the client's address has another owner;
 /// or the packet is the client's, and the flow for its replies is gone or belongs to another
 /// conversation.
 ///
@@ -133,7 +134,7 @@ pub fn goes_on(
 /// flag is lost, because [`Flow::ENDED`] is the only flag that ever changes.
 #[inline(never)]
 fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: bool) -> bool {
-    if was_unknown_task(&scratch.forward) {
+    if has_other_client(packet, &scratch.forward) {
         return false;
     }
     if scratch.forward.delivery == UPLINK
@@ -189,12 +190,16 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
     true
 }
 
-/// Whether the flow treats its client as an outside client, although the client's address is now
-/// known as that of a task. That happens if the address was not known yet when the flow was opened.
+/// Whether the address of the flow's client belongs to another client by now. There are two cases:
+///
+/// - The flow treats it as an outside client, but it is now known as a task. That happens if the
+///   address was not known yet when the flow was opened.
+/// - It was a task of this host, and a task of another host has got its address. Flows outlast
+///   their tasks, and would rewrite the replies that the new task gets from tasks of this host.
 #[inline(always)]
-fn was_unknown_task(flow: &Flow) -> bool {
+fn has_other_client(packet: &Packet, flow: &Flow) -> bool {
     let client = match flow.origin {
-        REPLY if flow.delivery == TUNNEL => flow.destination,
+        REPLY if matches!(flow.delivery, TUNNEL | ENDPOINT) => flow.destination,
         INGRESS => flow.source,
         _ => return false,
     };
@@ -202,7 +207,8 @@ fn was_unknown_task(flow: &Flow) -> bool {
         vni: flow.vni,
         address: client,
     };
-    maps::endpoint(&key).is_some()
+    let was_task = flow.origin == REPLY && flow.delivery == ENDPOINT;
+    maps::endpoint(&key).is_some_and(|task| !was_task || !task.node.is(&packet.config.node))
 }
 
 /// Whether a packet proves that both sides take part in the conversation. For TCP and SCTP, this

@@ -15,7 +15,7 @@ use crate::recent::Way;
 use crate::scratch::{Scratch, scratch};
 use crate::skb::Skb;
 use crate::{
-    flow, follow, fragment, frontend, host_socket, maps, recent, settle, tunnel_port, unwrap,
+    find_socket, flow, follow, fragment, frontend, maps, recent, settle, tunnel_port, unwrap,
 };
 
 /// Handles one packet from an uplink without Ethernet, such as WireGuard, a tun device or PPP. Its
@@ -149,7 +149,7 @@ fn reply_path(ifindex: u32) -> ReplyPath {
 fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
     let is_within = packet.kind == Kind::Tcp && !packet.opens();
     let serves = maps::frontend(&scratch.frontend).is_some_and(|frontend| frontend.count > 0);
-    (is_within || !serves) && host_socket::has(packet, &scratch.key, &mut scratch.socket)
+    (is_within || !serves) && find_socket::of_host(packet.skb, &scratch.key, &mut scratch.socket)
 }
 
 /// Whether a packet from outside that matches a flow for replies to a task is really for a process
@@ -159,5 +159,5 @@ fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
 #[inline(always)]
 fn is_for_host_socket(packet: &Packet, scratch: &mut Scratch) -> bool {
     flow::find(&scratch.key).is_some()
-        && host_socket::has_connected(packet, &scratch.key, &mut scratch.socket)
+        && find_socket::connected_of_host(packet.skb, &scratch.key, &mut scratch.socket)
 }

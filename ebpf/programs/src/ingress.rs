@@ -8,7 +8,8 @@
 //! A client may use the same port for connections to two ingress hosts, and both may choose the
 //! same task. To distinguish the replies, the task sees another client port in the second
 //! conversation. On the task's host, the field `branch` is set in the key for the client's packets
-//! of the second conversation.
+//! of the second conversation. The same holds for a process of the task's own host that uses one
+//! port for the task's address and for a published port of another host.
 
 use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Vni};
 
@@ -76,8 +77,8 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
 }
 
 /// Handles a packet that came through the ingress host `node`, although `held`, the flow with the
-/// packet's key, belongs to another ingress host. The caller looks up the flow again after this
-/// call.
+/// packet's key, belongs to another ingress host. An unspecified address stands for this host. The
+/// caller looks up the flow again after this call.
 ///
 /// If the packet belongs to a conversation of its own, `scratch.key` gets the branch of `node`,
 /// which distinguishes the two conversations.
@@ -86,12 +87,16 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
 /// of a connection, no flow has that branch, and neither side has ended the connection of `held`.
 /// Then the client's packets take another way than before, for example because a published address
 /// has moved to another host. An expired `held` goes to `node` too, unless the packet continues a
-/// connection that has a flow with that branch.
+/// connection that has a flow with that branch. No flow goes to or from this host itself, because
+/// its replies are delivered in another way.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]
 pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, node: &Address) {
     scratch.key.branch = flow::branch(node);
+    if scratch.forward.origin != Origin::Ingress as u8 || node.is(&Address::UNSPECIFIED) {
+        return;
+    }
     let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
     if within && flow::find(&scratch.key).is_some() {
         return;

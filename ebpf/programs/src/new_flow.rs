@@ -1,8 +1,8 @@
 //! Opens conversations: writes the flows of both directions, and chooses a source port that
 //! distinguishes the replies from those of other conversations.
 
-use aya_ebpf::bindings::{BPF_ANY, BPF_NOEXIST};
-use orch_ebpf_common::headers::Part;
+use aya_ebpf::bindings::{__sk_buff, BPF_ANY, BPF_NOEXIST};
+use orch_ebpf_common::headers::{Part, TCP};
 use orch_ebpf_common::share::port_of_client;
 use orch_ebpf_common::{Be16, Config, Decision, Delivery, DropReason, Flow, FlowKey, Origin};
 
@@ -14,7 +14,8 @@ use crate::maps::{self, FLOWS, OPENING};
 use crate::packet::Packet;
 use crate::scratch::Scratch;
 use crate::shared::{Shared, field};
-use crate::{event, host_socket, numbers, recent, share};
+use crate::skb::Skb;
+use crate::{event, find_socket, numbers, recent, share};
 
 /// The number of source ports that are tried for a new conversation. If none of them is free, the
 /// packet is dropped.
@@ -135,8 +136,8 @@ const fn flag(set: bool, flag: u8) -> u8 {
 /// and has a source port from the host's ephemeral range. Then the first attempt is the result of
 /// [`port_before`], unless that result is zero.
 ///
-/// A port is free if no other conversation uses it with the same remote address and port. For
-/// packets that leave to the outside, the conversations of the host's own sockets count too.
+/// A port is free if no other conversation uses it with the same remote address and port. That
+/// includes conversations without flows, see [`is_used_without_flow`].
 ///
 /// All attempts after the first one use random ports. At first, these are ports that the host gives
 /// to its own new sockets last or never, see [`Config::port_for_task`].
@@ -149,30 +150,10 @@ fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropR
     let first = if keeps { own } else { port_before(scratch) };
     for attempt in 0..PORT_ATTEMPTS {
         let are_short = attempt >= ATTEMPTS_UNTIL_SCARCE;
-        scratch.forward.source_port = if attempt == 0 && first != Be16::ZERO {
-            first
-        } else {
-            let port = if are_short {
-                Config::any_port(numbers::random())
-            } else {
-                config.port_for_task(numbers::random())
-            };
-            Be16::new(port_of_client(port, scratch.owner))
-        };
-        scratch.reply_key = FlowKey {
-            vni: scratch.forward.vni,
-            source: scratch.forward.destination,
-            destination: scratch.forward.source,
-            source_port: scratch.forward.destination_port,
-            destination_port: scratch.forward.source_port,
-            protocol: scratch.key.protocol,
-            reserved: 0,
-            branch: Be16::ZERO,
-        };
-        if leaves && host_socket::has(packet, &scratch.reply_key, &mut scratch.socket) {
-            continue;
-        }
-        if claim(scratch, are_short) {
+        let wanted = if attempt == 0 { first.get() } else { 0 };
+        if propose_port(packet.skb.as_raw(), config, scratch, wanted, are_short)
+            && claim(scratch, are_short)
+        {
             if leaves && config.is_ephemeral(scratch.forward.source_port.get()) {
                 maps::note_lent_port();
             }
@@ -180,6 +161,64 @@ fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropR
         }
     }
     Err(DropReason::NoPortLeft)
+}
+
+/// Sets the source port of `scratch.forward` to `wanted`, or to a random port if that is zero, and
+/// sets `scratch.reply_key` to match. `false` if a conversation without flows uses that port.
+/// Exported, so that the verifier does not check it again for each attempt.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn propose_port(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    scratch: *mut Scratch,
+    wanted: u16,
+    are_short: bool,
+) -> bool {
+    // SAFETY: the only caller, `claim_source_port`, passes the kernel's pointer to the packet. It
+    // makes the other pointers from references, and does not use `scratch` during this call.
+    let arguments = unsafe { (Skb::from_raw(skb), config.as_ref(), scratch.as_mut()) };
+    let (skb, Some(config), Some(scratch)) = arguments else {
+        return false;
+    };
+    scratch.forward.source_port = Be16::new(match wanted {
+        0 if are_short => port_of_client(Config::any_port(numbers::random()), scratch.owner),
+        0 => port_of_client(config.port_for_task(numbers::random()), scratch.owner),
+        wanted => wanted,
+    });
+    scratch.reply_key = FlowKey {
+        vni: scratch.forward.vni,
+        source: scratch.forward.destination,
+        destination: scratch.forward.source,
+        source_port: scratch.forward.destination_port,
+        destination_port: scratch.forward.source_port,
+        protocol: scratch.key.protocol,
+        reserved: 0,
+        branch: Be16::ZERO,
+    };
+    !is_used_without_flow(skb, scratch)
+}
+
+/// Whether a conversation without flows gets packets with the key `scratch.reply_key`. A flow with
+/// that key would take them away. Only their sockets show such conversations. There are two kinds:
+///
+/// - Those of the host's processes. They matter if the packet leaves to the outside.
+/// - A task's direct TCP connections to other tasks. Linux lets connections to different addresses
+///   share a source port, but a virtual address may lead to one of those tasks. UDP sockets do not
+///   share their ports.
+#[inline(always)]
+fn is_used_without_flow(skb: Skb, scratch: &mut Scratch) -> bool {
+    let (key, reply) = (&scratch.key, &scratch.reply_key);
+    if scratch.forward.delivery == Delivery::Uplink as u8 {
+        return find_socket::of_host(skb, reply, &mut scratch.socket);
+    }
+    // A direct connection that keeps its port would find its own socket.
+    let is_own =
+        scratch.forward.origin == Origin::Direct as u8 && reply.destination_port == key.source_port;
+    scratch.reply_path.delivery == Delivery::Endpoint as u8
+        && key.protocol == TCP
+        && !is_own
+        && find_socket::connected_of_sender(skb, reply, &mut scratch.socket)
 }
 
 /// The port that replaced the client's source port when the client last used that source port for

@@ -50,8 +50,7 @@ pub struct Scratch {
     /// By which device, and with which source address, the packet leaves for an address outside of
     /// the cluster.
     pub way: Way,
-    /// The addresses and ports of a socket of the host, for looking up whether there is such a
-    /// socket.
+    /// The addresses and ports of a socket, for looking up whether there is such a socket.
     pub socket: SocketTuple,
     /// Keys and values of the maps that are used to choose a backend.
     pub choice: Choice,

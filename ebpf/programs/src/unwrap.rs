@@ -11,9 +11,7 @@ use orch_ebpf_common::headers::{
     ETHERTYPE_IPV4, ETHERTYPE_IPV6, EthernetHeader, Ipv4Header, Part, TunnelHeaders, UdpHeader,
     VxlanHeader,
 };
-use orch_ebpf_common::{
-    Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Origin, Vni,
-};
+use orch_ebpf_common::{Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Vni};
 
 use crate::decision::{Outcome, PASS, verdict};
 use crate::packet::{Headers, Kind, L3, Packet};
@@ -26,7 +24,6 @@ use crate::{
 };
 
 const ENDPOINT: u8 = Delivery::Endpoint as u8;
-const INGRESS: u8 = Origin::Ingress as u8;
 
 /// Handles a UDP packet to the tunnel's port: removes the tunnel headers and delivers the inner
 /// packet to its task, if that is possible here. Otherwise returns [`PASS`], so that the kernel
@@ -217,7 +214,7 @@ fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoin
         return Some((task, false));
     };
     let flow = &scratch.forward;
-    let is_of_node = flow.origin != INGRESS || flow.node == scratch.reply_path.node;
+    let is_of_node = flow::came_through(flow, &scratch.reply_path.node);
     if flow.delivery != ENDPOINT || !is_of_node || family::changes(packet, flow) {
         return None;
     }

@@ -34,7 +34,7 @@ use crate::maps::tables::Tables;
 use crate::netlink::{Changes, Netlink};
 use crate::programs::links::Links;
 use crate::programs::{Programs, realtime};
-use crate::sandbox::{Cookies, Namespace};
+use crate::sandbox::{Cookies, Namespace, NamespaceNumbers};
 use encryption::Encryption;
 use endpoints::Sizes;
 use host::HostState;
@@ -90,6 +90,8 @@ pub struct DataPlane {
     sized_for: Sizes,
     /// The cookies of the containers' network namespaces.
     cookies: Cookies,
+    /// The numbers of these namespaces.
+    namespaces: NamespaceNumbers,
     /// The veth pair for the next endpoint, with its program attached.
     spare: Option<SparePair>,
     services: ServiceNumbers,
@@ -126,6 +128,8 @@ impl DataPlane {
         let maps = Maps::open(programs.ebpf())?;
         let held = maps.read()?;
         let attachments = devices::attachments(&netlink, held.attachments.keys()).await?;
+        let mut namespaces = NamespaceNumbers::default();
+        namespaces.follow(&netlink, &attachments).await?;
         let plain_mtu = sized_for.unwrap_or_else(|| host.underlay.task_mtu(node, None));
         let mut plane = Self {
             encryption: Encryption::found(&config.encryption, &netlink, &held).await?,
@@ -139,6 +143,7 @@ impl DataPlane {
             attachments,
             sized_for: Sizes::new(plain_mtu, &held),
             cookies: Cookies::default(),
+            namespaces,
             arriving: BTreeSet::new(),
             spare: None,
             netlink,

@@ -7,8 +7,9 @@ use std::{io, thread};
 
 use nix::sched::{CloneFlags, setns, unshare};
 
+use crate::Error;
 use crate::attachment::Attachment;
-use crate::netlink::remove_resolver_rules;
+use crate::netlink::{Netlink, remove_resolver_rules};
 use crate::system::kernel;
 
 /// A network namespace. It exists as long as this value, a socket in it, or a process in it.
@@ -103,6 +104,39 @@ impl Cookies {
     /// The cookie of a container's namespace, once it has one.
     pub fn of(&self, sandbox_id: &str) -> Option<u64> {
         self.0.get(sandbox_id).copied()
+    }
+}
+
+/// The numbers by which the kernel knows the containers' network namespaces on this host, by the
+/// index of the host's end of each attachment. The programs need them to look for tasks' sockets.
+#[derive(Debug, Default)]
+pub(crate) struct NamespaceNumbers(BTreeMap<u32, i32>);
+
+impl NamespaceNumbers {
+    /// Asks for the attachments that have no number yet. An attachment gets one when the engine
+    /// moves its device into the container. Returns whether any has got one.
+    pub async fn follow(
+        &mut self,
+        netlink: &Netlink,
+        attachments: &BTreeMap<u32, Attachment>,
+    ) -> Result<bool, Error> {
+        let mut numbers = BTreeMap::new();
+        let mut has_new = false;
+        for index in attachments.keys().copied() {
+            if let Some(known) = self.of(index) {
+                numbers.insert(index, known);
+            } else if let Some(found) = netlink.peer_namespace(index).await? {
+                numbers.insert(index, found);
+                has_new = true;
+            }
+        }
+        self.0 = numbers;
+        Ok(has_new)
+    }
+
+    /// The number for the attachment whose host's end has this index.
+    pub fn of(&self, index: u32) -> Option<i32> {
+        self.0.get(&index).copied()
     }
 }
 

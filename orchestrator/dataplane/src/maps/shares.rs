@@ -13,7 +13,7 @@ use std::path::Path;
 use aya::Pod;
 use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray};
 use orch_ebpf_common::share::{PLACES, counts_for_service};
-use orch_ebpf_common::{Flow, FlowKey, Origin, ServiceCounters, Sharing};
+use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
 use crate::Error;
 use crate::maps::pins::pinned;
@@ -155,13 +155,13 @@ impl FlowShares {
             }
         }
         if census.entries > self.room {
-            for key in &census.over {
+            for key in census.removable() {
                 // It may be in use again.
                 if self
                     .flows
-                    .get(key, 0)
-                    .is_ok_and(|flow| is_over(key, &flow, now))
-                    && self.flows.remove(key).is_ok()
+                    .get(&key, 0)
+                    .is_ok_and(|flow| is_over(&key, &flow, now))
+                    && self.flows.remove(&key).is_ok()
                 {
                     census.entries -= 1;
                 }
@@ -195,6 +195,8 @@ struct Census {
     held: Vec<u32>,
     /// Entries of conversations that are over.
     over: Vec<FlowKey>,
+    /// The keys of living conversations that have a branch, without that branch.
+    branched: BTreeSet<FlowKey>,
 }
 
 impl Census {
@@ -208,6 +210,7 @@ impl Census {
             entries: 0,
             held: vec![0; PLACES as usize],
             over: Vec::new(),
+            branched: BTreeSet::new(),
         }
     }
 
@@ -222,12 +225,23 @@ impl Census {
         if flow.origin == Origin::Reply as u8 {
             return;
         }
+        if key.branch != Be16::ZERO {
+            let branch = Be16::ZERO;
+            self.branched.insert(FlowKey { branch, ..*key });
+        }
         let client = self.sharing.place_of_client(key, flow.origin);
         let service = self.sharing.place_of_service(flow.service);
         let service = counts_for_service(key, flow).then_some(service);
         for place in [Some(client), service].into_iter().flatten() {
             self.held[place as usize] += 1;
         }
+    }
+
+    /// The entries that may be removed. The programs look for a conversation with a branch only if
+    /// they find an entry without the branch, so that entry stays even if it is over.
+    fn removable(&self) -> Vec<FlowKey> {
+        let over = self.over.iter().copied();
+        over.filter(|key| !self.branched.contains(key)).collect()
     }
 
     /// The owners with many conversations, in a table for `room` conversations in which `free` more
@@ -266,7 +280,7 @@ fn array<V: Pod>(maps: &Path, name: &'static str) -> Result<Array<MapData, V>, E
 mod tests {
     use std::net::IpAddr;
 
-    use orch_ebpf_common::{Be16, Phase, Vni};
+    use orch_ebpf_common::{Phase, Vni};
 
     use super::*;
 
@@ -334,5 +348,18 @@ mod tests {
         assert!(is_over(&key, &flow, NOW));
         key.protocol = 6;
         assert!(!is_over(&key, &flow, NOW));
+    }
+
+    #[test]
+    fn ended_conversation_stays_while_one_with_the_same_key_and_a_branch_lives() {
+        let (first, ended) = conversation(7, 1, 3600);
+        let branch = Be16::new(2);
+        let second = FlowKey { branch, ..first };
+        for (idle, removable) in [(0, vec![]), (3600, vec![first, second])] {
+            let mut census = Census::new(1, NOW);
+            census.add(&first, &ended);
+            census.add(&second, &conversation(7, 1, idle).1);
+            assert_eq!(census.removable(), removable, "idle for {idle} s");
+        }
     }
 }

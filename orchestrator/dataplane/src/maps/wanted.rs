@@ -21,7 +21,7 @@ use crate::devices::outside::Outside;
 use crate::maps::keys::{common_vni, frontend_key};
 use crate::maps::services::ServiceNumbers;
 use crate::maps::tables::{SourcePrefix, SubnetPrefix, Tables};
-use crate::sandbox::Cookies;
+use crate::sandbox::{Cookies, NamespaceNumbers};
 use crate::wireguard::plan::Entries;
 
 /// The state of this host.
@@ -42,6 +42,8 @@ pub(crate) struct Host<'a> {
     pub lost: &'a BTreeSet<IpAddr>,
     /// The cookies of its containers' network namespaces.
     pub cookies: &'a Cookies,
+    /// The numbers of these namespaces.
+    pub namespaces: &'a NamespaceNumbers,
 }
 
 /// The wanted content of the maps.
@@ -388,6 +390,7 @@ fn add_attachment(
             .sandbox_addresses
             .insert(SandboxAddressKey { sandbox, address }, vni);
     }
+    let namespace = host.namespaces.of(ifindex);
     tables.attachments.insert(
         ifindex,
         Attachment {
@@ -395,6 +398,8 @@ fn add_attachment(
             vni,
             v4: attachment.v4.map(Address::from).unwrap_or_default(),
             v6: attachment.v6.map(Address::from).unwrap_or_default(),
+            namespace: namespace.unwrap_or_default(),
+            has_namespace: namespace.is_some().into(),
             ..Attachment::default()
         },
     );

@@ -14,6 +14,18 @@ pub(super) fn is_connected(message: &LinkMessage) -> bool {
     message.header.flags.contains(LinkFlags::LowerUp)
 }
 
+/// The number of the network namespace that has the other end of a device's link; `None` if that is
+/// the device's own namespace. The kernel gives a namespace its number when it reports the device.
+pub(super) fn peer_namespace(message: &LinkMessage) -> Option<i32> {
+    message.attributes.iter().find_map(|attribute| {
+        let LinkAttribute::LinkNetNsId(number) = attribute else {
+            return None;
+        };
+        // It is negative if the namespace is being removed.
+        (*number >= 0).then_some(*number)
+    })
+}
+
 impl From<&LinkMessage> for Device {
     fn from(message: &LinkMessage) -> Self {
         let mut device = Self {

@@ -180,6 +180,12 @@ impl Netlink {
         Ok(message.is_some_and(|link| messages::is_connected(&link)))
     }
 
+    /// The number of the other network namespace that has the peer of a veth, if one has it.
+    pub async fn peer_namespace(&self, index: u32) -> Result<Option<i32>, Error> {
+        let message = self.link(index).await?;
+        Ok(message.as_ref().and_then(messages::peer_namespace))
+    }
+
     /// The device with this index, if there is one.
     pub async fn device_at(&self, index: u32) -> Result<Option<Device>, Error> {
         Ok(self.link(index).await?.as_ref().map(Device::from))

@@ -117,16 +117,14 @@ impl DataPlane {
         self.attach(attachment, mtu).await
     }
 
-    /// Lets the gateways answer containers whose devices have arrived. Call it when something has
-    /// changed on the host; it does nothing while no device is on its way.
+    /// Notes the namespaces of containers whose devices have arrived, and lets the gateways answer
+    /// these containers. Call it as soon as something has changed on the host; it does not ask the
+    /// kernel while no device is on its way.
     ///
     /// # Errors
     ///
     /// When the kernel refuses an answer or a change. [`Self::refresh`] tries again.
     pub async fn welcome(&mut self) -> Result<(), Error> {
-        if self.arriving.is_empty() {
-            return Ok(());
-        }
         let mut still = BTreeSet::new();
         for (index, attachment) in &self.attachments {
             let id = &attachment.endpoint_id;
@@ -134,7 +132,8 @@ impl DataPlane {
                 still.insert(id.clone());
             }
         }
-        if still != self.arriving {
+        let following = self.namespaces.follow(&self.netlink, &self.attachments);
+        if following.await? || still != self.arriving {
             self.arriving = still;
             self.sync_host()?;
         }

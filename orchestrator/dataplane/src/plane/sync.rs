@@ -95,6 +95,7 @@ impl DataPlane {
             routers: &self.routers,
             lost: &self.lost,
             cookies: &self.cookies,
+            namespaces: &self.namespaces,
         };
         let (held, numbers) = (&self.held, &self.services);
         let operations = match compared {

@@ -353,6 +353,8 @@ impl Host {
             namespace.add_address(*address, name);
         }
         namespace.ip(&format!("link set {name} up"));
+        self.run(|runtime, plane| runtime.block_on(plane.as_mut().unwrap().welcome()))
+            .unwrap();
         attachment
     }
 }

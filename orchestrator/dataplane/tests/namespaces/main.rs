@@ -23,6 +23,7 @@ mod published;
 mod refusals;
 mod repair;
 mod resolver_rules;
+mod shared_ports;
 mod sizes;
 mod sockets;
 mod sweep;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nix::sys::socket::sockopt::{Ipv6V6Only, ReuseAddr};
 use nix::sys::socket::{
-    self, AddressFamily, Shutdown, SockFlag, SockType, SockaddrIn, SockaddrStorage, bind,
-    setsockopt, shutdown, socket,
+    self, AddressFamily, Shutdown, SockFlag, SockType, SockaddrStorage, bind, setsockopt, shutdown,
+    socket,
 };
 
 use crate::lab::Namespace;
@@ -131,16 +131,16 @@ pub fn connect_from(
     address: IpAddr,
     port: u16,
 ) -> io::Result<TcpStream> {
-    let IpAddr::V4(address) = address else {
-        return Err(io::ErrorKind::Unsupported.into());
+    let (family, any): (_, IpAddr) = match address {
+        IpAddr::V4(_) => (AddressFamily::Inet, Ipv4Addr::UNSPECIFIED.into()),
+        IpAddr::V6(_) => (AddressFamily::Inet6, Ipv6Addr::UNSPECIFIED.into()),
     };
+    let at = |address, port| SockaddrStorage::from(SocketAddr::new(address, port));
     let stream = namespace.run(|| {
-        let (family, flags) = (AddressFamily::Inet, SockFlag::SOCK_CLOEXEC);
-        let socket = socket(family, SockType::Stream, flags, None)?;
+        let socket = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
         setsockopt(&socket, ReuseAddr, &true)?;
-        bind(socket.as_raw_fd(), &SockaddrIn::new(0, 0, 0, 0, local))?;
-        let [a, b, c, d] = address.octets();
-        socket::connect(socket.as_raw_fd(), &SockaddrIn::new(a, b, c, d, port))?;
+        bind(socket.as_raw_fd(), &at(any, local))?;
+        socket::connect(socket.as_raw_fd(), &at(address, port))?;
         Ok::<_, nix::Error>(TcpStream::from(socket))
     })?;
     stream.set_read_timeout(Some(PATIENCE))?;

@@ -10,7 +10,7 @@ use super::*;
 use crate::attachment::Attachment;
 use crate::devices::Paths;
 use crate::maps::diff::repairs;
-use crate::sandbox::Cookies;
+use crate::sandbox::{Cookies, NamespaceNumbers};
 use crate::wireguard::plan::Entries;
 
 const VNI: Vni = Vni(4096);
@@ -275,6 +275,7 @@ proptest! {
             routers: &BTreeSet::new(),
             lost: &[host(LOST)].into(),
             cookies: &Cookies::default(),
+            namespaces: &NamespaceNumbers::default(),
         };
         let mut cluster = Cluster::default();
         let mut desired = cluster.desired(1);

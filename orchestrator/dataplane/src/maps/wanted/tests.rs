@@ -38,6 +38,7 @@ fn wanted(desired: &DesiredNetwork, attachments: &BTreeMap<u32, attachment::Atta
             routers: &BTreeSet::from(["router56789ab".into()]),
             lost: &BTreeSet::new(),
             cookies: &Cookies::default(),
+            namespaces: &NamespaceNumbers::default(),
         },
         &ServiceNumbers::default(),
     )
