@@ -41,6 +41,7 @@ mod remote;
 mod schedules;
 mod sdk;
 mod service_options;
+mod shared_ports;
 mod sharing;
 mod shells;
 mod stacks;
