@@ -196,6 +196,9 @@ impl World {
             vni: VNI,
             v4: CLIENT.into(),
             v6: CLIENT_V6.into(),
+            // The test's own namespace, so that the times include the look-up of a socket.
+            namespace: -1,
+            has_namespace: 1,
             ..Attachment::default()
         };
         self.set("ATTACHMENTS", LOOPBACK, attachment);
