@@ -136,7 +136,7 @@ fn layouts(host: &Host) -> Vec<PathBuf> {
 }
 
 /// The directory of this build's layout.
-fn layout_dir(host: &Host) -> PathBuf {
+pub fn layout_dir(host: &Host) -> PathBuf {
     host.bpf_dir.join(format!("v{LAYOUT_VERSION}"))
 }
 

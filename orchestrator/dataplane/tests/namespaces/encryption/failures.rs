@@ -1,6 +1,7 @@
 //! Whatever is missing or breaks, no packet of an encrypted network is sent or accepted in plain
 //! text.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 
@@ -13,6 +14,7 @@ use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, TWIN_VNI, overlay, underlay};
 use crate::sockets::{PATIENCE, Server, connect, greeting};
 use crate::tunnel_port::dropped;
+use crate::upgrade::layout_dir;
 
 /// Sends datagrams with the secret text from one task to another: a small one, and one that needs
 /// fragments.
@@ -98,6 +100,27 @@ fn encrypted_traffic_continues_without_a_daemon_and_through_its_restart() {
     pair.cluster.apply_on(pair.one);
     echo_secret(&stream);
     assert_eq!(device(), before);
+    capture.expect_encrypted();
+}
+
+#[test]
+fn encrypted_traffic_continues_through_a_change_of_the_map_layout() {
+    let lab = Lab::new(2);
+    let pair = Pair::encrypted(&lab);
+    let capture = Capture::start(&lab);
+    let by_vip = connect(&pair.asker.namespace, overlay(VIP), PORT).unwrap();
+    greeting(&by_vip);
+    for host in &lab.hosts {
+        host.die();
+        fs::rename(layout_dir(host), host.bpf_dir.join("v1")).unwrap();
+        host.open();
+        host.refresh();
+        echo_secret(&by_vip);
+        echo_secret(&pair.connect());
+        pair.cluster.apply_on(host);
+        echo_secret(&by_vip);
+        echo_secret(&pair.connect());
+    }
     capture.expect_encrypted();
 }
 
