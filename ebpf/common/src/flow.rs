@@ -36,9 +36,9 @@ pub struct FlowKey {
     pub protocol: u8,
     /// Zero.
     pub reserved: u8,
-    /// Usually zero. Two ingress hosts may send packets of one client, with the same port, to the
-    /// same task. Then the packets of the second one have a number here that is derived from its
-    /// address.
+    /// Usually zero. Packets of one client, with the same port, may reach a task through two hosts,
+    /// of which one may be the task's own. Then the packets of the second host have a number here
+    /// that stands for this host.
     pub branch: Be16,
 }
 

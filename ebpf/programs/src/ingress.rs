@@ -87,8 +87,8 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
 /// of a connection, no flow has that branch, and neither side has ended the connection of `held`.
 /// Then the client's packets take another way than before, for example because a published address
 /// has moved to another host. An expired `held` goes to `node` too, unless the packet continues a
-/// connection that has a flow with that branch. No flow goes to or from this host itself, because
-/// its replies are delivered in another way.
+/// connection that has a flow with that branch. `held` keeps its host if that host or `node` is
+/// this one, because replies to a client of this host do not take the tunnel.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]

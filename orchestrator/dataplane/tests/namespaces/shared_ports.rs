@@ -80,7 +80,7 @@ fn pool_of_direct_connections_survives_many_connections_to_the_vip() {
 }
 
 #[test]
-fn direct_connection_keeps_its_port_after_a_restart_of_the_daemon() {
+fn connections_from_one_port_work_after_a_restart_of_the_daemon() {
     let (lab, client, task) = scene(1);
     let _server = Server::start(&task.namespace, "task", PORT);
     lab.hosts[0].die();
