@@ -5,6 +5,7 @@
 
 mod cluster;
 mod curves;
+mod fixed_tunnel;
 mod growth;
 mod in_process;
 mod kernel;

@@ -66,6 +66,17 @@ pub fn save() -> Result<PathBuf> {
     Ok(prebuilt)
 }
 
+/// Builds a file of ebpf/programs/examples, and returns the path of its object file.
+pub fn example(name: &str) -> Result<PathBuf> {
+    setup::bpf()?;
+    cargo("build")
+        .args(["--release", "--quiet", "--example", name])
+        .limit(secs(900))
+        .through_ok()
+        .with_context(|| format!("the BPF example {name} does not build"))?;
+    Ok(output_folder().join("examples").join(name))
+}
+
 /// Checks that the object file in ebpf/prebuilt belongs to the current sources. If this machine has
 /// bpf-linker and the same compiler that made the file, also builds the programs again and compares
 /// the result.
@@ -105,7 +116,7 @@ pub fn lint() -> Result<()> {
     let strict = setup::debian_rustc().is_none();
     let strict = strict.then_some(["--", "-D", "warnings"]);
     clippy
-        .arg("--quiet")
+        .args(["--quiet", "--bins", "--examples"])
         .args(strict.into_iter().flatten())
         .limit(secs(900))
         .through_ok()
@@ -175,7 +186,7 @@ fn compile() -> Result<Vec<u8>> {
         .limit(secs(900))
         .through_ok()
         .context("the BPF programs do not build")?;
-    let folder = workspace::target().join("bpf").join(TARGET).join("release");
+    let folder = output_folder();
     let (built, stripped) = (folder.join("orch-bpf"), folder.join("orch-bpf.stripped"));
     let objcopy = Path::new(setup::LLVM_PREFIX).join("bin/llvm-objcopy");
     if !objcopy.exists() {
@@ -189,6 +200,11 @@ fn compile() -> Result<Vec<u8>> {
         .args([&built, &stripped])
         .ok()?;
     Ok(fs::read(stripped)?)
+}
+
+/// The folder in which cargo puts the object files that it builds.
+fn output_folder() -> PathBuf {
+    workspace::target().join("bpf").join(TARGET).join("release")
 }
 
 /// The command `cargo VERB` for the BPF target, in the folder of the BPF programs.

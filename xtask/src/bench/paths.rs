@@ -83,9 +83,10 @@ pub enum Route {
     Nft(u16),
     /// Like `Underlay`, but through a WireGuard tunnel between the two namespaces.
     WireGuard(Implementation),
-    /// Like `WireGuard`, but the two namespaces track connections for address translation, as each
-    /// host with a Docker Engine does.
-    TrackedWireGuard(Implementation),
+    /// Like `WireGuard`, but between two containers, with a Docker Engine's `nat` chains and with
+    /// tunnel headers. Its programs look nothing up. It is no baseline for streams, because the
+    /// kernel merges tunnel packets only on a host that has a VXLAN device.
+    FixedTunnel(Implementation),
     /// Like `TaskThere`, but on an encrypted network.
     EncryptedTask(Implementation),
     /// Like `VipThere`, but on an encrypted network.
@@ -121,9 +122,7 @@ impl Route {
             Self::Orchd(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
             Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
-            Self::TrackedWireGuard(by) => {
-                return format!("WireGuard with connection tracking ({by})");
-            }
+            Self::FixedTunnel(by) => return format!("fixed tunnel in WireGuard ({by})"),
             Self::EncryptedTask(by) => return format!("task to task, encrypted ({by})"),
             Self::EncryptedVip(by) => return format!("VIP, encrypted ({by})"),
             Self::DockerEncrypted => "Docker's encrypted overlay",
@@ -200,6 +199,8 @@ pub struct Pair {
     pub aims: &'static [(Metric, f64)],
 }
 
+/// Metrics: round trips between two threads.
+const ROUND_TRIPS: &[Metric] = &[Metric::P50, Metric::P99];
 /// Metrics: round trips between two threads, and throughput.
 const PLAIN: &[Metric] = &[Metric::P50, Metric::P99, Metric::Throughput];
 /// Metrics: round trips between two threads, round trips with one thread as both client and server,
@@ -260,17 +261,17 @@ const fn encrypted_against(by: Implementation, baseline: Route) -> Pair {
     pair(Route::EncryptedTask(by), baseline, PLAIN, &[])
 }
 
-/// Compares a route with WireGuard between namespaces that track connections. Has no aim.
-const fn against_tracked(measured: Route, by: Implementation) -> Pair {
-    pair(measured, Route::TrackedWireGuard(by), PLAIN, &[])
+/// Shows what orchd's programs add to the least that an encrypted network needs. Has no aim.
+const fn against_fixed(measured: Route, by: Implementation) -> Pair {
+    pair(measured, Route::FixedTunnel(by), ROUND_TRIPS, &[])
 }
 
-/// Shows the cost of connection tracking for a WireGuard tunnel without orchd. Has no aim.
-const fn tracking(by: Implementation) -> Pair {
+/// Shows the cost of the least that an encrypted network needs, without orchd. Has no aim.
+const fn fixed_tunnel(by: Implementation) -> Pair {
     pair(
-        Route::TrackedWireGuard(by),
+        Route::FixedTunnel(by),
         Route::WireGuard(by),
-        PLAIN,
+        ROUND_TRIPS,
         &[],
     )
 }
@@ -291,16 +292,16 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::VipThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
     against_wireguard(Route::EncryptedTask(Userspace), Userspace),
     against_wireguard(Route::EncryptedVip(Userspace), Userspace),
-    tracking(Userspace),
-    against_tracked(Route::EncryptedTask(Userspace), Userspace),
-    against_tracked(Route::EncryptedVip(Userspace), Userspace),
+    fixed_tunnel(Userspace),
+    against_fixed(Route::EncryptedTask(Userspace), Userspace),
+    against_fixed(Route::EncryptedVip(Userspace), Userspace),
     encrypted_against(Userspace, Route::TaskThere),
     encrypted_against(Userspace, Route::DockerEncrypted),
     against_wireguard(Route::EncryptedTask(Module), Module),
     against_wireguard(Route::EncryptedVip(Module), Module),
-    tracking(Module),
-    against_tracked(Route::EncryptedTask(Module), Module),
-    against_tracked(Route::EncryptedVip(Module), Module),
+    fixed_tunnel(Module),
+    against_fixed(Route::EncryptedTask(Module), Module),
+    against_fixed(Route::EncryptedVip(Module), Module),
     encrypted_against(Module, Route::TaskThere),
     encrypted_against(Module, Route::DockerEncrypted),
     pair(Route::PublishedDirect, Route::Underlay, PLAIN, &[]),

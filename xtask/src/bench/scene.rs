@@ -14,6 +14,7 @@
 
 use anyhow::{Result, bail};
 
+use super::fixed_tunnel;
 use super::many::{self, Many};
 use super::measure::{self, PORTS};
 use super::paths::{Implementation, Route};
@@ -104,6 +105,7 @@ impl Scene {
     /// Starts the lab, and makes the clients and servers between which the benchmark measures. The
     /// hosts with many services take long to make, so they are made only if `routes` needs them.
     pub fn build(routes: &[Route], implementation: Implementation) -> Result<Self> {
+        let fixed_programs = fixed_tunnel::build()?;
         let lack_of_esp = kernel::lack_of_esp()?;
         let bystanders = if lack_of_esp.is_some() { 2 } else { 4 };
         let lab = Lab::up(Options {
@@ -139,7 +141,7 @@ impl Scene {
             docker,
             implementation,
             docker_encrypted,
-            _tunnels: wireguard::create(implementation)?,
+            _tunnels: wireguard::create(implementation, &fixed_programs)?,
             _many: routes
                 .iter()
                 .any(needs_many)
@@ -154,7 +156,7 @@ impl Scene {
             return self.docker_encrypted.as_ref().err().map(String::as_str);
         }
         let (Route::WireGuard(by)
-        | Route::TrackedWireGuard(by)
+        | Route::FixedTunnel(by)
         | Route::EncryptedTask(by)
         | Route::EncryptedVip(by)) = route
         else {
@@ -223,7 +225,7 @@ impl Scene {
             Route::DockerBridge => between([second; 2], BRIDGED_CLIENT, BRIDGED_SERVER),
             Route::DockerOverlay => between(self.docker, OVERLAY_CLIENT, OVERLAY_SERVER),
             Route::WireGuard(_) => Ok(through(&wireguard::BARE)),
-            Route::TrackedWireGuard(_) => Ok(through(&wireguard::TRACKED)),
+            Route::FixedTunnel(_) => Ok(through(&wireguard::FIXED)),
             Route::EncryptedTask(_) => {
                 encrypted(cluster.address(&cluster.only(ENCRYPTED_FAR)?, ENCRYPTED_NETWORK)?)
             }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 use serde_json::json;
 
+use super::fixed_tunnel;
 use super::paths::Implementation;
 use crate::cmd::{Background, Cmd};
 use crate::lab::host::cmd_in;
@@ -36,9 +37,9 @@ const RUN_PROGRAM: &str = r#"setsid setpriv --pdeathsig KILL "$@" <"$0" & exec >
 /// One end of the WireGuard tunnel between two plain namespaces.
 #[derive(Debug)]
 pub struct End {
-    /// Name of the network namespace on the lab's switch, which has this end's UDP socket.
+    /// Name of the network namespace on the lab's switch, which has this end's device.
     namespace: &'static str,
-    /// Name of the network namespace that has this end's device, and the client or the server.
+    /// Name of the network namespace that has the client or the server.
     pub inside: &'static str,
     /// This end's IP address inside the WireGuard tunnel.
     pub address: &'static str,
@@ -52,9 +53,8 @@ pub struct End {
 
 /// The ends of the tunnel between namespaces without a firewall: the client's, then the server's.
 pub const BARE: [End; 2] = [CLIENT, SERVER];
-/// The ends of a second tunnel, whose namespaces have the rules [`ENGINES_NAT`]. Its devices are in
-/// other namespaces, because a host tracks only the tunnel's packets and not those of tasks.
-pub const TRACKED: [End; 2] = [
+/// The ends of a second tunnel, each of which serves a container, see [`fixed_tunnel`].
+pub const FIXED: [End; 2] = [
     End {
         namespace: "tunnel3",
         inside: "inside3",
@@ -68,15 +68,6 @@ pub const TRACKED: [End; 2] = [
         ..SERVER
     },
 ];
-
-/// Chains like those that a Docker Engine makes for its own bridge. No rule matches the tunnel's
-/// packets, but the kernel tracks every connection because of them.
-const ENGINES_NAT: &str = "table ip nat {
-    chain DOCKER { }
-    chain PREROUTING { type nat hook prerouting priority dstnat; fib daddr type local jump DOCKER; }
-    chain OUTPUT { type nat hook output priority -100; fib daddr type local jump DOCKER; }
-    chain POSTROUTING { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }
-}";
 
 /// The end of the baseline's WireGuard tunnel at which the benchmark's client runs.
 const CLIENT: End = End {
@@ -109,16 +100,21 @@ impl End {
         Path::new(lab::RUN).join(format!("{}.{extension}", self.namespace))
     }
 
-    /// Moves the device to the namespace `inside`, and switches it on there.
-    fn set_up(&self) -> Result<()> {
-        if self.inside != self.namespace {
-            links::create_namespace(self.inside)?;
-            let inside = lab::netns(self.inside);
-            ip(self.namespace, &format!("link set {DEVICE} netns {inside}"))?;
+    /// Switches the device on, and gives this end's address to the device or to the container.
+    fn set_up(&self, fixed_programs: &Path) -> Result<()> {
+        ip(self.namespace, &format!("link set {DEVICE} mtu {MTU} up"))?;
+        if self.inside == self.namespace {
+            let address = format!("address add {}/24 dev {DEVICE}", self.address);
+            return ip(self.namespace, &address);
         }
-        let address = format!("address add {}/24 dev {DEVICE}", self.address);
-        ip(self.inside, &address)?;
-        ip(self.inside, &format!("link set {DEVICE} mtu {MTU} up"))
+        let host = fixed_tunnel::Host {
+            namespace: self.namespace,
+            device: DEVICE,
+            mtu: MTU,
+            container: self.inside,
+            address: self.address,
+        };
+        host.set_up(fixed_programs)
     }
 }
 
@@ -156,10 +152,11 @@ fn release_build() -> PathBuf {
     workspace::target().join("release").join(PROGRAM)
 }
 
-/// Makes the namespaces of [`BARE`] and [`TRACKED`], and the tunnels between them.
-pub fn create(implementation: Implementation) -> Result<Tunnels> {
+/// Makes the namespaces of [`BARE`] and [`FIXED`], and the tunnels between them. `fixed_programs`
+/// is the result of [`fixed_tunnel::build`].
+pub fn create(implementation: Implementation, fixed_programs: &Path) -> Result<Tunnels> {
     let mut programs = Vec::new();
-    let tunnels = [&BARE, &TRACKED].into_iter();
+    let tunnels = [&BARE, &FIXED].into_iter();
     for (end, peer) in tunnels.flat_map(|[client, server]| [(client, server), (server, client)]) {
         links::plug(end.namespace, end.number, DEFAULT_MTU)?;
         match implementation {
@@ -169,10 +166,7 @@ pub fn create(implementation: Implementation) -> Result<Tunnels> {
                 send_peer(end, peer)?;
             }
         }
-        end.set_up()?;
-    }
-    for end in &TRACKED {
-        cmd_in(end.namespace, "nft").arg(ENGINES_NAT).ok()?;
+        end.set_up(fixed_programs)?;
     }
     Ok(Tunnels {
         _programs: programs,
