@@ -30,6 +30,36 @@ fn encryption_works_with_the_module_and_the_program_on_debian_12s_kernel() -> Re
     encrypts(Release::Bookworm)
 }
 
+/// The module takes the time of its greetings from the wall clock. If both hosts have greeted with
+/// a clock that was ahead, each takes the other's later greetings for replays.
+#[test]
+fn encrypted_network_works_after_the_clocks_of_both_hosts_were_set_back() -> Result<()> {
+    const HOSTS: [&str; 2] = ["n1", "n2"];
+    /// Ends the sessions of a host, which would otherwise last for three minutes.
+    const END_SESSIONS: &str = "ip link set orch-wg down && ip link set orch-wg up";
+    let machines = Machines::boot(2, Release::Trixie)?;
+    install(&machines)?;
+    form_cluster(&machines, [&address(1), &address(2)])?;
+    serves(&machines, &address(1))?;
+    let reaches = "orchctl doctor | grep '^encrypted tunnel to .* packets of up to'";
+    let on_both = |line: &str| HOSTS.map(|place| run(&machines, place, line).map(drop));
+    Result::<()>::from_iter(on_both("date --set '+2 hours'"))?;
+    for place in HOSTS {
+        let is_noted = "test $(find /var/lib/orchd/agent/encryption.key -mmin -60)";
+        until(&machines, place, is_noted)?;
+        run(&machines, place, END_SESSIONS)?;
+        until(&machines, place, reaches)?;
+    }
+    Result::<()>::from_iter(on_both("date --set '-2 hours'"))?;
+    Result::<()>::from_iter(on_both(END_SESSIONS))?;
+    let ping = format!("timeout 5 redis-cli -h {} -p 6380 ping", address(1));
+    until(&machines, "n1", &ping)?;
+    for place in HOSTS {
+        until(&machines, place, reaches)?;
+    }
+    Ok(())
+}
+
 /// Two hosts with the module change their keys. Then n2 loses the module, and is removed at last.
 fn encrypts(release: Release) -> Result<()> {
     let machines = Machines::boot(2, release)?;

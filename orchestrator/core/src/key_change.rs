@@ -1,12 +1,55 @@
-//! When a host takes the next step in changing its key, see [`Stage`].
+//! When a host takes the next step in changing its key, see [`Stage`], and when its clock makes a
+//! change necessary.
 //!
 //! The host asks the other hosts by probes through its devices. So a step depends on what their
 //! kernels do, and not on what their daemons have acknowledged.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::objects::encryption::Stage;
+use crate::time::Timestamp;
+
+/// A clock that was set back by at most this time catches up before a host counts as unreached.
+const SMALL_STEP: Duration = Duration::from_secs(5);
+/// A [`LatestTime`] is saved whenever it has advanced by this time. So after a restart, a smaller
+/// step back may go unnoticed. The clock then catches up before a session ends, after 180 s.
+const SAVING_PERIOD: Duration = Duration::from_secs(120);
+
+/// The latest time that a host's wall clock has shown since the host got its key.
+///
+/// A WireGuard greeting has the time of its sender. The receiver takes it for a replay unless it is
+/// later than all earlier ones with that key (WireGuard's paper, section 5.1). So a host whose
+/// clock was set back needs a new key.
+#[derive(Debug, Clone, Copy)]
+pub struct LatestTime {
+    shown: Timestamp,
+    saved: Timestamp,
+}
+
+impl LatestTime {
+    /// Begins with the time that was saved with the key.
+    pub fn new(saved: Timestamp) -> Self {
+        let shown = saved;
+        Self { shown, saved }
+    }
+
+    /// Takes a reading of the clock. Returns the time to save with the key, if that is due.
+    pub fn note(&mut self, now: Timestamp) -> Option<Timestamp> {
+        self.shown = self.shown.max(now);
+        let is_due = now.since(self.saved) >= SAVING_PERIOD;
+        if is_due {
+            self.saved = now;
+        }
+        is_due.then_some(now)
+    }
+
+    /// Whether other hosts would take a greeting at `now` for a replay.
+    pub fn is_ahead_of(&self, now: Timestamp) -> bool {
+        self.shown.since(now) > SMALL_STEP
+    }
+}
 
 /// A kind of probe from this host to the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +119,34 @@ pub fn progress(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::default() + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn clock_counts_as_set_back_until_it_has_nearly_caught_up() {
+        let mut latest = LatestTime::new(at(1000));
+        for (seconds, is_set_back) in [
+            (900, true),
+            (1060, false),
+            (1030, true),
+            (1054, true),
+            (1055, false),
+            (9000, false),
+            (1100, true),
+        ] {
+            latest.note(at(seconds));
+            assert_eq!(latest.is_ahead_of(at(seconds)), is_set_back, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn latest_time_is_saved_after_a_period_or_a_step_forward_but_not_after_a_step_back() {
+        let mut latest = LatestTime::new(at(1000));
+        let saved = [1119, 1120, 1150, 9000, 1300].map(|seconds| latest.note(at(seconds)));
+        assert_eq!(saved, [None, Some(at(1120)), None, Some(at(9000)), None]);
+    }
 
     #[test]
     fn device_carries_packets_only_after_all_hosts_have_answered_through_it() {

@@ -1,7 +1,7 @@
 //! Points in time as plain values. The core never reads a clock: the shell passes `now` in.
 
 use std::ops::Add;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,13 @@ impl Timestamp {
     pub fn awaited(self, span: Duration, now: Self) -> Option<Self> {
         let end = self + span;
         (self <= now && now < end).then_some(end)
+    }
+}
+
+impl From<SystemTime> for Timestamp {
+    /// Saturates at both ends of representable time.
+    fn from(time: SystemTime) -> Self {
+        Self(0) + time.duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Events in a cluster of three hosts whose talkers use the encrypted network.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -10,6 +11,7 @@ use xtask::wait::{self, secs};
 
 use super::talkers::{self, Talker, icmp_count};
 use super::{NETWORK, device, docker};
+use crate::survival::{clock, set_clock};
 
 /// Time limit for new keys on all hosts. They change one after the other, in 5 to 15 s each.
 const KEY_CHANGES: Duration = secs(120);
@@ -55,6 +57,44 @@ pub fn kill_orchd(stage: &Stage, host: Host) -> Result<()> {
     talkers::are_answered(stage, NETWORK, 3).map(drop)
 }
 
+/// Runs orchd with a clock that is ahead, and then with the right one. The other hosts would take
+/// its greetings for replays from then on, so it must change its key.
+pub fn set_clock_back(stage: &Stage, host: Host) -> Result<()> {
+    let key_file = host.state().join("orchd/agent/encryption.key");
+    host.kill(Daemon::Orchd)?;
+    let (old_key, old_file) = (device::key(host)?, fs::read(&key_file)?);
+    set_clock(host, "+3600")?;
+    lab::start_by_clock(host, &clock(host))?;
+    let noted = wait::until("the wrong time in the key's file", SOON, || {
+        ensure!(fs::read(&key_file)? != old_file, "the file is unchanged");
+        Ok(())
+    });
+    stage.holds("orchd notes the wrong time", noted)?;
+    // The doctor knocks at the other hosts with the wrong time, and objects to the clock.
+    stage.refused(host, "doctor")?;
+    host.kill(Daemon::Orchd)?;
+    lab::start(host, Daemon::Orchd)?;
+    stage.holds("it gets another key", await_other_keys(&[(host, old_key)]))?;
+    let claim = "doctor finds no closed port after the clock was set back";
+    stage.orchctl_until(host, "doctor", claim, |report| {
+        device::check_report(stage, host, report)
+    })?;
+    await_all_tunnels(stage)
+}
+
+/// Waits until each host has completed a change away from the key that is given with it.
+fn await_other_keys(before: &[(Host, String)]) -> Result<()> {
+    wait::until("new keys", KEY_CHANGES, || {
+        for (host, old) in before {
+            let name = host.name();
+            ensure!(device::key(*host)? != *old, "{name} has its old key");
+            let detour = device::find(*host, device::DETOUR)?;
+            ensure!(detour.is_none(), "{name} still has its detour");
+        }
+        Ok(())
+    })
+}
+
 /// Kills `orchd-wireguard`, which takes its device with it. Where the kernel's module encrypts
 /// instead, removes the device. In both cases, orchd must make the device again.
 pub fn kill_wireguard(stage: &Stage, host: Host) -> Result<()> {
@@ -79,22 +119,13 @@ pub fn kill_wireguard(stage: &Stage, host: Host) -> Result<()> {
 /// the other two talkers, and no ping may be lost.
 pub fn change_keys(stage: &Stage) -> Result<()> {
     let hosts = stage.cluster.hosts();
-    let before = hosts.iter().map(|host| device::key(*host));
+    let before = hosts.iter().map(|host| Ok((*host, device::key(*host)?)));
     let before = before.collect::<Result<Vec<_>>>()?;
     let talkers = talkers::are_answered(stage, NETWORK, 3)?;
     let targets = [target(stage, &talkers[0])?, target(stage, &talkers[2])?];
     let pings = probe::hold(&talkers[1].1, &targets)?;
     docker(stage.host(1)?, "swarm ca --rotate").ok()?;
-    let changed = wait::until("new keys", KEY_CHANGES, || {
-        for (&host, old) in hosts.iter().zip(&before) {
-            let name = host.name();
-            ensure!(device::key(host)? != *old, "{name} has its old key");
-            let detour = device::find(host, device::DETOUR)?;
-            ensure!(detour.is_none(), "{name} still has its detour");
-        }
-        Ok(())
-    });
-    stage.holds("every host has another key", changed)?;
+    stage.holds("every host has another key", await_other_keys(&before))?;
     await_all_tunnels(stage)?;
     stage.holds("no ping is lost while the keys change", pings.end())
 }

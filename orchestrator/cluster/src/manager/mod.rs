@@ -16,7 +16,7 @@ mod session;
 mod tests;
 
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use orch_core::consensus::{Group, Leadership};
 use orch_core::control::ControlError;
@@ -46,10 +46,7 @@ pub enum WriteError {
 
 /// The wall-clock time that decisions use.
 pub fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Timestamp::from_nanos(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
+    SystemTime::now().into()
 }
 
 /// Access to the cluster's state, and to changes of it.

@@ -2,8 +2,10 @@
 //! hosts could not learn new ones.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::Context as _;
+use orch_core::time::Timestamp;
 use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
 use orchd_trust::seal::Seal;
 use serde::{Deserialize, Serialize};
@@ -14,11 +16,19 @@ pub struct Keys {
     pub own: OwnKeys,
     /// In DER.
     pub certificate: Vec<u8>,
+    /// See [`orch_core::key_change::LatestTime`].
+    #[serde(default)]
+    pub latest_time: Timestamp,
 }
 
 /// A new private key. The generator is a cryptographic one, with a seed from the kernel.
 pub fn fresh_key() -> PrivateKey {
     PrivateKey::new(rand::random())
+}
+
+/// The time of the wall clock.
+pub fn now() -> Timestamp {
+    SystemTime::now().into()
 }
 
 impl Keys {
@@ -27,6 +37,7 @@ impl Keys {
         Self {
             own: OwnKeys::settled(fresh_key()),
             certificate: certificate.to_vec(),
+            latest_time: now(),
         }
     }
 }

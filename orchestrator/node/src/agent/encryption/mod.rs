@@ -1,5 +1,5 @@
 //! Owns this host's keys for encrypted networks: reports the public ones with the state of the
-//! tunnel, and changes them whenever the node gets a new certificate.
+//! tunnel, and changes them whenever the node gets a new certificate or its clock was set back.
 //!
 //! [`orch_core::key_change`] decides on the steps of a change.
 
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::key_change::{self, Progress};
+use orch_core::key_change::{self, LatestTime, Progress};
 use orch_core::objects::encryption::{EncryptionReport, HostKeys, Stage};
 use orch_core::reach::Reach;
 use orch_dataplane::EncryptedTunnel;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::netplane::{NetPlane, probe};
-use keys::fresh_key;
+use keys::{fresh_key, now};
 
 pub use keys::{KeyFile, Keys};
 
@@ -46,6 +46,7 @@ pub struct Keeper {
     file: KeyFile,
     keys: Keys,
     is_saved: bool,
+    latest_time: LatestTime,
     reach: Reach,
     reported: Reported<EncryptionReport>,
     /// Since when the managers have had the current stage of a change.
@@ -63,6 +64,7 @@ impl Keeper {
         Self {
             reported: client.reported(),
             is_saved: file.load().as_ref() == Some(&keys),
+            latest_time: LatestTime::new(keys.latest_time),
             plane,
             client,
             credentials,
@@ -103,9 +105,9 @@ impl Keeper {
     /// While no network needs the tunnel, no packet can be lost, so the keys change at once.
     async fn rest(&mut self, tunnel: &EncryptedTunnel) -> anyhow::Result<()> {
         (self.reach, self.reported) = (Reach::default(), self.client.reported());
-        let certificate = self.certificate();
-        if self.keys.certificate != certificate || self.keys.own.stage.is_some() {
-            (self.keys, self.is_saved) = (Keys::fresh(&certificate), false);
+        if self.reason_to_change().is_some() || self.keys.own.stage.is_some() {
+            (self.keys, self.is_saved) = (Keys::fresh(&self.certificate()), false);
+            self.latest_time = LatestTime::new(self.keys.latest_time);
             self.plane.set_keys(self.keys.own).await?;
         }
         if tunnel.published.contains_key(&self.node) {
@@ -116,19 +118,13 @@ impl Keeper {
 
     /// Reports, tests, and takes the next step of a change. Returns the pause until the next call.
     async fn keep_up(&mut self, tunnel: &EncryptedTunnel) -> anyhow::Result<Duration> {
-        if self.keys.own.stage.is_none() && self.keys.certificate != self.certificate() {
-            // A full disk prevents the change, and nothing else.
-            if let Err(error) = self.replace(self.keys.own.advanced(fresh_key())).await {
-                tracing::debug!(error = format!("{error:#}"), "the key cannot change yet");
-            }
-        } else if !self.is_saved {
-            // Unsaved keys work until orchd restarts. The next call tries again.
-            self.is_saved = self.file.save(&self.keys).await.is_ok();
-        }
+        self.begin_change_or_save().await;
         // Without a manager, the tests must still open the sessions.
         let reported = self.report(tunnel).await;
         tokio::time::sleep(SETTLING).await;
-        let pause = reach::test(&mut self.reach, &self.plane, tunnel).await?;
+        // Other hosts would take the knocks for replays, so their ports would seem closed.
+        let knocks = !self.latest_time.is_ahead_of(now());
+        let pause = reach::test(&mut self.reach, &self.plane, tunnel, knocks).await?;
         reported?;
         self.report(tunnel).await?;
         let is_published = tunnel.published.get(&self.node) == Some(&self.public());
@@ -140,6 +136,35 @@ impl Keeper {
         {
             Some(stage) => self.go_on(stage, tunnel).await.map(|()| Duration::ZERO),
             None => Ok(pause),
+        }
+    }
+
+    /// Why this host needs a new key, for the log.
+    fn reason_to_change(&self) -> Option<&'static str> {
+        let has_other_certificate = self.keys.certificate != self.certificate();
+        let is_set_back = self.latest_time.is_ahead_of(now());
+        (has_other_certificate.then_some("the node has a new certificate"))
+            .or(is_set_back.then_some("the clock was set back"))
+    }
+
+    /// Begins a change of the key if one is due. Otherwise keeps the file with the keys up to date.
+    async fn begin_change_or_save(&mut self) {
+        if let Some(time) = self.latest_time.note(now()) {
+            (self.keys.latest_time, self.is_saved) = (time, false);
+        }
+        if self.keys.own.stage.is_none()
+            && let Some(reason) = self.reason_to_change()
+        {
+            match self.replace(self.keys.own.advanced(fresh_key())).await {
+                Ok(()) => tracing::info!(reason, "changing the key for encrypted networks"),
+                // A full disk prevents the change, and nothing else.
+                Err(error) => {
+                    tracing::debug!(error = format!("{error:#}"), "the key cannot change yet");
+                }
+            }
+        } else if !self.is_saved {
+            // Unsaved keys work until orchd restarts. The next call tries again.
+            self.is_saved = self.file.save(&self.keys).await.is_ok();
         }
     }
 
@@ -218,12 +243,19 @@ impl Keeper {
     /// Saves other keys, and then uses them.
     async fn replace(&mut self, own: OwnKeys) -> anyhow::Result<()> {
         let is_new = own.main != self.keys.own.main;
-        let certificate = match is_new {
-            true => self.certificate(),
-            false => self.keys.certificate.clone(),
+        let (certificate, latest_time) = match is_new {
+            true => (self.certificate(), now()),
+            false => (self.keys.certificate.clone(), self.keys.latest_time),
         };
-        let keys = Keys { own, certificate };
+        let keys = Keys {
+            own,
+            certificate,
+            latest_time,
+        };
         self.file.save(&keys).await?;
+        if is_new {
+            self.latest_time = LatestTime::new(latest_time);
+        }
         (self.keys, self.is_saved, self.stage_since) = (keys, true, None);
         self.plane.set_keys(own).await?;
         if own.stage.is_none() {

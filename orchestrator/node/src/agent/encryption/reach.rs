@@ -8,7 +8,8 @@ use orch_dataplane::{EncryptedTunnel, Reached};
 
 use crate::netplane::{NetPlane, NetPlaneError, probe};
 
-/// Tests all hosts, and returns the pause until the next test.
+/// Tests all hosts, and returns the pause until the next test. Without `knocks`, their ports count
+/// as open.
 ///
 /// The questions also open the sessions with hosts that this one does not greet. Those in the plain
 /// tunnel have the full size, so that routers report a path that has become smaller: they would cut
@@ -17,6 +18,7 @@ pub async fn test(
     reach: &mut Reach,
     plane: &NetPlane,
     tunnel: &EncryptedTunnel,
+    knocks: bool,
 ) -> Result<Duration, NetPlaneError> {
     static FIRST_TEST: LazyLock<Instant> = LazyLock::new(Instant::now);
     let probers = plane.look(|plane| Ok((plane.prober(), plane.encrypted_prober(None))));
@@ -25,7 +27,7 @@ pub async fn test(
     };
     let now = FIRST_TEST.elapsed();
     let (asker, mut knocker) = (encrypted.clone(), encrypted.clone());
-    knocker.skip_ports(|host| reach.is_open(host, now));
+    knocker.skip_ports(|host| !knocks || reach.is_open(host, now));
     let (mut plain, answering, closed) = tokio::try_join!(
         probe(move |nonce| plain.run(nonce)),
         probe(move |nonce| asker.answering(nonce)),
