@@ -60,7 +60,8 @@ fn encrypted_network_works_after_the_clocks_of_both_hosts_were_set_back() -> Res
     Ok(())
 }
 
-/// Two hosts with the module change their keys. Then n2 loses the module, and is removed at last.
+/// Two hosts with the module lose addresses and change their keys. Then n2 loses the module, and is
+/// removed at last.
 fn encrypts(release: Release) -> Result<()> {
     let machines = Machines::boot(2, release)?;
     install(&machines)?;
@@ -77,6 +78,7 @@ fn encrypts(release: Release) -> Result<()> {
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
     is_encrypted()?;
+    returns_from_lost_addresses(&machines)?;
     changes_keys_without_loss(&machines)?;
     transfers_between_tasks(&machines)?;
     is_encrypted()?;
@@ -102,6 +104,25 @@ fn encrypts(release: Release) -> Result<()> {
 fn ping_secret(options: &str, address: &str) -> String {
     let digits = Vec::from_iter(SECRET.bytes().map(|byte| format!("{byte:02x}")));
     format!("ping -p {} {options} {address}", digits.concat())
+}
+
+/// Lets the tunnel move to second addresses of the hosts, and removes those.
+fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
+    let ping = ping_secret("-c 1 -W 2", &task_address(machines, "n2", "vault")?);
+    let route = format!("{} dev eth0 src 198.18.0.1", address(2));
+    run(machines, "n1", "ip address add 198.18.0.1/24 dev eth0")?;
+    run(machines, "n2", "ip address add 198.18.0.2/24 dev eth0")?;
+    // The module keeps its source address while a peer answers. A new device takes the route's.
+    let change = format!("ip route add {route} && ip link delete orch-wg");
+    run(machines, "n1", &change)?;
+    until(machines, "n1", &ping)?;
+    run(machines, "n1", &format!("ip route del {route}"))?;
+    run(machines, "n1", "ip address del 198.18.0.1/24 dev eth0")?;
+    run(machines, "n2", "ip address del 198.18.0.2/24 dev eth0")?;
+    until(machines, "n1", &ping)?;
+    let log = "journalctl --unit orchd | grep 'tunnel to these hosts is silent' || true";
+    let logs = [run(machines, "n1", log)?, run(machines, "n2", log)?];
+    contains(&logs.concat(), &["starting it again"])
 }
 
 /// Gives both hosts new keys, while n1 pings the task on n2.

@@ -82,6 +82,26 @@ pub fn set_clock_back(stage: &Stage, host: Host) -> Result<()> {
     await_all_tunnels(stage)
 }
 
+/// Lets the tunnel between n2 and n3 move to second addresses of these hosts, and removes those.
+/// WireGuard goes on sending to them until orchd makes the peer anew.
+pub fn lose_second_addresses(stage: &Stage) -> Result<()> {
+    let (n2, n3) = (stage.host(2)?, stage.host(3)?);
+    let ip = |host: Host, words: String| host.cmd("ip")?.words(&words).ok().map(drop);
+    let address = |host: Host| format!("198.18.0.{}/24 dev eth0", host.number());
+    let route = format!("{} dev eth0 src 198.18.0.2", n3.address());
+    ip(n2, format!("address add {}", address(n2)))?;
+    ip(n3, format!("address add {}", address(n3)))?;
+    ip(n2, format!("route add {route}"))?;
+    await_all_tunnels(stage)?;
+    // A new orchd tests the tunnel at once, and the running one only after up to 30 s.
+    n2.kill(Daemon::Orchd)?;
+    ip(n2, format!("route del {route}"))?;
+    ip(n2, format!("address del {}", address(n2)))?;
+    ip(n3, format!("address del {}", address(n3)))?;
+    lab::start(n2, Daemon::Orchd)?;
+    await_all_tunnels(stage)
+}
+
 /// Waits until each host has completed a change away from the key that is given with it.
 fn await_other_keys(before: &[(Host, String)]) -> Result<()> {
     wait::until("new keys", KEY_CHANGES, || {

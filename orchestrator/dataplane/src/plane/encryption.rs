@@ -172,6 +172,27 @@ impl DataPlane {
         self.sync_encryption().await
     }
 
+    /// Removes the peers of these hosts from the main device, and adds them again. WireGuard then
+    /// forgets their sessions, the times of their greetings, and the addresses that it has learned
+    /// from their packets.
+    ///
+    /// # Errors
+    ///
+    /// When the device or a map refuses a change.
+    pub async fn renew_peers(&mut self, hosts: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        let mtu = self.encrypted_mtu() + wireguard::INNER_HEADERS;
+        let encryption = &mut self.encryption;
+        let (Some(desired), Some(device)) = (&self.desired, encryption.devices.get(&Lane::Main))
+        else {
+            return Ok(());
+        };
+        let mut peers = encryption.plan(self.node, desired).peers(Lane::Main);
+        peers.retain(|peer| peer.endpoint.is_none_or(|at| !hosts.contains(&at.ip())));
+        let without = Update { mtu, peers };
+        let removed = encryption.main.update(&self.netlink, device, without).await;
+        self.sync_encryption().await.and(removed)
+    }
+
     /// An [`EncryptedProber`] for a question, or without one for the paths that packets take.
     /// `None` while this host has no inner address.
     pub fn encrypted_prober(&self, question: Option<Question>) -> Option<EncryptedProber> {

@@ -116,6 +116,11 @@ impl Owner {
                 self.settled(set);
                 drop(reply.send(Ok(())));
             }
+            Command::RenewPeers(hosts, reply) => {
+                let renewed = self.plane.renew_peers(&hosts).await;
+                self.settled(renewed);
+                drop(reply.send(Ok(())));
+            }
             Command::Look(look) => look(&mut self.plane),
             Command::Listen(reply) => drop(reply.send(self.listen())),
             Command::NoListeners => self.stop_flow_events(),

@@ -149,6 +149,34 @@ fn removed_devices_leak_nothing_and_connections_continue_when_they_are_restored(
 }
 
 #[test]
+fn new_peer_restores_a_tunnel_that_has_moved_to_addresses_which_are_gone() {
+    let lab = Lab::new(3);
+    let pair = Pair::encrypted(&lab);
+    let stream = pair.connect();
+    // WireGuard answers to the source address of a peer's last packet.
+    let change_addresses = |verb: &str| {
+        for (host, last) in [(pair.one, 1), (pair.two, 2)] {
+            let change = format!("address {verb} 198.18.0.{last}/24 dev eth0");
+            host.namespace.ip(&change);
+        }
+    };
+    change_addresses("add");
+    let route = format!("{} dev eth0 src 198.18.0.1", pair.two.address);
+    pair.one.namespace.ip(&format!("route add {route}"));
+    echo_secret(&stream);
+    pair.one.namespace.ip(&format!("route del {route}"));
+    change_addresses("del");
+    assert_eq!(answering(pair.two, None), [lab.hosts[2].address].into());
+
+    let silent = [pair.one.address].into();
+    pair.two
+        .run(move |runtime, plane| runtime.block_on(plane.as_mut().unwrap().renew_peers(&silent)))
+        .unwrap();
+    expect_sessions(&lab);
+    echo_secret(&stream);
+}
+
+#[test]
 fn packets_of_a_removed_host_are_not_accepted() {
     let lab = Lab::new(3);
     let mut pair = Pair::encrypted(&lab);

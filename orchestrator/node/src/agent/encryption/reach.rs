@@ -1,4 +1,5 @@
-//! Tests which hosts the encrypted tunnel reaches. [`Reach`] draws the conclusions.
+//! Tests which hosts the encrypted tunnel reaches, and makes the peers of silent ones anew.
+//! [`Reach`] draws the conclusions.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -42,5 +43,16 @@ pub async fn test(
         answering,
         closed,
     };
-    Ok(reach.note(&test, now))
+    let pause = reach.note(&test, now);
+    let hosts = reach.take_renewals(now);
+    if hosts.is_empty() {
+        return Ok(pause);
+    }
+    tracing::warn!(
+        ?hosts,
+        "the encrypted tunnel to these hosts is silent; starting it again"
+    );
+    plane.renew_peers(hosts).await?;
+    // The next test opens the new sessions.
+    Ok(Duration::ZERO)
 }
