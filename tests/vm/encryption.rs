@@ -60,8 +60,7 @@ fn encrypted_network_works_after_the_clocks_of_both_hosts_were_set_back() -> Res
     Ok(())
 }
 
-/// Two hosts with the module lose addresses and change their keys. Then n2 loses the module, and is
-/// removed at last.
+/// Two hosts with the module change their keys. Then n2 loses the module, and is removed at last.
 fn encrypts(release: Release) -> Result<()> {
     let machines = Machines::boot(2, release)?;
     install(&machines)?;
@@ -78,7 +77,6 @@ fn encrypts(release: Release) -> Result<()> {
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
     is_encrypted()?;
-    returns_from_lost_addresses(&machines)?;
     changes_keys_without_loss(&machines)?;
     transfers_between_tasks(&machines)?;
     is_encrypted()?;
@@ -90,6 +88,7 @@ fn encrypts(release: Release) -> Result<()> {
     run(&machines, "n2", merges)?;
     until(&machines, "n1", &ping)?;
     transfers_between_tasks(&machines)?;
+    returns_from_lost_addresses(&machines)?;
     forgets_removed_node(&machines)?;
     is_encrypted()?;
 
@@ -106,10 +105,13 @@ fn ping_secret(options: &str, address: &str) -> String {
     format!("ping -p {} {options} {address}", digits.concat())
 }
 
-/// Lets the tunnel move to second addresses of the hosts, and removes those.
+/// Lets the tunnel move to second addresses of the hosts, and removes those. Stops orchd on n2, so
+/// the module's peer on n1 must be made anew. n2 must run the program: the module would answer from
+/// the address to which n1 has sent.
 fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
     let ping = ping_secret("-c 1 -W 2", &task_address(machines, "n2", "vault")?);
     let route = format!("{} dev eth0 src 198.18.0.1", address(2));
+    run(machines, "n2", "systemctl stop orchd")?;
     run(machines, "n1", "ip address add 198.18.0.1/24 dev eth0")?;
     run(machines, "n2", "ip address add 198.18.0.2/24 dev eth0")?;
     // The module keeps its source address while a peer answers. A new device takes the route's.
@@ -120,9 +122,8 @@ fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
     run(machines, "n1", "ip address del 198.18.0.1/24 dev eth0")?;
     run(machines, "n2", "ip address del 198.18.0.2/24 dev eth0")?;
     until(machines, "n1", &ping)?;
-    let log = "journalctl --unit orchd | grep 'tunnel to these hosts is silent' || true";
-    let logs = [run(machines, "n1", log)?, run(machines, "n2", log)?];
-    contains(&logs.concat(), &["starting it again"])
+    let log = "journalctl --unit orchd | grep 'tunnel to these hosts is silent'";
+    run(machines, "n1", log).map(drop)
 }
 
 /// Gives both hosts new keys, while n1 pings the task on n2.
