@@ -14,7 +14,7 @@ use crate::time::Timestamp;
 /// A clock that was set back by at most this time catches up before a host counts as unreached.
 const SMALL_STEP: Duration = Duration::from_secs(5);
 /// A [`LatestTime`] is saved whenever it has advanced by this time. So after a restart, a smaller
-/// step back may go unnoticed. The clock then catches up before a session ends, after 180 s.
+/// step back may go unnoticed, and greetings fail until the clock has caught up.
 const SAVING_PERIOD: Duration = Duration::from_secs(120);
 
 /// The latest time that a host's wall clock has shown since the host got its key.
