@@ -84,7 +84,9 @@ fn closed_port_is_named_and_opened(stage: &Stage, manager: Host, closed: Host) -
     closed.cmd("sh")?.args(["-c", OPEN]).ok()?;
     let ended = wait::until("it", SOON, || {
         let output = info().output()?;
-        let has_warning = output.shown().contains("UDP port");
+        // Each host reports on its own, so the last one may still miss the others for a moment.
+        let warnings = ["UDP port", "encrypted tunnel of host"];
+        let has_warning = warnings.iter().any(|text| output.shown().contains(text));
         ensure!(output.success() && !has_warning, "{}", output.stderr);
         Ok(())
     });

@@ -4,6 +4,7 @@ import fcntl
 import os
 import pty
 import select
+import signal
 import struct
 import subprocess
 import sys
@@ -38,18 +39,25 @@ class Terminal:
     def resize(self, rows: int, columns: int) -> None:
         fcntl.ioctl(self.outside, termios.TIOCSWINSZ, struct.pack("4H", rows, columns, 0, 0))
 
-    def type(self, keys: str, answer: str = "") -> None:
-        """Types, and waits for an answer, which must differ from the echo of the keys."""
+    def type(self, keys: str, answer: str = "") -> bytes:
+        """Types, and returns the output up to `answer`, which must differ from the keys' echo."""
         os.write(self.outside, keys.encode())
         while answer.encode() not in self.unread:
             is_readable = select.select([self.outside], [], [], LIMIT)[0]
             assert is_readable, f"{answer!r} does not follow {keys!r}: {self.unread!r}"
             self.unread += os.read(self.outside, 65536)
-        self.unread = self.unread[self.unread.index(answer.encode()) + len(answer) :]
+        end = self.unread.index(answer.encode()) + len(answer)
+        output, self.unread = self.unread[:end], self.unread[end:]
+        return output
 
     def await_size(self, size: str) -> None:
-        loop = f'until [ "$(stty size)" = "{size}" ]; do sleep 0.05; done'
-        self.type(f"{loop}; echo sized$((1 + 1))\n", "sized2")
+        def has_size() -> bool:
+            # docker misses a change of the size until its first request to resize is answered.
+            if client == "docker":
+                os.killpg(self.client.pid, signal.SIGWINCH)
+            return size.encode() in self.type("stty size; echo sized$((1 + 1))\n", "sized2")
+
+        until(f"the size {size}", has_size)
 
     def end(self) -> int:
         """The client's exit code. It must have restored the terminal."""
