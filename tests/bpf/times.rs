@@ -55,7 +55,7 @@ const LOCAL_PAIR_V6: [Ipv6Addr; 2] = [
 const PORT_PAIR: [u16; 2] = [8080, 8081];
 /// The name of the measured case in which a program does the least work. The time of a single run
 /// of it, minus its time per run in a long series, is the kernel's overhead for a single run.
-const CHEAPEST: &str = "uplink: not ours";
+const CHEAPEST: &str = "uplink: for the host";
 
 /// A path through a program.
 struct Path {

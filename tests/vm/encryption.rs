@@ -106,7 +106,7 @@ fn ping_secret(options: &str, address: &str) -> String {
 }
 
 /// Lets the tunnel move to second addresses of the hosts, and removes those. Stops orchd on n2, so
-/// the module's peer on n1 must be made anew. n2 must run the program: the module would answer from
+/// the module's peer on n1 must be reset. n2 must run the program: the module would answer from
 /// the address to which n1 has sent.
 fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
     let ping = ping_secret("-c 1 -W 2", &task_address(machines, "n2", "vault")?);

@@ -1,5 +1,5 @@
 //! Which running hosts the encrypted tunnel does not reach, when a host tests that again, and which
-//! peers it makes anew.
+//! peers it resets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,9 +17,9 @@ const WHILE_WORKING: Duration = Duration::from_secs(30);
 /// For how long an open port is not tested again. Each stage of each host's key change causes a
 /// test.
 const STAYS_OPEN: Duration = Duration::from_secs(25);
-/// Pause before the peer of a host that stays silent is made anew again. That stops the kernel's
-/// other network changes for a moment, and ends a handshake that is under way.
-const BETWEEN_RENEWALS: Duration = Duration::from_secs(30);
+/// Least time between two resets of one peer, even if its host has answered meanwhile. A reset
+/// ends the peer's session, and an overloaded tunnel may seem silent again and again.
+const BETWEEN_RESETS: Duration = Duration::from_secs(30);
 
 /// The result of one test of all other hosts.
 #[derive(Debug, Clone, Default)]
@@ -45,8 +45,8 @@ pub struct Reach {
     failing: BTreeMap<IpAddr, Duration>,
     /// When the port of each host was found open.
     open: BTreeMap<IpAddr, Duration>,
-    /// When the peer of each failing host was last made anew.
-    renewed: BTreeMap<IpAddr, Duration>,
+    /// When each peer was reset, if that was within [`BETWEEN_RESETS`].
+    last_reset: BTreeMap<IpAddr, Duration>,
     /// When the first test began.
     began: Option<Duration>,
     /// The hosts that are not reached; `None` until a test has left no doubt.
@@ -92,20 +92,19 @@ impl Reach {
         }
     }
 
-    /// The hosts whose peers must be made anew after the test that was noted at `now`. They stay
+    /// The hosts whose peers must be reset after the test that was noted at `now`. They stay
     /// silent although their port is open, so WireGuard may have learned something wrong about
     /// them, such as an address that is gone.
-    pub fn take_renewals(&mut self, now: Duration) -> BTreeSet<IpAddr> {
-        let is_paused = |at: &Duration| now.saturating_sub(*at) < BETWEEN_RENEWALS;
-        self.renewed
-            .retain(|host, at| self.failing.contains_key(host) && is_paused(at));
+    pub fn take_resets(&mut self, now: Duration) -> BTreeSet<IpAddr> {
+        let is_paused = |at: &Duration| now.saturating_sub(*at) < BETWEEN_RESETS;
+        self.last_reset.retain(|_, at| is_paused(at));
         let failing = self.failing.iter();
         let due: BTreeSet<IpAddr> = failing
             .filter(|(_, since)| now.saturating_sub(**since) >= DOUBT)
             .map(|(host, _)| *host)
-            .filter(|host| self.open.contains_key(host) && !self.renewed.contains_key(host))
+            .filter(|host| self.open.contains_key(host) && !self.last_reset.contains_key(host))
             .collect();
-        self.renewed.extend(due.iter().map(|host| (*host, now)));
+        self.last_reset.extend(due.iter().map(|host| (*host, now)));
         due
     }
 }
@@ -192,24 +191,42 @@ mod tests {
         assert_eq!(reach.closed, BTreeSet::new());
     }
 
-    /// The seconds at which the peer is made anew, if every second has a test with this result.
-    fn renewals(test: &Test) -> Vec<u64> {
+    /// The seconds at which the peer is reset, if every second has a test with this result.
+    fn resets(test: &Test) -> Vec<u64> {
         let mut reach = Reach::default();
-        let is_renewed = |seconds: &u64| {
+        let is_reset = |seconds: &u64| {
             let now = Duration::from_secs(*seconds);
             reach.note(test, now);
-            reach.take_renewals(now).contains(&HOST)
+            reach.take_resets(now).contains(&HOST)
         };
-        (0..70).filter(is_renewed).collect()
+        (0..70).filter(is_reset).collect()
     }
 
     #[test]
-    fn peer_is_made_anew_with_pauses_while_its_host_is_silent_behind_an_open_port() {
-        assert_eq!(renewals(&silent()), [6, 36, 66]);
-        assert_eq!(renewals(&working()), [0; 0]);
+    fn peer_is_reset_with_pauses_while_its_host_is_silent_behind_an_open_port() {
+        assert_eq!(resets(&silent()), [6, 36, 66]);
+        assert_eq!(resets(&working()), [0; 0]);
         for test in [silent(), working()] {
             let closed = [HOST].into();
-            assert_eq!(renewals(&Test { closed, ..test }), [0; 0]);
+            assert_eq!(resets(&Test { closed, ..test }), [0; 0]);
+        }
+    }
+
+    #[test]
+    fn peer_is_not_reset_sooner_because_its_host_has_answered_once() {
+        let mut reach = Reach::default();
+        for (seconds, test, is_reset) in [
+            (0, silent(), false),
+            (6, silent(), true),
+            (7, working(), false),
+            (8, silent(), false),
+            (14, silent(), false),
+            (36, silent(), true),
+        ] {
+            let now = Duration::from_secs(seconds);
+            reach.note(&test, now);
+            let resets = reach.take_resets(now);
+            assert_eq!(resets.contains(&HOST), is_reset, "{seconds}");
         }
     }
 

@@ -61,7 +61,7 @@ fn encrypted_network_leaks_no_plain_text_during_crashes_key_changes_a_join_and_n
         upheavals::kill_wireguard(stage, n3)?;
         capture.expect_encrypted(stage, "while orchd-wireguard is killed and started")?;
         upheavals::lose_second_addresses(stage)?;
-        capture.expect_encrypted(stage, "while a peer is made anew")?;
+        capture.expect_encrypted(stage, "while a peer is reset")?;
         upheavals::set_clock_back(stage, n2)?;
         upheavals::change_keys(stage)?;
         capture.expect_encrypted(stage, "while the keys change")?;

@@ -83,7 +83,7 @@ pub fn set_clock_back(stage: &Stage, host: Host) -> Result<()> {
 }
 
 /// Lets the tunnel between n2 and n3 move to second addresses of these hosts, and removes those.
-/// WireGuard goes on sending to them until orchd makes the peer anew.
+/// WireGuard goes on sending to them until orchd resets the peer.
 pub fn lose_second_addresses(stage: &Stage) -> Result<()> {
     let (n2, n3) = (stage.host(2)?, stage.host(3)?);
     let ip = |host: Host, words: String| host.cmd("ip")?.words(&words).ok().map(drop);

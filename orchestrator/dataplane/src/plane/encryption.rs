@@ -179,7 +179,7 @@ impl DataPlane {
     /// # Errors
     ///
     /// When the device or a map refuses a change.
-    pub async fn renew_peers(&mut self, hosts: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    pub async fn reset_peers(&mut self, hosts: &BTreeSet<IpAddr>) -> Result<(), Error> {
         let mtu = self.encrypted_mtu() + wireguard::INNER_HEADERS;
         let encryption = &mut self.encryption;
         let (Some(desired), Some(device)) = (&self.desired, encryption.devices.get(&Lane::Main))

@@ -72,7 +72,7 @@ enum Command {
     BeginTrial(u16, Reply<Trial>),
     EndTrial(Reply<()>),
     SetKeys(OwnKeys, Reply<()>),
-    RenewPeers(BTreeSet<IpAddr>, Reply<()>),
+    ResetPeers(BTreeSet<IpAddr>, Reply<()>),
     Look(Look),
     Listen(Reply<broadcast::Receiver<FlowEvent>>),
     /// The reader of flow events has no listener.
@@ -175,9 +175,9 @@ impl NetPlane {
         self.ask(|reply| Command::SetKeys(keys, reply)).await
     }
 
-    /// Makes the encrypted tunnel's peers for these hosts anew.
-    pub async fn renew_peers(&self, hosts: BTreeSet<IpAddr>) -> Result<(), NetPlaneError> {
-        self.ask(|reply| Command::RenewPeers(hosts, reply)).await
+    /// Resets the encrypted tunnel's peers for these hosts.
+    pub async fn reset_peers(&self, hosts: BTreeSet<IpAddr>) -> Result<(), NetPlaneError> {
+        self.ask(|reply| Command::ResetPeers(hosts, reply)).await
     }
 
     /// Attaches an endpoint, for packets of at most `mtu` bytes, and returns the name of the

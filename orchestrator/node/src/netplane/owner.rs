@@ -116,9 +116,9 @@ impl Owner {
                 self.settled(set);
                 drop(reply.send(Ok(())));
             }
-            Command::RenewPeers(hosts, reply) => {
-                let renewed = self.plane.renew_peers(&hosts).await;
-                self.settled(renewed);
+            Command::ResetPeers(hosts, reply) => {
+                let reset = self.plane.reset_peers(&hosts).await;
+                self.settled(reset);
                 drop(reply.send(Ok(())));
             }
             Command::Look(look) => look(&mut self.plane),

@@ -149,7 +149,7 @@ fn removed_devices_leak_nothing_and_connections_continue_when_they_are_restored(
 }
 
 #[test]
-fn new_peer_restores_a_tunnel_that_has_moved_to_addresses_which_are_gone() {
+fn reset_of_a_peer_restores_a_tunnel_that_has_moved_to_addresses_which_are_gone() {
     let lab = Lab::new(3);
     let pair = Pair::encrypted(&lab);
     let stream = pair.connect();
@@ -170,7 +170,7 @@ fn new_peer_restores_a_tunnel_that_has_moved_to_addresses_which_are_gone() {
 
     let silent = [pair.one.address].into();
     pair.two
-        .run(move |runtime, plane| runtime.block_on(plane.as_mut().unwrap().renew_peers(&silent)))
+        .run(move |runtime, plane| runtime.block_on(plane.as_mut().unwrap().reset_peers(&silent)))
         .unwrap();
     expect_sessions(&lab);
     echo_secret(&stream);

@@ -1,4 +1,4 @@
-//! Tests which hosts the encrypted tunnel reaches, and makes the peers of silent ones anew.
+//! Tests which hosts the encrypted tunnel reaches, and resets the peers of silent ones.
 //! [`Reach`] draws the conclusions.
 
 use std::sync::LazyLock;
@@ -44,7 +44,7 @@ pub async fn test(
         closed,
     };
     let pause = reach.note(&test, now);
-    let hosts = reach.take_renewals(now);
+    let hosts = reach.take_resets(now);
     if hosts.is_empty() {
         return Ok(pause);
     }
@@ -52,7 +52,7 @@ pub async fn test(
         ?hosts,
         "the encrypted tunnel to these hosts is silent; starting it again"
     );
-    plane.renew_peers(hosts).await?;
+    plane.reset_peers(hosts).await?;
     // The next test opens the new sessions.
     Ok(Duration::ZERO)
 }
