@@ -8,7 +8,7 @@ mod filters;
 mod generic;
 mod ipsec;
 mod messages;
-mod question;
+pub(crate) mod question;
 mod resolver_rules;
 mod routes;
 

@@ -1,4 +1,4 @@
-//! Single messages to parts of the kernel that rtnetlink does not speak to.
+//! Single messages to the kernel, for subjects that rtnetlink lacks or without a runtime.
 
 use std::io;
 
@@ -8,10 +8,10 @@ use rtnetlink::sys::{Socket, SocketAddr};
 const HEADER: usize = 16;
 
 /// The kernel's answer to a message.
-pub(super) struct Answer(Vec<u8>);
+pub(crate) struct Answer(Vec<u8>);
 
 /// A message of this kind.
-pub(super) fn message(kind: i32, flags: i32, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn message(kind: i32, flags: i32, payload: &[u8]) -> Vec<u8> {
     let length = (HEADER + payload.len()) as u32;
     let (sequence, port) = (0_u32, 0_u32);
     [
@@ -27,7 +27,7 @@ pub(super) fn message(kind: i32, flags: i32, payload: &[u8]) -> Vec<u8> {
 
 /// Sends messages to a part of the kernel in this thread's network namespace, and returns its
 /// answer.
-pub(super) fn ask(protocol: isize, messages: &[u8]) -> io::Result<Answer> {
+pub(crate) fn ask(protocol: isize, messages: &[u8]) -> io::Result<Answer> {
     let socket = Socket::new(protocol)?;
     // The kernel has answered when this returns, so nothing is waited for.
     socket.send_to(messages, &SocketAddr::new(0, 0), 0)?;

@@ -87,13 +87,15 @@ const CGROUP_INET4_CONNECT: u32 = 10;
 /// Bytes for the verifier's log of a program of a few instructions.
 const LOG_BYTES: usize = 16 * 1024;
 
-/// A kind of program that can be tested.
+/// A kind of program that is loaded without an object file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ProgramKind {
     /// For packets of a device.
     Classifier,
     /// For sockets that connect to an IPv4 address.
     Connect4,
+    /// Reads a packet and returns a number.
+    SocketFilter,
 }
 
 /// The part of `union bpf_attr` that `BPF_PROG_LOAD` reads.
@@ -132,6 +134,7 @@ pub(crate) fn load_program(
     let (kind, attach_type) = match kind {
         ProgramKind::Classifier => (3, 0),
         ProgramKind::Connect4 => (18, CGROUP_INET4_CONNECT),
+        ProgramKind::SocketFilter => (1, 0),
     };
     let attribute = ProgramLoad {
         kind,

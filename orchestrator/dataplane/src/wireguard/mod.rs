@@ -8,6 +8,7 @@
 //! | `knock` | tests whether the ports of other hosts are open |
 //! | `process` | devices of the program `orchd-wireguard`, for kernels without the module |
 //! | [`protocol`] | the messages to that program |
+//! | [`queues`] | how that program keeps a flood apart from other packets |
 //!
 //! A device keeps its key and its port for as long as it exists. To change them, it is replaced.
 
@@ -17,6 +18,7 @@ pub(crate) mod knock;
 pub(crate) mod plan;
 mod process;
 pub mod protocol;
+pub mod queues;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -180,8 +182,10 @@ impl WireGuard {
     /// Removes the device, and ends its program. One that does not exist is fine.
     pub async fn remove(&mut self, netlink: &Netlink) -> Result<(), Error> {
         self.given.clear();
+        // The device goes first. Otherwise the kernel would announce the end of each of its queues.
+        let deleted = netlink.delete_named(self.name).await;
         process::stop(&self.socket).await;
-        netlink.delete_named(self.name).await
+        deleted
     }
 }
 

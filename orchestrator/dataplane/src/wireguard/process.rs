@@ -57,7 +57,10 @@ pub(super) async fn update(socket: &Path, update: &Update) -> Result<(), Error> 
 
 /// Ends the program that listens at a socket, if there is one, even if it hangs.
 pub(super) async fn stop(socket: &Path) {
-    let Ok(mut connection) = UnixStream::connect(socket).await else {
+    let connected = UnixStream::connect(socket).await;
+    // The next program replaces a file that is left.
+    _ = std::fs::remove_file(socket);
+    let Ok(mut connection) = connected else {
         return;
     };
     let pid = connection.peer_cred().ok().and_then(|peer| peer.pid());
@@ -72,8 +75,6 @@ pub(super) async fn stop(socket: &Path) {
         )
         .await;
     }
-    // The next program replaces a file that is left.
-    _ = std::fs::remove_file(socket);
 }
 
 async fn ask(

@@ -1,15 +1,19 @@
 //! The UDP socket for all peers. A peer that cannot be reached must not hold up the others.
 
-use std::io::{self, IoSlice};
-use std::net::SocketAddr;
-use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
+use std::slice::Chunks;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use gotatun::packet::Packet;
-use gotatun::udp::socket::{UdpSocket, UdpSocketFactory};
-use gotatun::udp::{UdpSend, UdpTransportFactory, UdpTransportFactoryParams};
-use nix::sys::socket::sockopt::{RcvBufForce, SndBufForce};
-use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg, setsockopt};
+use nix::errno::Errno;
+use nix::sys::socket::sockopt::{Ipv6V6Only, RcvBufForce, SndBufForce, UdpGroSegment};
+use nix::sys::socket::{
+    self, AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType,
+    SockaddrStorage, recvmsg, sendmsg, setsockopt,
+};
 
 /// Bytes of the socket's buffer for sending. Packets for a host that is switched off wait in the
 /// kernel for its link-layer address, and 208 KiB of them fill a buffer of the usual size.
@@ -23,48 +27,62 @@ const RELEASE: Duration = Duration::from_millis(250);
 const MERGED_PACKETS: usize = 64;
 const MERGED_BYTES: usize = 65_507;
 
-/// Gives the library the one socket of this program.
-pub struct Sockets(UdpSocket);
+/// A socket that never waits.
+pub struct Socket(UdpSocket);
 
-impl Sockets {
+impl Socket {
     /// Opens a port for both families; 0 stands for any free one.
-    pub async fn open(port: u16) -> io::Result<Self> {
-        let at = UdpTransportFactoryParams {
-            addr: None,
-            port,
-            fwmark: None,
-        };
+    pub fn open(port: u16) -> io::Result<Self> {
         let began = Instant::now();
-        let (socket, _) = loop {
-            match UdpSocketFactory::default().bind(&at).await {
+        let socket = loop {
+            match bind(port) {
                 Err(error)
                     if error.kind() == io::ErrorKind::AddrInUse && began.elapsed() < RELEASE =>
                 {
-                    tokio::time::sleep(RELEASE / 50).await;
+                    thread::sleep(RELEASE / 50);
                 }
                 bound => break bound?,
             }
         };
+        socket.set_nonblocking(true)?;
         setsockopt(&socket, SndBufForce, &SEND_BUFFER)?;
         setsockopt(&socket, RcvBufForce, &RECEIVE_BUFFER)?;
+        setsockopt(&socket, UdpGroSegment, &true)?;
         Ok(Self(socket))
     }
-}
 
-impl UdpTransportFactory for Sockets {
-    type Send = Sender;
-    type Recv = UdpSocket;
-
-    async fn bind(&mut self, _: &UdpTransportFactoryParams) -> io::Result<(Sender, UdpSocket)> {
-        Ok((Sender(self.0.clone()), self.0.clone()))
+    /// Reads the next datagram, or several that the kernel has merged (`UDP_GRO` in udp(7)), and
+    /// their source. `None` if there is none.
+    pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<(Chunks<'a, u8>, SocketAddr)> {
+        let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(i32));
+        let (socket, flags) = (self.0.as_raw_fd(), MsgFlags::empty());
+        let read =
+            recvmsg::<SockaddrStorage>(socket, &mut parts, Some(&mut control), flags).ok()?;
+        let size = match read.cmsgs().ok()?.next() {
+            Some(ControlMessageOwned::UdpGroSegments(size)) => usize::try_from(size).ok()?,
+            _ => read.bytes,
+        };
+        let (length, source) = (read.bytes, source(&read.address?)?);
+        Some((buffer.get(..length)?.chunks(size.max(1)), source))
     }
-}
 
-/// The sending side of the socket.
-#[derive(Clone)]
-pub struct Sender(UdpSocket);
+    /// Sends and removes all packets. The kernel refuses a merged packet if its parts need
+    /// fragments, or if the device cannot fill in checksums. Then each packet is sent by itself,
+    /// and one that is refused is lost.
+    pub fn send(&self, packets: &mut Vec<(Packet, SocketAddr)>) {
+        let mut rest = packets.as_slice();
+        while !rest.is_empty() {
+            let count = mergeable(rest.iter().map(|(packet, to)| (packet.len(), *to)));
+            if self.send_merged(&rest[..count]).is_err() {
+                for (packet, destination) in &rest[..count] {
+                    _ = self.0.send_to(packet, destination);
+                }
+            }
+            rest = &rest[count..];
+        }
+        packets.clear();
+    }
 
-impl Sender {
     /// Sends packets as one that the kernel or the network card splits (`UDP_SEGMENT` in udp(7)).
     /// It passes the host's routes and firewall only once.
     fn send_merged(&self, packets: &[(Packet, SocketAddr)]) -> io::Result<()> {
@@ -74,7 +92,7 @@ impl Sender {
         let size = u16::try_from(first.len()).map_err(io::Error::other)?;
         let parts = Vec::from_iter(packets.iter().map(|(packet, _)| IoSlice::new(packet)));
         sendmsg(
-            self.0.as_fd().as_raw_fd(),
+            self.0.as_raw_fd(),
             &parts,
             &[ControlMessage::UdpGsoSegments(&size)],
             MsgFlags::MSG_DONTWAIT,
@@ -82,6 +100,37 @@ impl Sender {
         )?;
         Ok(())
     }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Binds a socket for both families, or for IPv4 on a kernel without IPv6.
+fn bind(port: u16) -> io::Result<UdpSocket> {
+    let (family, kind) = (AddressFamily::Inet6, SockType::Datagram);
+    let both = match socket::socket(family, kind, SockFlag::SOCK_CLOEXEC, None) {
+        Err(Errno::EAFNOSUPPORT) => return UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)),
+        both => both?,
+    };
+    // The default depends on the host's setting `net.ipv6.bindv6only`.
+    setsockopt(&both, Ipv6V6Only, &false)?;
+    let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+    socket::bind(both.as_raw_fd(), &SockaddrStorage::from(any))?;
+    Ok(both.into())
+}
+
+/// The source of a datagram. A socket for both families reports IPv4 addresses in IPv6 form.
+fn source(address: &SockaddrStorage) -> Option<SocketAddr> {
+    let Some(v6) = address.as_sockaddr_in6() else {
+        return address.as_sockaddr_in().map(|v4| (*v4).into());
+    };
+    Some(match v6.ip().to_ipv4_mapped() {
+        Some(v4) => (v4, v6.port()).into(),
+        None => (*v6).into(),
+    })
 }
 
 /// How many of the first packets can be merged. They have one destination and one size, except that
@@ -102,37 +151,6 @@ fn mergeable(mut packets: impl Iterator<Item = (usize, SocketAddr)>) -> usize {
         }
     }
     count
-}
-
-impl UdpSend for Sender {
-    type SendManyBuf = ();
-
-    async fn send_to(&self, packet: Packet, destination: SocketAddr) -> io::Result<()> {
-        self.0.send_to(packet, destination).await
-    }
-
-    fn max_number_of_packets_to_send(&self) -> usize {
-        self.0.max_number_of_packets_to_send()
-    }
-
-    /// The kernel refuses a merged packet if its parts need fragments, or if the device cannot fill
-    /// in checksums. Then each packet is sent by itself, and one that is refused is lost.
-    async fn send_many_to(
-        &self,
-        (): &mut (),
-        packets: &mut Vec<(Packet, SocketAddr)>,
-    ) -> io::Result<()> {
-        while !packets.is_empty() {
-            let count = mergeable(packets.iter().map(|(packet, to)| (packet.len(), *to)));
-            let is_sent = self.send_merged(&packets[..count]).is_ok();
-            for (packet, destination) in packets.drain(..count) {
-                if !is_sent {
-                    _ = self.0.send_to(packet, destination).await;
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! otherwise.
 
 mod failures;
+mod floods;
 mod keys;
 mod traffic;
 
