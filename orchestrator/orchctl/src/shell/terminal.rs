@@ -1,6 +1,7 @@
 //! The user's terminal during a session: its raw mode and its size.
 
 use std::{
+    fmt::Display,
     io::{self, IsTerminal as _},
     time::Duration,
 };
@@ -15,9 +16,9 @@ use crate::{
     output,
 };
 
-/// An engine refuses a size until the process exists. The pause grows by this with each attempt.
-const PAUSE: Duration = Duration::from_millis(10);
-const ATTEMPTS: u32 = 10;
+/// Longest wait for the answer to a size, and longest pause before it is sent again. Later sizes
+/// wait meanwhile, so that they arrive in order.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Fails if a process with a terminal would get its input from something else.
 pub fn check_input(session: &Session, remedy: &str) -> Result<()> {
@@ -70,14 +71,54 @@ pub async fn follow_size(client: &Client, path: &str) {
         return;
     };
     loop {
-        for attempt in 1..=ATTEMPTS {
-            let Some(size) = size() else { break };
-            match resize(client, path, size).await {
-                Ok(()) => break,
-                Err(error) => output::debug(&format!("cannot resize the terminal: {error}")),
-            }
-            tokio::time::sleep(PAUSE * attempt).await;
-        }
+        until_accepted(PATIENCE, async || match size() {
+            Some(size) => resize(client, path, size).await,
+            None => Ok(()),
+        })
+        .await;
         changes.recv().await;
+    }
+}
+
+/// Repeats a request to resize a terminal until it succeeds. An engine refuses it until the process
+/// exists, and a manager while it cannot reach the host. So the pauses begin short, and grow.
+async fn until_accepted<E: Display>(
+    patience: Duration,
+    mut request: impl AsyncFnMut() -> Result<(), E>,
+) {
+    let mut pause = patience / 512;
+    loop {
+        let reason = match tokio::time::timeout(patience, request()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the daemon does not answer".to_owned(),
+        };
+        output::debug(&format!("cannot resize the terminal: {reason}"));
+        tokio::time::sleep(pause).await;
+        pause = patience.min(2 * pause);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn size_is_sent_again_after_a_request_without_an_answer_and_after_many_refusals() {
+        let mut requests = 0;
+        let request = async || {
+            requests += 1;
+            match requests {
+                1 => std::future::pending().await,
+                2..30 => Err("refused"),
+                _ => Ok(()),
+            }
+        };
+        let accepted = tokio::time::timeout(
+            10 * PATIENCE,
+            until_accepted(Duration::from_millis(1), request),
+        );
+        accepted.await.unwrap();
+        assert_eq!(requests, 30);
     }
 }
