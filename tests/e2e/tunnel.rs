@@ -23,31 +23,40 @@ const SEND: &str = "until nc receiver 9 </dev/zero; do sleep 0.1; done";
 /// tunnel's device, and back.
 const CHANGES: usize = 10;
 /// Number of TCP segments that have to arrive between two changes of the path.
-const SEGMENTS: u64 = 1000;
+const SEGMENTS: i64 = 1000;
+/// Bytes of the IPv4 and TCP headers of a data segment, with the timestamp option.
+const HEADERS: i64 = 52;
 
-/// One of the kernel's TCP counters, such as `RetransSegs`, in a container's network namespace.
-fn count(place: &Place, name: &str) -> Result<u64> {
-    let text = place
-        .cmd("cat")?
-        .args(["/proc/net/snmp", "/proc/net/netstat"]);
-    let text = text.hide().ok()?;
-    let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split(' ').collect()).collect();
-    let found = lines.chunks_exact(2).find_map(|pair| {
-        let column = pair[0].iter().position(|title| *title == name)?;
-        pair[1].get(column)?.parse().ok()
-    });
-    found.with_context(|| format!("no {name}"))
+/// The kernel's counters of a container's network namespace, such as `InSegs`, at one moment.
+struct Counters(String);
+
+impl Counters {
+    fn read(place: &Place) -> Result<Self> {
+        let cat = place.cmd("cat")?;
+        let files = ["/proc/net/snmp", "/proc/net/netstat"];
+        Ok(Self(cat.args(files).hide().ok()?))
+    }
+
+    /// The first counter with this name. Those of IP come first.
+    fn get(&self, name: &str) -> Result<i64> {
+        let lines: Vec<Vec<&str>> = self.0.lines().map(|l| l.split(' ').collect()).collect();
+        let found = lines.chunks_exact(2).find_map(|pair| {
+            let column = pair[0].iter().position(|title| *title == name)?;
+            pair[1].get(column)?.parse().ok()
+        });
+        found.with_context(|| format!("no {name}"))
+    }
 }
 
 /// The number of packets that a host has received by the tunnel's device.
-fn by_device(host: Host) -> Result<u64> {
+fn by_device(host: Host) -> Result<i64> {
     let show = Place::Host(host).cmd("ip")?;
     let shown = show
         .words("-json -stats link show type vxlan")
         .hide()
         .ok()?;
     let devices: Value = serde_json::from_str(&shown)?;
-    let packets = devices[0]["stats64"]["rx"]["packets"].as_u64();
+    let packets = devices[0]["stats64"]["rx"]["packets"].as_i64();
     packets.with_context(|| format!("no tunnel: {shown}"))
 }
 
@@ -62,7 +71,7 @@ fn direct(host: Host) -> Result<HashMap<MapData, Address, u32>> {
 }
 
 /// Creates a service whose only task runs this script on a host, and returns the task's container
-/// and the task. Its TCP does not use BBR, because BBR also retransmits segments that are not lost.
+/// and the task.
 fn create(
     stage: &Stage,
     name: &str,
@@ -72,7 +81,6 @@ fn create(
 ) -> Result<(Place, Task)> {
     let words = format!(
         "service create --detach --network net --endpoint-mode dnsrr --name {name} {options} \
-         --sysctl net.ipv4.tcp_congestion_control=reno \
          --constraint node.hostname=={} busybox:1.35 sh -c",
         host.name()
     );
@@ -84,9 +92,9 @@ fn create(
 
 /// Waits until [`SEGMENTS`] more TCP segments have arrived.
 fn more(receiver: &Place) -> Result<()> {
-    let before = count(receiver, "InSegs")?;
+    let before = Counters::read(receiver)?.get("InSegs")?;
     wait::until("more segments", SOON, || {
-        let new = count(receiver, "InSegs")?.saturating_sub(before);
+        let new = Counters::read(receiver)?.get("InSegs")? - before;
         ensure!(new > SEGMENTS, "only {new}");
         Ok(())
     })
@@ -107,11 +115,52 @@ fn change_ways(host: Host, other: Host, receiver: &Place) -> Result<()> {
     Ok(())
 }
 
-/// The number of TCP segments that the sender had to send again because they were lost. Segments
-/// that the receiver reported as duplicates are not counted: they had not been lost.
-fn lost(sender: &Place) -> Result<u64> {
-    let again = count(sender, "RetransSegs")?;
-    Ok(again.saturating_sub(count(sender, "TCPDSACKRecvSegs")?))
+/// The traffic that one container has sent and the other has not received intact. The kernel's IP
+/// counters give it exactly. Retransmissions do not: TCP also repeats segments that are only late.
+#[derive(Debug, PartialEq)]
+struct Missing {
+    /// Bytes without headers, because the kernel may split and merge segments on their way.
+    data: i64,
+    acknowledgements: i64,
+    /// Segments that TCP has refused, for example for their checksum.
+    damaged: i64,
+}
+
+impl Missing {
+    /// Only meaningful while no packet is on its way.
+    fn between(sender: &Place, receiver: &Place) -> Result<Self> {
+        let (sender, receiver) = (Counters::read(sender)?, Counters::read(receiver)?);
+        let sent = sender.get("OutOctets")? - HEADERS * sender.get("OutRequests")?;
+        let received = receiver.get("InOctets")? - HEADERS * receiver.get("InDelivers")?;
+        Ok(Self {
+            data: sent - received,
+            acknowledgements: receiver.get("OutRequests")? - sender.get("InDelivers")?,
+            damaged: sender.get("InErrs")? + receiver.get("InErrs")?,
+        })
+    }
+}
+
+/// Sends a signal to the `nc` of a task.
+fn signal(stage: &Stage, task: &Task, name: &str) -> Result<()> {
+    let output = stage.script(task, &format!("kill -{name} $(pidof nc)"))?;
+    ensure!(output.success(), "{}", output.shown());
+    Ok(())
+}
+
+/// Waits until a stream whose sender was stopped has come to rest. Returns the missing traffic.
+fn at_rest(sender: &Place, receiver: &Place) -> Result<Missing> {
+    wait::until("the stream to rest", SOON, || {
+        let first = Missing::between(sender, receiver)?;
+        for place in [sender, receiver] {
+            let list = place.cmd("ss")?.words("-Htn state established");
+            let socket = list.hide().ok()?;
+            let queues: Vec<&str> = socket.split_whitespace().take(2).collect();
+            ensure!(queues == ["0", "0"], "bytes are waiting: {socket}");
+        }
+        let second = Missing::between(sender, receiver)?;
+        ensure!(first == second, "{first:?}, then {second:?}");
+        Ok(second)
+    })
 }
 
 #[test]
@@ -119,15 +168,9 @@ fn tcp_stream_loses_no_segment_when_it_switches_between_bpf_and_the_tunnel_devic
     in_lab(Options::swarm(2), |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
-        let (receiver, receiving) = create(stage, "receiver", n2, RECEIVE, "")?;
+        let (receiver, _) = create(stage, "receiver", n2, RECEIVE, "")?;
         let (sender, sending) = create(stage, "sender", n1, SEND, "")?;
         more(&receiver)?;
-        // Binds both `nc` processes to the first processor. Packets that a process sends from two
-        // processors can overtake each other, also without a tunnel.
-        for task in [&receiving, &sending] {
-            let pinned = stage.script(task, "taskset -p 1 $(pidof nc)")?;
-            ensure!(pinned.success(), "{}", pinned.shown());
-        }
         let device = by_device(n2)?;
         for _ in 0..CHANGES {
             more(&receiver)?;
@@ -137,14 +180,17 @@ fn tcp_stream_loses_no_segment_when_it_switches_between_bpf_and_the_tunnel_devic
             by_device_alone < SEGMENTS / 10,
             "{by_device_alone} by the device"
         );
-        let (before, device) = (lost(&sender)?, by_device(n2)?);
+        signal(stage, &sending, "STOP")?;
+        // Not zero, because the sender has also asked for the receiver's name.
+        let (before, device) = (at_rest(&sender, &receiver)?, by_device(n2)?);
+        signal(stage, &sending, "CONT")?;
         change_ways(n1, n2, &receiver)?;
         change_ways(n2, n1, &receiver)?;
         let by_device = by_device(n2)? - device;
         ensure!(by_device > SEGMENTS, "only {by_device} by the device");
-        let held = wait::until("the receiver's reports", SOON, || {
-            let now = lost(&sender)?;
-            ensure!(now <= before, "{before} before, {now} now");
+        signal(stage, &sending, "STOP")?;
+        let held = at_rest(&sender, &receiver).and_then(|now| {
+            ensure!(now == before, "{before:?} before, {now:?} now");
             Ok(())
         });
         stage.holds("no segment is lost", held)
