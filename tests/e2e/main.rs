@@ -11,6 +11,7 @@ mod bad_input;
 mod clients;
 mod command_lines;
 mod complete;
+mod counters;
 mod disk;
 mod draining;
 mod encryption;

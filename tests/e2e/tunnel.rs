@@ -13,6 +13,7 @@ use xtask::story::cluster::Task;
 use xtask::story::stage::{SOON, Stage};
 use xtask::wait;
 
+use crate::counters::Counters;
 use crate::harness::in_lab;
 
 /// A server that discards what it receives. `nc` would end with its input, so the input comes from
@@ -26,27 +27,6 @@ const CHANGES: usize = 10;
 const SEGMENTS: i64 = 1000;
 /// Bytes of the IPv4 and TCP headers of a data segment, with the timestamp option.
 const HEADERS: i64 = 52;
-
-/// The kernel's counters of a container's network namespace, such as `InSegs`, at one moment.
-struct Counters(String);
-
-impl Counters {
-    fn read(place: &Place) -> Result<Self> {
-        let cat = place.cmd("cat")?;
-        let files = ["/proc/net/snmp", "/proc/net/netstat"];
-        Ok(Self(cat.args(files).hide().ok()?))
-    }
-
-    /// The first counter with this name. Those of IP come first.
-    fn get(&self, name: &str) -> Result<i64> {
-        let lines: Vec<Vec<&str>> = self.0.lines().map(|l| l.split(' ').collect()).collect();
-        let found = lines.chunks_exact(2).find_map(|pair| {
-            let column = pair[0].iter().position(|title| *title == name)?;
-            pair[1].get(column)?.parse().ok()
-        });
-        found.with_context(|| format!("no {name}"))
-    }
-}
 
 /// The number of packets that a host has received by the tunnel's device.
 fn by_device(host: Host) -> Result<i64> {
@@ -92,9 +72,9 @@ fn create(
 
 /// Waits until [`SEGMENTS`] more TCP segments have arrived.
 fn more(receiver: &Place) -> Result<()> {
-    let before = Counters::read(receiver)?.get("InSegs")?;
+    let before = Counters::read(receiver)?.get("Tcp", "InSegs")?;
     wait::until("more segments", SOON, || {
-        let new = Counters::read(receiver)?.get("InSegs")? - before;
+        let new = Counters::read(receiver)?.get("Tcp", "InSegs")? - before;
         ensure!(new > SEGMENTS, "only {new}");
         Ok(())
     })
@@ -130,12 +110,14 @@ impl Missing {
     /// Only meaningful while no packet is on its way.
     fn between(sender: &Place, receiver: &Place) -> Result<Self> {
         let (sender, receiver) = (Counters::read(sender)?, Counters::read(receiver)?);
-        let sent = sender.get("OutOctets")? - HEADERS * sender.get("OutRequests")?;
-        let received = receiver.get("InOctets")? - HEADERS * receiver.get("InDelivers")?;
+        let sent = sender.get("IpExt", "OutOctets")? - HEADERS * sender.get("Ip", "OutRequests")?;
+        let received =
+            receiver.get("IpExt", "InOctets")? - HEADERS * receiver.get("Ip", "InDelivers")?;
         Ok(Self {
             data: sent - received,
-            acknowledgements: receiver.get("OutRequests")? - sender.get("InDelivers")?,
-            damaged: sender.get("InErrs")? + receiver.get("InErrs")?,
+            acknowledgements: receiver.get("Ip", "OutRequests")?
+                - sender.get("Ip", "InDelivers")?,
+            damaged: sender.get("Tcp", "InErrs")? + receiver.get("Tcp", "InErrs")?,
         })
     }
 }

@@ -7,6 +7,8 @@
 
 #[path = "../e2e/encryption/capture.rs"]
 mod capture;
+#[path = "../e2e/counters.rs"]
+mod counters;
 mod encryption;
 mod load;
 #[path = "../e2e/encryption/talkers.rs"]

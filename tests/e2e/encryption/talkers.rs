@@ -2,9 +2,8 @@
 //! on n1. Pings need no answer first, so they would show a leak also while the network is broken.
 
 use std::collections::BTreeMap;
-use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use xtask::lab;
 use xtask::lab::place::Place;
 use xtask::story::cluster::Task;
@@ -12,6 +11,7 @@ use xtask::story::stage::{SOON, Stage};
 use xtask::wait;
 
 use super::capture::SECRET;
+use crate::counters::Counters;
 
 /// A script that runs two `ping` processes to the name `$0`, with the hexadecimal pattern `$1`. The
 /// first keeps the address that it has found, so it goes on while names cannot be looked up. The
@@ -67,10 +67,5 @@ pub fn are_answered(stage: &Stage, network: &str, count: usize) -> Result<Vec<Ta
 
 /// One of the kernel's ICMP counters, such as `InEchos`, in the network namespace of a container.
 pub fn icmp_count(place: &Place, name: &str) -> Result<u64> {
-    let text = fs::read_to_string(place.network()?.with_file_name("../net/snmp"))?;
-    let mut lines = text.lines().filter(|line| line.starts_with("Icmp: "));
-    let (titles, values) = lines.next().zip(lines.next()).context("no ICMP counters")?;
-    let mut counters = titles.split(' ').zip(values.split(' '));
-    let counter = counters.find(|(title, _)| *title == name);
-    Ok(counter.with_context(|| format!("no {name}"))?.1.parse()?)
+    Ok(Counters::read(place)?.get("Icmp", name)?.try_into()?)
 }

@@ -20,7 +20,7 @@ use crate::updates::Updates;
 const TURN: usize = 64;
 /// Packets after which a round stops reading from the socket. The sender of a packet is known only
 /// after decrypting, which takes less time than writing. So the socket gets the longer turn, and a
-/// flood piles up in the backlog, where it has a queue of its own.
+/// flood piles up in the backlog, where senders take turns.
 const SOCKET_TURN: usize = 8 * TURN;
 /// Time between two checks of WireGuard's timers, as in the library's own device.
 const TICK: Duration = Duration::from_millis(250);
