@@ -49,7 +49,7 @@ pub use error::Error;
 pub use maps::shares::FlowShares;
 pub use netlink::Changes;
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
-pub use plane::{DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
+pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
 pub use sandbox::Namespace;
 pub use sockets::socket_address;
 

@@ -1,5 +1,6 @@
 //! The data plane of one host, with the calls for its owner.
 
+mod barriers;
 mod encryption;
 mod endpoints;
 mod host;
@@ -39,6 +40,7 @@ use encryption::Encryption;
 use endpoints::Sizes;
 use host::HostState;
 
+pub use barriers::Barriers;
 pub use encryption::EncryptedTunnel;
 pub use name_server::NameServer;
 pub use readings::TableFill;
@@ -97,6 +99,8 @@ pub struct DataPlane {
     services: ServiceNumbers,
     /// Names of the services, for readers of flows and events.
     names: watch::Sender<Names>,
+    /// The ranges with a barrier, for the owner that saves them for the next boot.
+    barriers: watch::Sender<Barriers>,
     /// Whether the programs send events of single connections.
     sends_events: bool,
     /// Whether this daemon's programs handle the packets, and not those of an earlier one.
@@ -161,6 +165,7 @@ impl DataPlane {
             led: None,
             services: ServiceNumbers::default(),
             names: watch::Sender::default(),
+            barriers: watch::Sender::default(),
             sends_events: false,
             in_charge: false,
         };
@@ -231,6 +236,7 @@ impl DataPlane {
         let mut again = self.host.repairs(&restored.changed);
         has_changed |= host.paths != self.host.paths;
         self.host = host;
+        self.show_barriers();
         has_changed |= self.restore_encryption().await;
         self.configure()?;
         // A container's devices disappear with its namespace, even without a detach. Its attachment
@@ -333,7 +339,7 @@ impl DataPlane {
         self.vxlan_port
     }
 
-    /// Removes every device, link, pin and map of this host.
+    /// Removes every device, barrier, link, pin and map of this host.
     ///
     /// # Errors
     ///
@@ -344,7 +350,7 @@ impl DataPlane {
         Self::sweep(&bpf_dir).await
     }
 
-    /// Removes everything that a daemon left under `bpf_dir`, and its devices in this namespace.
+    /// Removes everything that a daemon left under `bpf_dir`, and in this network namespace.
     ///
     /// # Errors
     ///

@@ -130,6 +130,9 @@ pub enum Action {
     /// Stop the swarm's containers on this host, and remove everything that orchd has put into its
     /// engine and its kernel. The host stays a member: when orchd starts again, it continues
     Cleanup,
+    /// Add the routes that refuse this host's packets to encrypted networks until orchd runs. The
+    /// unit orchd-barriers.service does this at each boot, before the network is set up
+    AddBarriers,
 }
 
 /// Files for TLS, in PEM.

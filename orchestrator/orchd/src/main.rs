@@ -69,6 +69,7 @@ fn start(options: Options) -> anyhow::Result<()> {
     match options.action {
         None => runtime.block_on(run(options, sockets)),
         Some(Action::Cleanup) => runtime.block_on(orchd_daemon::clean_up(&options)),
+        Some(Action::AddBarriers) => runtime.block_on(orchd_node::agent::add_barriers(&options)),
     }
 }
 

@@ -1,11 +1,25 @@
-//! An encrypted network on three hosts with systemd and ufw, while orchd restarts and hosts reboot.
+//! An encrypted network on hosts with systemd, while orchd restarts and hosts reboot.
+
+use std::fs;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{Host, probe};
-use xtask::story::stage::Stage;
+use xtask::lab::{Host, power, probe};
+use xtask::story::stage::{SOON, Stage};
+use xtask::wait;
 
-use crate::encryption::capture::Capture;
+use super::OPTIONS;
+use crate::encryption::capture::{Capture, SECRET};
 use crate::encryption::{NETWORK, device, talkers};
+
+/// A unit that sends datagrams to the address `GATEWAY` from the beginning of a boot, and logs why
+/// that fails.
+const SENDER: &str = "[Unit]
+DefaultDependencies=no
+[Service]
+ExecStart=bash -c 'while :; do echo SECRET >/dev/udp/GATEWAY/9; sleep 0.02; done'
+StandardError=append:/run/sender.log
+[Install]
+WantedBy=sysinit.target";
 
 /// Opens the encrypted tunnel's port on all hosts, and creates the network with its talkers.
 /// Returns a capture that has run from before their first packet.
@@ -48,6 +62,31 @@ pub fn is_back(stage: &Stage, capture: Capture) -> Result<()> {
     // The talkers do not use the encrypted tunnel between n2 and n3, so n3's doctor tests it.
     await_tunnels(stage, stage.host(3)?)?;
     capture.expect_encrypted(stage, "while the hosts reboot")
+}
+
+/// Reboots a host with options that keep orchd from starting, while a process of the host sends to
+/// an encrypted network. Restores the options afterwards, so that systemd can start orchd.
+pub fn boot_without_orchd_leaks_nothing(stage: &Stage, host: Host, network: &str) -> Result<()> {
+    let template = "{{range.IPAM.Config}}{{.Gateway}}{{end}}";
+    let gateway = stage.orchctl(host, &format!("network inspect -f {template} {network}"))?;
+    let unit = SENDER.replace("SECRET", SECRET);
+    let unit = unit.replace("GATEWAY", gateway.trim());
+    fs::write(host.path("/etc/systemd/system/sender.service")?, unit)?;
+    host.cmd("systemctl")?.words("enable sender").ok()?;
+    let options = fs::read(host.path(OPTIONS)?)?;
+    fs::write(host.path(OPTIONS)?, "ORCHD_OPTS=--wrong\n")?;
+    let capture = Capture::begin()?;
+    power::reboot(host)?;
+    let refused = wait::until("a refusal", SOON, || {
+        let log = fs::read_to_string(host.path("/run/sender.log")?)?;
+        ensure!(log.contains("No route to host"), "{log}");
+        Ok(())
+    });
+    stage.holds("the host refuses its own packets for the network", refused)?;
+    let frames = capture.take()?;
+    ensure!(frames.readable == 0, "during the boot: {frames:?}");
+    host.cmd("systemctl")?.words("disable --now sender").ok()?;
+    Ok(fs::write(host.path(OPTIONS)?, options)?)
 }
 
 fn await_tunnels(stage: &Stage, host: Host) -> Result<()> {

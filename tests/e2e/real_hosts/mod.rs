@@ -31,6 +31,8 @@ const FIRST_PAGE: &str = "first-cluster.md";
 const PORT: u16 = 7000;
 /// The published port of this scenario's service.
 const PUBLISHED: u16 = 8088;
+/// The file with the daemon's options.
+const OPTIONS: &str = "/etc/default/orchd";
 
 #[test]
 fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -> Result<()> {

@@ -10,15 +10,18 @@ use xtask::package::{self, Programs, Size, VERSION};
 use xtask::story::stage::{Stage, contains};
 use xtask::workspace;
 
+use super::OPTIONS;
 use crate::harness::in_unwatched_lab;
 
 /// The service's port in its container. [`PUBLISHED`] is the published port.
 const PORT: u16 = 7007;
 const PUBLISHED: u16 = 8088;
-/// Prints the traces of orchd in a host's kernel and engine: its devices, its folder of pinned BPF
-/// objects, `orchd-wireguard`, its networks, and all containers (here, only orchd creates any).
+/// Prints the traces of orchd in a host's kernel and engine: its devices and barriers, its folder
+/// of pinned BPF objects, `orchd-wireguard`, its networks, and all containers (here, only orchd
+/// creates any).
 const TRACES: &str = "
     ip -oneline link | grep -E ': (orch|o[vp][0-9a-f]+)'
+    ip route show type unreachable
     ls -d /sys/fs/bpf/orch
     pgrep --list-name --exact orchd-wireguard
     docker ps --all --quiet
@@ -48,12 +51,13 @@ fn package_upgrade_keeps_connections_and_a_purge_removes_orchds_devices_and_file
         )?;
         serves_only_the_group_docker(stage, host)?;
         upgrade(stage, host)?;
+        super::encryption::boot_without_orchd_leaks_nothing(stage, host, "net")?;
 
         runs(stage, host)?;
         // `ORCHD_OPTS` has a space but no quotes, which systemd allows. The removal of the package
         // must work with such a file.
         let options = "ORCHD_OPTS=--tick 100ms\n";
-        fs::write(host.path("/etc/default/orchd")?, options)?;
+        fs::write(host.path(OPTIONS)?, options)?;
         stage.on(&host.name(), "apt-get remove --yes orchd")?;
         prints_nothing(stage, host, "remove clears kernel and engine", TRACES)?;
         lab::install_package(host, &newer(2)?)?;
@@ -71,10 +75,9 @@ fn runs(stage: &Stage, host: Host) -> Result<()> {
     let output = stage.until(&host.name(), claim, traces, |output| {
         let container = stage.cluster.only("web")?.container;
         let container = container.get(..12).context("it has no container yet")?;
-        contains(
-            &output.stdout,
-            &["orch0", "orch-wg", "/sys/fs/bpf/orch", container, "net"],
-        )
+        let kernel = ["orch0", "orch-wg", "unreachable", "/sys/fs/bpf/orch"];
+        contains(&output.stdout, &kernel)?;
+        contains(&output.stdout, &[container, "net"])
     });
     output.map(drop)
 }

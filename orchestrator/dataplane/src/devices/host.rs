@@ -61,17 +61,20 @@ pub(crate) struct Found {
     pub addresses: Vec<DeviceAddress>,
     /// Routes of the main table, in the order of their ranges.
     pub routes: Vec<Route>,
+    /// The ranges that have a barrier.
+    pub barriers: BTreeSet<IpNet>,
 }
 
 impl Found {
     /// Reads them from the kernel.
     pub async fn look(netlink: &Netlink) -> Result<Self, Error> {
         let devices = netlink.devices().await?;
-        let mut routes = netlink.routes(&devices).await?;
+        let (mut routes, barriers) = netlink.routes(&devices).await?;
         routes.sort_by_key(|route| route.range);
         Ok(Self {
             addresses: netlink.addresses().await?,
             routes,
+            barriers,
             devices,
         })
     }
@@ -139,6 +142,8 @@ pub(crate) struct HostPart<'a> {
     pub outside: &'a Outside,
     /// Ranges of the networks; `None` until they are known.
     pub networks: Option<&'a BTreeSet<IpNet>>,
+    /// The ranges that need a barrier; `None` until they are known.
+    pub barriers: Option<&'a BTreeSet<IpNet>>,
 }
 
 /// One thing that the kernel must have.
@@ -160,6 +165,10 @@ pub(crate) enum Item {
     Route(IpNet, IpAddr),
     /// A range is no longer behind the host link.
     NoRoute(IpNet),
+    /// A route that refuses the packets for a range while it has no other one.
+    Barrier(IpNet),
+    /// A range no longer has that route.
+    NoBarrier(IpNet),
 }
 
 impl fmt::Display for Item {
@@ -178,6 +187,8 @@ impl fmt::Display for Item {
             Self::Address(address) => write!(f, "address {address} of {HOST_LINK}"),
             Self::Route(range, source) => write!(f, "route {range} dev {HOST_LINK} src {source}"),
             Self::NoRoute(range) => write!(f, "no route {range} dev {HOST_LINK}"),
+            Self::Barrier(range) => write!(f, "route unreachable {range}"),
+            Self::NoBarrier(range) => write!(f, "no route unreachable {range}"),
         }
     }
 }
@@ -185,7 +196,14 @@ impl fmt::Display for Item {
 impl HostPart<'_> {
     /// Everything that must exist, in an order in which it can be made.
     pub fn items(&self, found: &Found) -> Vec<Item> {
-        let mut items = vec![Item::Tunnel(self.vxlan_port), Item::HostLink];
+        let mut items = Vec::new();
+        // These come first, because a host link that is made again loses its routes.
+        if let Some(barriers) = self.barriers {
+            items.extend(barriers.iter().copied().map(Item::Barrier));
+            let surplus = found.barriers.difference(barriers);
+            items.extend(surplus.copied().map(Item::NoBarrier));
+        }
+        items.extend([Item::Tunnel(self.vxlan_port), Item::HostLink]);
         let has_ipv6 = sysctl::has_ipv6();
         let mtu = match has_ipv6 {
             true => self.task_mtu.max(IPV6_MTU_MIN),
@@ -242,7 +260,8 @@ impl Item {
             Self::Up(name) => found.device(name).is_some_and(|device| device.up),
             Self::Address(address) => found.has_address(*address),
             Self::Route(range, source) => found.has_route(*range, *source),
-            Self::NoRoute(_) => false,
+            Self::Barrier(range) => found.barriers.contains(range),
+            Self::NoRoute(_) | Self::NoBarrier(_) => false,
         })
     }
 
@@ -272,6 +291,8 @@ impl Item {
             Self::Address(address) => netlink.add_address(link()?, *address).await,
             Self::Route(range, source) => netlink.route(*range, link()?, *source).await,
             Self::NoRoute(range) => netlink.unroute(*range, link()?).await,
+            Self::Barrier(range) => netlink.add_barrier(*range).await,
+            Self::NoBarrier(range) => netlink.remove_barrier(*range).await,
         }
     }
 }
@@ -385,6 +406,7 @@ mod tests {
             task_mtu: 1450,
             outside,
             networks: networks.as_ref(),
+            barriers: None,
         };
         let (mut there, mut gone) = (Vec::new(), Vec::new());
         for item in part.items(found) {

@@ -76,11 +76,15 @@ pub(crate) fn is_made_by_orchd(device: &Device) -> bool {
     }
 }
 
-/// Removes every device that orchd made in this namespace.
+/// Removes every device and barrier that orchd made in this namespace.
 pub(crate) async fn remove_all(netlink: &Netlink) -> Result<(), Error> {
     let devices = netlink.devices().await?;
     for device in devices.iter().filter(|device| is_made_by_orchd(device)) {
         netlink.delete(device.index).await?;
+    }
+    let (_, barriers) = netlink.routes(&[]).await?;
+    for range in barriers {
+        netlink.remove_barrier(range).await?;
     }
     Ok(())
 }

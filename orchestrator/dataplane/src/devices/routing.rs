@@ -1,9 +1,10 @@
 //! Decides which ranges the host reaches by the host link, and from which of its addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use orch_core::network::OverlayNetwork;
 use orch_ebpf_common::Address;
 
 use super::HOST_LINK;
@@ -38,6 +39,20 @@ impl Routing {
         let mut own = self.own.iter();
         let (own, source) = own.find(|(own, _)| is_same_family(own, range))?;
         (own == range || !is_taken(range, &self.others)).then_some(*source)
+    }
+
+    /// The ranges of these networks that need a barrier: those that are encrypted or about to be. A
+    /// range that the host reaches by another device gets none, because it would hide that route.
+    pub fn barriers<'a>(
+        &self,
+        networks: impl Iterator<Item = &'a OverlayNetwork>,
+    ) -> BTreeSet<IpNet> {
+        let encrypted = networks.filter(|network| !network.encryption.is_plain());
+        let ranges = encrypted.flat_map(|network| &network.subnets);
+        let ranges = ranges.map(|subnet| subnet.range);
+        ranges
+            .filter(|range| self.source(range).is_some())
+            .collect()
     }
 }
 

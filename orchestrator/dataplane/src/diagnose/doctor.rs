@@ -291,7 +291,7 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
     let outside = outside::look(&netlink, Ipv4Addr::UNSPECIFIED.into()).await?;
     let mut others = netlink.devices().await?;
     others.retain(|device| !devices::is_made_by_orchd(device));
-    let routes = netlink.routes(&others).await?;
+    let (routes, _) = netlink.routes(&others).await?;
     let mut checks = vec![
         Check::new("VXLAN", tunnel, "load or build in kernel module vxlan"),
         Check::new("veth", made(pair), "load or build in kernel module veth"),

@@ -3,6 +3,7 @@
 //! A thin layer over rtnetlink with this crate's types. It does not know the purpose of a device:
 //! [`crate::devices`] does.
 
+mod barriers;
 mod changes;
 mod filters;
 mod generic;

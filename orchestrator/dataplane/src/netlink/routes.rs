@@ -1,5 +1,6 @@
 //! The routing table.
 
+use std::collections::BTreeSet;
 use std::convert::identity;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,6 +15,7 @@ use rtnetlink::packet_route::route::{
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{RouteAddRequest, RouteMessageBuilder};
 
+use super::barriers::barred_range;
 use super::{Device, Netlink};
 use crate::Error;
 
@@ -144,17 +146,22 @@ impl Netlink {
         }
     }
 
-    /// The routes of the main table, of both families, that lead to one of `devices`.
-    pub async fn routes(&self, devices: &[Device]) -> Result<Vec<Route>, Error> {
-        let mut routes = self.routes_of_all_tables(devices).await?;
+    /// The routes of the main table, of both families, that lead to one of `devices`. Also returns
+    /// the ranges that have a [barrier](super::barriers).
+    pub async fn routes(&self, devices: &[Device]) -> Result<(Vec<Route>, BTreeSet<IpNet>), Error> {
+        let messages = self.route_messages().await?;
+        let mut routes = routes_to(devices, &messages);
         routes.retain(|route| route.is_main);
-        Ok(routes)
+        Ok((routes, messages.iter().filter_map(barred_range).collect()))
     }
 
-    /// The same for all tables, because VPNs have their own.
+    /// The routes of all tables that lead to one of `devices`, because VPNs have their own tables.
     pub async fn routes_of_all_tables(&self, devices: &[Device]) -> Result<Vec<Route>, Error> {
-        let device = |index| devices.iter().find(|device| device.index == index);
-        let mut routes = Vec::new();
+        Ok(routes_to(devices, &self.route_messages().await?))
+    }
+
+    async fn route_messages(&self) -> Result<Vec<RouteMessage>, Error> {
+        let mut messages = Vec::new();
         for question in [
             RouteMessageBuilder::<Ipv4Addr>::new().build(),
             RouteMessageBuilder::<Ipv6Addr>::new().build(),
@@ -166,23 +173,29 @@ impl Netlink {
                 };
                 Some(message)
             };
-            let messages = self.list("list the routes", &question, route).await?;
-            let unicast = |message: &&RouteMessage| message.header.kind == RouteType::Unicast;
-            for message in messages.iter().filter(unicast) {
-                let ways = devices_of(message).into_iter();
-                routes.extend(ways.filter_map(|index| {
-                    Some(Route {
-                        range: range(message)?,
-                        device: device(index)?.name.clone(),
-                        source: preferred_source(message),
-                        is_main: is_main(message),
-                        mtu: mtu(message),
-                    })
-                }));
-            }
+            messages.extend(self.list("list the routes", &question, route).await?);
         }
-        Ok(routes)
+        Ok(messages)
     }
+}
+
+fn routes_to(devices: &[Device], messages: &[RouteMessage]) -> Vec<Route> {
+    let device = |index| devices.iter().find(|device| device.index == index);
+    let unicast = |message: &&RouteMessage| message.header.kind == RouteType::Unicast;
+    let mut routes = Vec::new();
+    for message in messages.iter().filter(unicast) {
+        let ways = devices_of(message).into_iter();
+        routes.extend(ways.filter_map(|index| {
+            Some(Route {
+                range: range(message)?,
+                device: device(index)?.name.clone(),
+                source: preferred_source(message),
+                is_main: is_main(message),
+                mtu: mtu(message),
+            })
+        }));
+    }
+    routes
 }
 
 impl Way {
@@ -222,7 +235,7 @@ fn way(message: &RouteMessage) -> Option<Way> {
     })
 }
 
-fn is_main(message: &RouteMessage) -> bool {
+pub(super) fn is_main(message: &RouteMessage) -> bool {
     message.header.table == RouteHeader::RT_TABLE_MAIN
 }
 
@@ -255,7 +268,7 @@ fn devices_of(message: &RouteMessage) -> Vec<u32> {
 }
 
 /// The range of a route. That of a default route has no address.
-fn range(message: &RouteMessage) -> Option<IpNet> {
+pub(super) fn range(message: &RouteMessage) -> Option<IpNet> {
     let address = message.attributes.iter().find_map(|attribute| {
         let RouteAttribute::Destination(address) = attribute else {
             return None;
@@ -289,7 +302,7 @@ fn ip(address: &RouteAddress) -> Option<IpAddr> {
 }
 
 /// Whether the kernel said that there is no such route.
-fn is_no_route(error: &rtnetlink::Error) -> bool {
+pub(super) fn is_no_route(error: &rtnetlink::Error) -> bool {
     matches!(error, rtnetlink::Error::NetlinkError(ErrorMessage { code: Some(code), .. })
         if code.get() == -libc::ESRCH)
 }

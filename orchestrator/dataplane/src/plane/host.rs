@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use aya::util::KernelVersion;
-use orch_core::network::DesiredNetwork;
+use ipnet::IpNet;
+use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_ebpf_common::{Config as HostConfig, MacAddress};
 
-use super::DataPlane;
+use super::{Barriers, DataPlane};
 use crate::Error;
 use crate::devices::outside::Outside;
 use crate::devices::{
@@ -31,6 +32,8 @@ pub(super) struct HostState {
     pub underlay: Underlay,
     /// The paths to the other hosts and to the outside.
     pub paths: Paths,
+    /// The ranges that need a barrier.
+    pub barriers: Barriers,
     routing: Routing,
     /// Every device of the host, by its index.
     all: BTreeMap<u32, Device>,
@@ -62,11 +65,14 @@ impl HostState {
         let has_ipsec = has_policies().unwrap_or(true);
         let paths = Paths::new(&ways, &found, node, has_ipsec);
         let networks = desired.map(ranges);
+        let routing = Routing::new(&found.routes, outside);
+        let barriers = desired.map(|desired| routing.barriers(desired.networks.values()));
         let part = HostPart {
             vxlan_port,
             task_mtu: underlay.task_mtu(node, packet_bytes),
             outside,
             networks: networks.as_ref(),
+            barriers: barriers.as_ref(),
         };
         let items = part.items(&found);
         let restored = devices::restore(netlink, &mut found, &items).await?;
@@ -79,6 +85,7 @@ impl HostState {
             devices,
             underlay,
             paths,
+            barriers,
             routing: Routing::new(&found.routes, outside),
             all: all.map(|device| (device.index, device)).collect(),
             items,
@@ -93,6 +100,7 @@ impl HostState {
         netlink: &Netlink,
         changed: &ChangedEntries,
     ) -> Result<(), Error> {
+        self.move_barriers(netlink, changed).await?;
         let link = &self.devices.host_link;
         for subnet in changed.old_networks.iter().flat_map(|(_, n)| &n.subnets) {
             if self.routing.source(&subnet.range).is_some() {
@@ -111,6 +119,30 @@ impl HostState {
         Ok(())
     }
 
+    /// Removes the barriers of networks that are gone, and adds those of new ones.
+    async fn move_barriers(
+        &mut self,
+        netlink: &Netlink,
+        changed: &ChangedEntries,
+    ) -> Result<(), Error> {
+        let of = |networks: &[(Vni, OverlayNetwork)]| {
+            let networks = networks.iter().map(|(_, network)| network);
+            self.routing.barriers(networks)
+        };
+        let (old, new) = (of(&changed.old_networks), of(&changed.new_networks));
+        let barriers = self.barriers.get_or_insert_default();
+        for range in old.difference(&new) {
+            netlink.remove_barrier(*range).await?;
+            barriers.remove(range);
+            self.items.retain(|item| *item != Item::Barrier(*range));
+        }
+        for range in new {
+            netlink.add_barrier(range).await?;
+            barriers.insert(range);
+        }
+        Ok(())
+    }
+
     /// The device with this index.
     pub fn device(&self, index: u32) -> Option<&Device> {
         self.all.get(&index)
@@ -123,7 +155,7 @@ impl HostState {
     }
 }
 
-fn ranges(desired: &DesiredNetwork) -> BTreeSet<ipnet::IpNet> {
+fn ranges(desired: &DesiredNetwork) -> BTreeSet<IpNet> {
     let subnets = desired
         .networks
         .values()

@@ -68,7 +68,11 @@ impl DataPlane {
         if datagrams::published(&changed.before) != datagrams::published(&changed.now) {
             self.lead_datagrams();
         }
-        self.host.reroute(&self.netlink, &changed).await.is_ok()
+        let rerouted = self.host.reroute(&self.netlink, &changed).await;
+        if !(changed.old_networks.is_empty() && changed.new_networks.is_empty()) {
+            self.show_barriers();
+        }
+        rerouted.is_ok()
     }
 
     /// Updates the cookies of the containers that can reach their gateways. Returns whether any has

@@ -52,7 +52,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::desired::Desired;
 use self::docker_socket::DockerSocket;
-use self::encryption::{Keeper, KeyFile, Keys};
+use self::encryption::{BarrierFile, Keeper, KeyFile, Keys};
 use self::files::Files;
 use self::saved::SavedAssignment;
 use crate::engine::{Engine, EngineError};
@@ -165,7 +165,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     Ok(())
 }
 
-/// Opens the data plane, and starts the owner of its keys.
+/// Opens the data plane, and starts the owners of its keys and its barriers.
 async fn open_data_plane(
     context: &AgentContext,
     background: &mut JoinSet<()>,
@@ -188,6 +188,7 @@ async fn open_data_plane(
         (context.node_address, options.encryption_port),
     );
     background.spawn(Keeper::new(users, credentials, at, (file, keys)).run());
+    background.spawn(BarrierFile::new(&folder(options)).follow(plane.barriers()));
     Ok(plane)
 }
 
@@ -298,6 +299,15 @@ async fn shortage(options: &Options, mut folders: Vec<PathBuf>) -> Option<String
     // A disk in the network may not answer.
     let measured = tokio::task::spawn_blocking(move || disk::shortage(&folders));
     measured.await.unwrap_or_default()
+}
+
+/// Adds the barriers of encrypted networks that the agent has saved. It needs no running agent.
+///
+/// # Errors
+///
+/// When the file cannot be read, or the kernel refuses a route.
+pub async fn add_barriers(options: &Options) -> anyhow::Result<()> {
+    BarrierFile::new(&folder(options)).restore().await
 }
 
 /// Removes everything of the cluster from this host: containers of tasks, networks of the engine,

@@ -24,7 +24,8 @@ use std::time::Duration;
 use orch_core::network::{DesiredNetwork, Vni};
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
-    Attachment, Config, DataPlane, EncryptedTunnel, Error, FlowEvent, FlowTables, NameServer, Trial,
+    Attachment, Barriers, Config, DataPlane, EncryptedTunnel, Error, FlowEvent, FlowTables,
+    NameServer, Trial,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
@@ -97,6 +98,7 @@ pub struct NetPlane {
     applied: watch::Receiver<Option<Applied>>,
     attachments: watch::Receiver<Vec<Attachment>>,
     tunnel: watch::Receiver<Arc<EncryptedTunnel>>,
+    barriers: watch::Receiver<Barriers>,
     flows: Arc<FlowTables>,
     trials: Arc<Semaphore>,
 }
@@ -117,6 +119,7 @@ impl NetPlane {
         let (done, applied) = watch::channel(None);
         let (attached, attachments) = watch::channel(Vec::new());
         let (shown, tunnel) = watch::channel(Arc::default());
+        let barriers = plane.barriers();
         let flows = Arc::new(plane.flow_tables()?);
         let shares = plane.flow_shares(rand::random())?;
         let owner = Owner {
@@ -149,6 +152,7 @@ impl NetPlane {
             applied,
             attachments,
             tunnel,
+            barriers,
             flows,
             trials: Arc::new(Semaphore::new(1)),
         })
@@ -168,6 +172,11 @@ impl NetPlane {
     /// This host's end of the encrypted tunnel; notified when that changes.
     pub fn encrypted_tunnel(&self) -> watch::Receiver<Arc<EncryptedTunnel>> {
         self.tunnel.clone()
+    }
+
+    /// The ranges that have a barrier; notified when they change.
+    pub fn barriers(&self) -> watch::Receiver<Barriers> {
+        self.barriers.clone()
     }
 
     /// Gives the encrypted tunnel other keys.

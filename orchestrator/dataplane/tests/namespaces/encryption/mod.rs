@@ -1,6 +1,7 @@
 //! Encrypted networks. The tests use the kernel's WireGuard if it has one, and `orchd-wireguard`
 //! otherwise.
 
+mod barriers;
 mod failures;
 mod floods;
 mod keys;

@@ -3,6 +3,7 @@
 //!
 //! [`orch_core::key_change`] decides on the steps of a change.
 
+mod barriers;
 mod keys;
 mod reach;
 
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use crate::netplane::{NetPlane, probe};
 use keys::{fresh_key, now};
 
+pub use barriers::BarrierFile;
 pub use keys::{KeyFile, Keys};
 
 /// Time for the other hosts to follow a change before this one asks them. Its questions would
