@@ -15,7 +15,8 @@ use crate::recent::Way;
 use crate::scratch::{Scratch, scratch};
 use crate::skb::Skb;
 use crate::{
-    find_socket, flow, follow, fragment, frontend, maps, recent, settle, tunnel_port, unwrap,
+    find_socket, flow, follow, fragment, frontend, maps, narrow_path, recent, settle, tunnel_port,
+    unwrap,
 };
 
 /// Handles one packet from an uplink without Ethernet, such as WireGuard, a tun device or PPP. Its
@@ -99,6 +100,9 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
     let Some(local) = maps::local_address(&local) else {
         return Ok(PASS);
     };
+    if packet.kind == Kind::IcmpError && packet.ip.is_v4 && narrow_path::note(packet.skb.as_raw()) {
+        return Ok(PASS);
+    }
     fragment::find(packet, Vni::HOST);
     let port = packet.destination_port.get();
     let is_published = packet.has_ports() && {

@@ -76,6 +76,7 @@ mod lost;
 mod maps;
 mod mss;
 mod mtu;
+mod narrow_path;
 mod nat;
 mod ndp;
 mod new_flow;

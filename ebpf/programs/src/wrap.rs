@@ -18,7 +18,7 @@ use crate::decision::{DROPPED, verdict};
 use crate::packet::{Headers, Kind, L3, Packet};
 use crate::scratch::{reread, room};
 use crate::skb::{AF_INET, Skb, TUNNEL_TTL, to_neighbour};
-use crate::{congestion, maps, mtu};
+use crate::{congestion, maps, mtu, narrow_path};
 
 /// Tunnel headers are only added to frames with fewer bytes than this. An IPv4 packet can have
 /// 65,535 bytes, and the headers need a part of them.
@@ -51,15 +51,15 @@ fn leave(hop: &Hop) -> i32 {
     to_neighbour(hop.ifindex, hop.neighbour)
 }
 
-/// The next hop on the way to the host `node`. `None` if the VXLAN device must send the packets to
-/// that host.
+/// The next hop on the way to the host `node`. `None` if the VXLAN device must send this packet.
 #[inline(never)]
 fn next_hop(packet: &Packet, node: &Address) -> Option<&'static Hop> {
     let (skb, config, _) = packet.raw();
     if !hop(node)?.leads_to(node) && !find_hop(skb, config, node) {
         return None;
     }
-    hop(node).map(|hop| &*hop)
+    let hop = hop(node)?;
+    (packet.skb.len() <= hop.largest).then_some(hop)
 }
 
 /// The next hop on the way to another host of the cluster, as the routing table named it.
@@ -71,6 +71,8 @@ struct Hop {
     ifindex: u32,
     /// The IP address of the next hop. This is a router, or the other host itself.
     neighbour: Be32,
+    /// Bytes of the largest frame that the programs send there themselves, see [`narrow_path`].
+    largest: u32,
     /// The tick of the kernel's clock (1 to 10 ms long) in which the route was looked up. The entry
     /// is valid only during that tick.
     found: u64,
@@ -159,6 +161,10 @@ fn try_find(skb: Skb, config: &Config, node: &Address) -> Result<bool, DropReaso
         ifindex: lookup.ifindex,
         // SAFETY: a union of integers; any of them may be read.
         neighbour: Be32::from_raw(unsafe { lookup.__bindgen_anon_4.ipv4_dst }),
+        largest: match narrow_path::is_reported(node) {
+            true => mtu::SMALL,
+            false => u32::MAX,
+        },
         found: tick(),
     };
     Ok(true)

@@ -79,7 +79,8 @@ fn metrics_show_faults(stage: &Stage, leader: Host, nodes: &[&str]) -> Result<()
 }
 
 /// Leads the packets between both hosts through the lab's client, which then is a router with an
-/// MTU of 1400. No device of a host changes, so only the router's ICMP errors show the size.
+/// MTU of 1400. No device of a host changes, so only the router's ICMP errors show the size. The
+/// hosts drop errors about packets that their firewall has not seen, as ufw does.
 fn smaller_path_is_noticed(stage: &Stage, n1: Host, n2: Host) -> Result<()> {
     let on_router = |script: &str| host::cmd_on(CLIENT, "sh")?.args(["-c", script]).ok();
     on_router(
@@ -88,6 +89,8 @@ fn smaller_path_is_noticed(stage: &Stage, n1: Host, n2: Host) -> Result<()> {
     )?;
     for (from, to) in [(n1, n2.address()), (n2, n1.address())] {
         on_router(&format!("ip route add {to} dev eth0 mtu lock 1400"))?;
+        let invalid = "-I INPUT -m conntrack --ctstate INVALID -j DROP";
+        from.cmd("iptables")?.words(invalid).ok()?;
         let route = format!("route add {to} via {}", client_address());
         Place::Host(from).cmd("ip")?.words(&route).ok()?;
     }

@@ -16,6 +16,7 @@ mod lost;
 mod mesh;
 mod names;
 mod namespace;
+mod narrow_path;
 mod networks;
 mod overlay;
 mod probe;

@@ -170,7 +170,11 @@ impl Prober {
             for (size, answered) in [(SMALL, answers.small), (self.mtu, answers.large)] {
                 if !answered {
                     let question = Frame::question(self.node, peer, size, Nonce(nonce, self.port));
-                    link.send(&question)?;
+                    match link.send(&question) {
+                        // A router has reported a smaller path, and the link has followed already.
+                        Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => {}
+                        sent => sent?,
+                    }
                 }
             }
         }
