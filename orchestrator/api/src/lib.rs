@@ -3,67 +3,22 @@
 //!
 //! This crate parses requests, asks [`orchd_daemon`] or the manager's handle, and renders the
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
-//! request, [`server`] owns connections and what is the same for every request, each noun has its
-//! file of handlers, and [`convert`] holds the JSON. [`remote`] reaches the containers of other
-//! hosts. [`metrics`] and [`page`] have addresses of their own.
+//! request. [`server`] owns the connections, [`access`] checks callers, [`handlers`] serve the
+//! cluster's resources and [`engine`] everything else. [`wire`] and [`convert`] parse and render.
+//! [`remote`] reaches the containers of other nodes. [`metrics`] and [`page`] have listeners of
+//! their own.
 
-mod backup;
-mod client;
-mod connections;
-mod container_ports;
-mod containers;
+mod access;
 mod convert;
-mod descriptions;
-mod encoded;
-mod encryption;
-mod engine_networks;
-mod engine_ports;
+mod engine;
 mod error;
-mod event_log;
-mod events;
-mod execs;
-mod extract;
-mod files;
-mod filters;
-mod freshness;
-mod hijack;
-mod host_header;
-mod images;
-mod known_networks;
-mod list;
-mod listener;
-mod listening;
-mod logs;
-mod long_query;
+mod handlers;
 mod metrics;
-mod net;
-mod networks;
-mod nodes;
 mod page;
-mod plan;
-mod port_filter;
-mod proxy;
-mod prune;
-mod read_only;
-mod rebalance;
-mod redact;
-mod registry;
 mod remote;
 mod routes;
-mod schedules;
 mod server;
-mod services;
-mod stream;
-mod swarm;
-mod system;
-mod tasks;
-mod threads;
-mod token;
-mod truncated;
-mod turns;
-mod upstream;
-mod version;
-mod volumes;
+mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,13 +31,15 @@ use orchd_node::sockets::Socket;
 use orchd_trust::seal::SealError;
 use tokio_util::sync::CancellationToken;
 
-use connections::{Limits, Places};
-use encoded::Encoded;
+use engine::upstream::Upstream;
+use engine::{descriptions, execs};
 use error::ApiError;
-use event_log::EventLog;
-use listening::Listening;
-use threads::Threads;
-use upstream::Upstream;
+use handlers::event_log::EventLog;
+use handlers::events;
+use server::connections::{Limits, Places};
+use server::listening::Listening;
+use server::threads::Threads;
+use wire::encoded::Encoded;
 
 /// Longest time that the first requests after a restart wait until this host has found its swarm
 /// again.

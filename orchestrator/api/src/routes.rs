@@ -10,12 +10,15 @@ use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
 use percent_encoding::percent_decode_str;
 
+use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
-use crate::{
-    Api, backup, containers, encryption, events, execs, files, freshness, logs, metrics, net,
-    networks, nodes, page, plan, proxy, prune, rebalance, registry, remote, schedules, services,
-    swarm, system, tasks, version, volumes,
+use crate::handlers::{
+    backup, encryption, events, files, logs, net, networks, nodes, plan, rebalance, schedules,
+    services, swarm, system, tasks, volumes,
 };
+use crate::server::freshness;
+use crate::wire::version;
+use crate::{Api, metrics, page, remote};
 
 /// All routes. Other requests go to the engine.
 pub fn router(api: Api) -> Router {

@@ -21,6 +21,7 @@ use tower::ServiceExt;
 
 use super::*;
 use crate::routes::router;
+use crate::wire::version;
 
 /// Options of a daemon that has all its files in `folder`, and no engine.
 pub(super) fn options(folder: &Path) -> Options {

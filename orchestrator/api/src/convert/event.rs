@@ -10,7 +10,7 @@ use orch_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::words;
-use crate::filters::Filters;
+use crate::wire::filters::Filters;
 
 /// A change of an object of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

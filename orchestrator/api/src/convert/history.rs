@@ -4,7 +4,7 @@
 use serde_json::{Map, Value};
 
 use super::ConvertError;
-use crate::version::ClientVersion;
+use crate::wire::version::ClientVersion;
 
 /// Fields of a service's spec, each with the minor version that introduced it.
 const SERVICE: [(u16, &str); 12] = [
@@ -82,7 +82,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::version::ApiVersion;
+    use crate::wire::version::ApiVersion;
 
     fn adjusted(version: &str, mut spec: Value) -> Result<Value, String> {
         let client = ClientVersion(ApiVersion::parse(version));

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::scalar::rfc3339;
 use super::{endpoint, generic, network, task_spec};
-use crate::encoded::{Encoded, with_field};
+use crate::wire::encoded::{Encoded, with_field};
 
 /// A task as Docker shows it.
 #[derive(Debug, Serialize)]

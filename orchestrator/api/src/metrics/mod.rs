@@ -18,10 +18,11 @@ use orchd_node::engine::latency::REQUEST_SECONDS;
 use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::registry::Registry;
 
+use crate::Api;
+use crate::access::host_header;
+use crate::access::token::{self, Token};
 use crate::error::ApiError;
-use crate::token::{self, Token};
-use crate::turns::Turns;
-use crate::{Api, host_header};
+use crate::server::turns::Turns;
 pub use requests::{Requests, count};
 use sheet::Sheet;
 

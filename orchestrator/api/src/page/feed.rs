@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::view::{self, View};
 use super::{events, traffic};
-use crate::event_log::EventLog;
+use crate::handlers::event_log::EventLog;
 
 /// Shortest pause between two views.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -24,9 +24,10 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 use serde_json::{Value, json};
 
+use crate::Api;
+use crate::access::token;
 use crate::error::ApiError;
-use crate::extract::{self, JsonBody};
-use crate::{Api, token};
+use crate::wire::extract::{self, JsonBody};
 
 /// Time in which a link has to be used.
 const LINK_LIFE: Duration = Duration::from_secs(60);

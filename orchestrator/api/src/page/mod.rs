@@ -26,7 +26,8 @@ use http::header::{
 };
 use orch_api_types::failure::in_short;
 
-use crate::{Api, host_header, redact};
+use crate::Api;
+use crate::access::{host_header, redact};
 pub use login::{Logins, link};
 
 /// The page loads only its own files, and no other site may show it in a frame.

@@ -27,7 +27,7 @@ use super::login;
 use super::view::View;
 use crate::Api;
 use crate::error::ApiError;
-use crate::extract::Path;
+use crate::wire::extract::Path;
 
 /// Pages that may be open at the same time, and logs.
 const STREAMS: usize = 32;

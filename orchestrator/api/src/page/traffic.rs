@@ -20,8 +20,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::net::traffic::{Counts, Link, PATH, PERIOD, REMEMBERED, Rates, Report};
-use crate::upstream::exchange;
+use crate::engine::upstream::exchange;
+use crate::handlers::net::traffic::{Counts, Link, PATH, PERIOD, REMEMBERED, Rates, Report};
 
 /// Links are counted in this many spans of time, of which the oldest is dropped.
 const SPANS: u32 = 5;

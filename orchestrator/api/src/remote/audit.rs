@@ -7,9 +7,9 @@ use http::{HeaderName, Request, StatusCode};
 use serde_json::Value;
 
 use super::action::{Action, Asked};
-use crate::connections::UnderWay;
 use crate::error::ApiError;
-use crate::extract;
+use crate::server::connections::UnderWay;
+use crate::wire::extract;
 
 /// The header in which a manager names its client to the task's host. The value is escaped as in a
 /// URL.

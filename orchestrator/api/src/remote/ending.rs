@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
 
-use crate::execs::OpenExec;
-use crate::truncated;
+use crate::engine::execs::OpenExec;
+use crate::wire::truncated;
 
 /// Bytes of a frame's header: the stream, three zeros, and the length.
 const HEADER: usize = 8;

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::GLANCE;
 use crate::Api;
+use crate::engine::upstream::{DESCRIPTION_LIMIT, UpstreamError};
 use crate::error::ApiError;
-use crate::extract::{Params, Path};
-use crate::upstream::{DESCRIPTION_LIMIT, UpstreamError};
+use crate::wire::extract::{Params, Path};
 
 /// Names come before beginnings of ids, and in each case tasks before the other containers of this
 /// host's engine.

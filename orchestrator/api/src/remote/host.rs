@@ -18,13 +18,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::action::{Action, Asked, is_id};
 use super::audit::{self, Parties};
-use crate::client::Client;
-use crate::connections::{Limits, Places};
+use crate::Api;
+use crate::engine::upstream::DESCRIPTION_LIMIT;
+use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
-use crate::server::Server;
-use crate::upstream::DESCRIPTION_LIMIT;
-use crate::version::set_path;
-use crate::{Api, containers, execs, net, proxy};
+use crate::handlers::net;
+use crate::server::accept::Server;
+use crate::server::client::Client;
+use crate::server::connections::{Limits, Places};
+use crate::wire::version::set_path;
 
 /// Answers the managers until `shutdown`.
 pub async fn answer_managers(api: Api, shutdown: CancellationToken) {

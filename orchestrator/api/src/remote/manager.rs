@@ -26,13 +26,14 @@ use super::action::{Action, Asked, exec_id};
 use super::audit::{self, Parties};
 use super::ending::{Breaks, Form, with_reason};
 use super::input::Lingering;
-use crate::connections::UnderWay;
+use crate::Api;
+use crate::engine::hijack::{Duplex, Hijack};
+use crate::engine::proxy::{self, Upgrade};
+use crate::engine::upstream::exchange;
 use crate::error::ApiError;
-use crate::hijack::{Duplex, Hijack};
-use crate::proxy::{self, Upgrade};
-use crate::upstream::exchange;
-use crate::version::{ClientVersion, set_path};
-use crate::{Api, extract};
+use crate::server::connections::UnderWay;
+use crate::wire::extract;
+use crate::wire::version::{ClientVersion, set_path};
 
 /// Streams of exec and attach to other hosts that a manager carries at the same time. They do not
 /// count among the API's connections.

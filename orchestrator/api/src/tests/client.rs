@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::connections::Limits;
-use crate::server::tests::{Setup, is_closed, read_until, write};
+use crate::server::accept::tests::{Setup, is_closed, read_until, write};
+use crate::server::connections::Limits;
 
 const PING: &str = "GET /_ping HTTP/1.1\r\nHost: d\r\n\r\n";
 const EVENTS: &str = "GET /events HTTP/1.1\r\nHost: d\r\n\r\n";
@@ -295,7 +295,7 @@ async fn tcp_client_may_end_its_input_before_its_connection_is_hijacked() {
 fn unusable_tls_files_are_refused_with_their_option_or_the_reason() {
     let authority = Authority::new();
     let message = |files: TlsFiles| {
-        let bound = crate::listener::acceptor(&files, false);
+        let bound = crate::server::listener::acceptor(&files, false);
         format!("{:#}", bound.err().expect("it is refused"))
     };
     let mut files = authority.server();

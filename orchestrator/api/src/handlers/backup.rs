@@ -1,0 +1,73 @@
+//! `/orch/swarm/backup` and `/orch/swarm/restore`: the cluster as one sealed file.
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderMap;
+use orchd_cluster::manager;
+use orchd_daemon::backup::Backup;
+use orchd_daemon::{RestoreRequest, WantedAddresses};
+use orchd_trust::seal::UnlockKey;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::Api;
+use crate::error::ApiError;
+use crate::wire::extract::{parse, read_within};
+
+/// Largest request body in bytes: a snapshot of raft, at most 1 GiB, in base 64.
+const BODY_LIMIT: usize = (1 << 30) / 3 * 4;
+
+/// What `swarm restore` posts.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+struct RestoreBody {
+    listen_addr: String,
+    advertise_addr: String,
+    data_path_addr: String,
+    key: String,
+    backup: String,
+}
+
+/// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
+/// copy of the key.
+pub async fn make(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+    let backup = Backup {
+        taken_at: manager::now(),
+        state: api.manager()?.state(),
+    };
+    let key = UnlockKey::random();
+    let file = backup.seal(&key)?;
+    Ok(Json(json!({
+        "Key": key.to_string(),
+        "Backup": STANDARD.encode(file),
+    })))
+}
+
+/// `POST /orch/swarm/restore`: answers this node's id as a JSON string.
+pub async fn restore(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<Value>, ApiError> {
+    let body = parse(&headers, &read_within(BODY_LIMIT, body).await?)?;
+    let body: RestoreBody = serde_json::from_value(body)
+        .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?;
+    let key = body.key.parse::<UnlockKey>();
+    let key = key.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let file = STANDARD
+        .decode(body.backup)
+        .map_err(|error| ApiError::bad_request(format!("Backup is not base 64: {error}")))?;
+    let request = RestoreRequest {
+        addresses: WantedAddresses {
+            listen: body.listen_addr,
+            advertise: body.advertise_addr,
+            data_path: body.data_path_addr,
+        },
+        backup: Backup::open(&file, &key)?,
+    };
+    let node = api.daemon.restore(request).await?;
+    Ok(Json(json!(node.as_str())))
+}

@@ -1,0 +1,20 @@
+//! Handlers of the cluster's routes, one file for each resource.
+
+pub mod backup;
+pub mod encryption;
+pub mod event_log;
+pub mod events;
+pub mod files;
+pub mod images;
+pub mod logs;
+pub mod net;
+pub mod networks;
+pub mod nodes;
+pub mod plan;
+pub mod rebalance;
+pub mod schedules;
+pub mod services;
+pub mod swarm;
+pub mod system;
+pub mod tasks;
+pub mod volumes;

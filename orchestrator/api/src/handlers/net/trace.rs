@@ -1,0 +1,357 @@
+//! `/orch/net/trace`: what would happen to a packet. Its ends can be names, ids or addresses.
+//!
+//! A manager knows every host and answers from the store. Another node answers from its own
+//! assignment, which has the same data about everything that its tasks' packets pass.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use orch_core::control::{find_network, find_node, find_task};
+use orch_core::network::{self, DesiredNetwork, Vni};
+use orch_core::store::State as Store;
+use orch_dataplane::trace::{self, Cluster, Hop, Host, Packet, Sender};
+use orchd_daemon::Membership;
+use serde_json::{Value, json};
+
+use super::target::Target;
+use crate::Api;
+use crate::error::ApiError;
+use crate::server::turns::Turns;
+use crate::wire::extract::Params;
+
+/// `GET /orch/net/trace?from=SRC&to=DST[:PORT][/PROTO]&network=NETWORK`.
+pub async fn trace(
+    State(api): State<Api>,
+    turns: Turns,
+    params: Params,
+) -> Result<Json<Value>, ApiError> {
+    let local = api.plane()?.look(|plane| Ok(plane.traced())).await?;
+    let store = match api.daemon.membership() {
+        Membership::Member(member) => member.manager.map(|manager| manager.state()),
+        Membership::Inactive | Membership::Pending | Membership::Locked | Membership::Error(_) => {
+            None
+        }
+    };
+    let _turn = turns.encoder().await;
+    let known = Known::new(local, store);
+    let target = Target::parse(params.text("to"))?;
+    let question = known.question(params.text("from"), &target, params.text("network"))?;
+    let hops = trace::trace(
+        &known.cluster,
+        question.node,
+        question.sender,
+        question.packet,
+    );
+    Ok(Json(json!({
+        "packet": question.packet.to_string(),
+        "notes": question.notes,
+        "hops": hops.iter().map(|hop| show(&known.cluster, hop)).collect::<Vec<_>>(),
+    })))
+}
+
+fn show(cluster: &Cluster, hop: &Hop) -> Value {
+    let outcomes = hop.outcomes.iter();
+    let outcomes: Vec<_> = outcomes
+        .map(|outcome| json!({ "verdict": outcome.verdict(), "text": cluster.words(outcome) }))
+        .collect();
+    json!({
+        "host": cluster.host_name(hop.node),
+        "program": hop.program,
+        "packet": hop.packet.to_string(),
+        "steps": hop.steps,
+        "outcomes": outcomes,
+    })
+}
+
+/// A packet, and the host where it is first seen.
+struct Question {
+    node: IpAddr,
+    sender: Sender,
+    packet: Packet,
+    /// Assumptions that the user should know.
+    notes: Vec<String>,
+}
+
+/// What this host knows of the cluster.
+struct Known {
+    cluster: Cluster,
+    /// This host's copy, for names and endpoints, which are the same on all hosts.
+    desired: Arc<DesiredNetwork>,
+    store: Option<Store>,
+    notes: Vec<String>,
+}
+
+impl Known {
+    fn new((node, local): (IpAddr, Host), store: Option<Store>) -> Self {
+        let desired = Arc::clone(&local.desired);
+        let mut cluster = Cluster::default();
+        let mut notes = Vec::new();
+        match &store {
+            Some(state) => add_cluster(&mut cluster, state),
+            None => {
+                notes.push("other hosts as this one knows them; a manager knows more".to_owned());
+                let mut common = DesiredNetwork::clone(&desired);
+                common.peers.insert(node);
+                let common = Arc::new(common);
+                for peer in &desired.peers {
+                    let host = Host {
+                        desired: Arc::clone(&common),
+                        addresses: BTreeSet::from([*peer]),
+                        ..Host::default()
+                    };
+                    cluster.hosts.insert(*peer, host);
+                }
+            }
+        }
+        let tunnel_port = local.tunnel_port;
+        cluster.hosts.insert(node, local);
+        for host in cluster.hosts.values_mut() {
+            host.tunnel_port = tunnel_port;
+        }
+        Self {
+            cluster,
+            desired,
+            store,
+            notes,
+        }
+    }
+
+    fn question(&self, from: &str, to: &Target, network: &str) -> Result<Question, ApiError> {
+        let network = match network {
+            "" => None,
+            text => Some(self.network(text)?),
+        };
+        let mut notes = self.notes.clone();
+        notes.push("the packet is the first one of a new conversation".to_owned());
+        let sources = self.task(from, network)?;
+        if sources.is_empty() {
+            return self.of_host_or_outside(from, to, notes);
+        }
+        let reaches = |(vni, source): &(Vni, IpAddr)| {
+            let found = self.in_network(*vni, &to.name);
+            let found = found.into_iter().find(|a| a.is_ipv4() == source.is_ipv4());
+            found.map(|destination| (*vni, *source, destination))
+        };
+        let any = |(vni, source): &(Vni, IpAddr)| {
+            let found = self.any_address(&to.name)?;
+            (found.is_ipv4() == source.is_ipv4()).then_some((*vni, *source, found))
+        };
+        let found = sources.iter().find_map(reaches);
+        let Some((vni, source, destination)) = found.or_else(|| sources.iter().find_map(any))
+        else {
+            return Err(not_found(&format!(
+                "\"{}\" means nothing in the networks of {from}, with an address of its family",
+                to.name
+            )));
+        };
+        let attached = self.cluster.hosts.iter().find(|(_, host)| {
+            let attached = host.attached.as_ref();
+            attached.is_some_and(|attached| attached.contains(&(vni, source)))
+        });
+        let node = attached.map(|(node, _)| *node);
+        let node = node.or_else(|| self.desired.endpoints.get(&(vni, source)).copied());
+        let packet = Packet {
+            source,
+            destination,
+            transport: to.transport,
+        };
+        Ok(Question {
+            node: node.ok_or_else(|| not_found(&format!("{from} has no host yet")))?,
+            sender: Sender::Task(vni),
+            packet,
+            notes,
+        })
+    }
+
+    fn of_host_or_outside(
+        &self,
+        from: &str,
+        to: &Target,
+        mut notes: Vec<String>,
+    ) -> Result<Question, ApiError> {
+        let destination = self.any_address(&to.name).ok_or_else(|| {
+            not_found(&format!(
+                "\"{}\" is no address and no host: only tasks know the names of services",
+                to.name
+            ))
+        })?;
+        let sender_host = self.host(from);
+        let (node, sender, source) = match (sender_host, from.parse::<IpAddr>()) {
+            (Some(node), _) => (node, Sender::Process, node),
+            (None, Ok(source)) => {
+                let Some(node) = self.cluster.host_of(destination) else {
+                    return Err(ApiError::bad_request(format!(
+                        "{source} is outside the cluster and {destination} is no host of it: \
+                         their packets pass no program"
+                    )));
+                };
+                (node, Sender::Outside, source)
+            }
+            (None, Err(_)) => {
+                return Err(not_found(&format!(
+                    "\"{from}\" is no task, no host and no address"
+                )));
+            }
+        };
+        if sender == Sender::Outside {
+            notes.push(format!(
+                "{source} is taken for an address outside the cluster"
+            ));
+        }
+        let packet = Packet {
+            source,
+            destination,
+            transport: to.transport,
+        };
+        Ok(Question {
+            node,
+            sender,
+            packet,
+            notes,
+        })
+    }
+
+    /// Networks and addresses of the task with this address, name or id.
+    fn task(&self, text: &str, only: Option<Vni>) -> Result<Vec<(Vni, IpAddr)>, ApiError> {
+        let endpoints = self.endpoints();
+        let fits = |(vni, _): &(Vni, IpAddr)| only.is_none_or(|only| *vni == only);
+        let found: Vec<(Vni, IpAddr)> = if let Ok(address) = text.parse::<IpAddr>() {
+            let of_address = endpoints.iter().filter(|(_, known)| *known == address);
+            of_address.copied().filter(fits).collect()
+        } else {
+            let lower = text.to_lowercase();
+            let names = self.desired.names.iter();
+            let named = names.filter(|((_, name), _)| *name == lower);
+            let named = named.flat_map(|((vni, _), set)| set.iter().map(|a| (*vni, *a)));
+            let named = named.filter(|known| endpoints.contains(known));
+            let by_id = self
+                .store
+                .iter()
+                .flat_map(|state| task_addresses(state, text));
+            named.chain(by_id).filter(fits).collect()
+        };
+        let networks: BTreeSet<Vni> = found.iter().map(|(vni, _)| *vni).collect();
+        let is_address = text.parse::<IpAddr>().is_ok();
+        if is_address && networks.len() > 1 {
+            let names = networks.iter().map(|vni| self.cluster.network_name(*vni));
+            let names: Vec<_> = names.collect();
+            return Err(ApiError::bad_request(format!(
+                "{text} is a task's address in {}: say which with --network",
+                names.join(" and in ")
+            )));
+        }
+        Ok(found)
+    }
+
+    fn endpoints(&self) -> BTreeSet<(Vni, IpAddr)> {
+        let attached = self.cluster.hosts.values();
+        let attached = attached.filter_map(|host| host.attached.as_ref()).flatten();
+        let endpoints = self.desired.endpoints.keys();
+        endpoints.chain(attached).copied().collect()
+    }
+
+    /// The addresses that `text` means in a network: those of a name, or an address in the
+    /// network's ranges.
+    fn in_network(&self, vni: Vni, text: &str) -> Vec<IpAddr> {
+        if let Ok(address) = text.parse::<IpAddr>() {
+            let network = self.desired.networks.get(&vni);
+            let mut subnets = network.iter().flat_map(|network| &network.subnets);
+            let inside = subnets.any(|subnet| subnet.range.contains(&address));
+            return Vec::from_iter(inside.then_some(address));
+        }
+        let name = text.strip_suffix('.').unwrap_or(text).to_lowercase();
+        let named = self.desired.names.get(&(vni, name));
+        let mut found: Vec<IpAddr> = named.into_iter().flatten().copied().collect();
+        let by_id = self
+            .store
+            .iter()
+            .flat_map(|state| task_addresses(state, text));
+        found.extend(
+            by_id
+                .filter(|(of, _)| *of == vni)
+                .map(|(_, address)| address),
+        );
+        found
+    }
+
+    /// The address in `text`, or that of the host with this name.
+    fn any_address(&self, text: &str) -> Option<IpAddr> {
+        text.parse().ok().or_else(|| self.host(text))
+    }
+
+    /// The host with this name, id or address, by its address in the underlay.
+    fn host(&self, text: &str) -> Option<IpAddr> {
+        if let Ok(address) = text.parse::<IpAddr>() {
+            return self.cluster.host_of(address);
+        }
+        let node = find_node(self.store.as_ref()?, text).ok()?;
+        node.underlay()
+    }
+
+    fn network(&self, text: &str) -> Result<Vni, ApiError> {
+        if let Some(state) = &self.store {
+            return Ok(find_network(state, text)?.vni);
+        }
+        let number = text.parse().ok().map(Vni);
+        let known = number.filter(|vni| self.desired.networks.contains_key(vni));
+        known.ok_or_else(|| {
+            ApiError::bad_request(format!(
+                "\"{text}\" is no network number: names of networks are known to managers only"
+            ))
+        })
+    }
+}
+
+fn not_found(message: &str) -> ApiError {
+    ApiError::new(http::StatusCode::NOT_FOUND, message)
+}
+
+/// Adds all hosts and names that a manager knows.
+fn add_cluster(cluster: &mut Cluster, state: &Store) {
+    let common = Arc::new(network::common(state));
+    let mut tasks = BTreeMap::<_, Vec<_>>::new();
+    for task in state.tasks() {
+        tasks.entry(task.node.as_ref()).or_default().push(task);
+    }
+    for node in state.nodes() {
+        let Some(underlay) = node.underlay() else {
+            continue;
+        };
+        let here = tasks.remove(&Some(&node.id)).unwrap_or_default();
+        let host = Host {
+            desired: Arc::clone(&common),
+            published: network::published_here(state, here.into_iter()),
+            addresses: node.status.address.into_iter().chain([underlay]).collect(),
+            ..Host::default()
+        };
+        cluster.hosts.insert(underlay, host);
+        let hostname = node.description.as_ref().map(|it| it.hostname.clone());
+        let name = node.spec.name.clone().or(hostname);
+        cluster.host_names.extend(name.map(|name| (underlay, name)));
+    }
+    let networks = state.networks();
+    cluster.network_names = networks
+        .map(|network| (network.vni, network.spec.name.clone()))
+        .collect::<BTreeMap<_, _>>();
+}
+
+/// Networks and addresses of the task with this id, or of the only one whose id begins with `text`.
+fn task_addresses(state: &Store, text: &str) -> Vec<(Vni, IpAddr)> {
+    let Ok(task) = find_task(state, text) else {
+        return Vec::new();
+    };
+    let attachments = task.attachments.iter();
+    let known = attachments.filter_map(|attached| {
+        let vni = state.network(&attached.network)?.vni;
+        Some((vni, attached))
+    });
+    known
+        .flat_map(|(vni, attached)| attached.addresses.iter().map(move |a| (vni, a.addr())))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests;

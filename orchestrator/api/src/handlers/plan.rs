@@ -1,0 +1,173 @@
+//! `/orch/why` and `/orch/plan`: why the cluster is as it is, and what it would do.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use orch_core::control::{find_node, find_service, find_task};
+use orch_core::health::is_on_lost_node;
+use orch_core::ids::{NodeId, ServiceId};
+use orch_core::objects::task::TaskOwner;
+use orch_core::objects::{Service, Task};
+use orch_core::orchestrate::{exhausted_slots, hindrance};
+use orch_core::plan::{self, Plan, Step};
+use orch_core::schedule;
+use orch_core::store::State as Store;
+use orch_core::task_state::TaskState;
+use orchd_cluster::manager::now;
+use serde_json::{Value, json};
+
+use crate::Api;
+use crate::convert::scalar::rfc3339;
+use crate::error::ApiError;
+use crate::handlers::services;
+use crate::wire::extract::{JsonBody, Params};
+use crate::wire::version::ClientVersion;
+
+/// Number of failures that are shown, the latest first.
+const FAILURES: usize = 5;
+
+/// `GET /orch/why?of=NAME`: what a service's tasks wait for, what failed last, and where another
+/// task could run. With the name of a task, only about that task.
+pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+    let state = api.manager()?.state();
+    let of = params.text("of");
+    let (service, only) = match find_service(&state, of) {
+        Ok(service) => (service, None),
+        Err(_) => {
+            let task = find_task(&state, of);
+            let task = task.map_err(|_| {
+                let words = format!("no such task or service: {of}");
+                ApiError::new(http::StatusCode::NOT_FOUND, words)
+            })?;
+            let id = task.service().ok_or_else(|| {
+                ApiError::bad_request(format!("{of} is a container of a host, not of a service"))
+            })?;
+            (find_service(&state, id.as_str())?, Some(task))
+        }
+    };
+    let is_meant = |task: &&Task| only.as_ref().is_none_or(|only| task.id == only.id);
+    let tasks = state.tasks_of(Some(&service.id)).map(AsRef::as_ref);
+    let tasks = tasks.filter(is_meant);
+    Ok(Json(reasons(&state, &service, tasks.collect())))
+}
+
+fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> Value {
+    let mut exhausted = exhausted_slots(state, service);
+    let asked: BTreeSet<_> = tasks.iter().filter_map(|task| task.slot()).collect();
+    exhausted.retain(|slot| asked.contains(slot));
+    let (wanted, ended): (Vec<&Task>, Vec<&Task>) = tasks
+        .into_iter()
+        .partition(|task| task.is_wanted() && !task.status.state.is_terminal());
+    let serves = |task: &Task| task.is_serving() && !is_on_lost_node(state, task);
+    let running = wanted.iter().filter(|task| serves(task)).count();
+    let waiting = wanted.iter().filter(|task| !serves(task));
+    let is_failed =
+        |task: &&&Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    let mut failed: Vec<&&Task> = ended.iter().filter(is_failed).collect();
+    failed.sort_by_key(|task| std::cmp::Reverse(task.status.since));
+    // The manager has yet to replace them.
+    let missing = failed.iter().copied().filter(|task| task.is_wanted());
+    let slots: BTreeSet<_> = wanted
+        .iter()
+        .chain(missing)
+        .map(|task| task.slot())
+        .collect();
+    let exhausted: Vec<String> = exhausted
+        .iter()
+        .map(|slot| format!("{}.{slot}", service.spec.name))
+        .collect();
+    let hosts = schedule::explain(state, service, now())
+        .into_iter()
+        .map(|host| {
+            json!({
+                "Name": hostname(state, Some(&host.node)),
+                "Tasks": host.tasks,
+                "Obstacles": host.obstacles,
+                "Volumes": host.volumes,
+                "Failing": host.failing,
+            })
+        });
+    json!({
+        "Service": service.spec.name,
+        "Running": running,
+        "Wanted": slots.len() + exhausted.len(),
+        "Waiting": waiting.map(|task| show(state, task)).collect::<Vec<_>>(),
+        "Failed": failed.into_iter().take(FAILURES).map(|t| show(state, t)).collect::<Vec<_>>(),
+        "Hosts": hosts.collect::<Vec<_>>(),
+        "IsJob": service.runs_once(),
+        "Exhausted": exhausted,
+        "VolumeSwitches": crate::handlers::volumes::switches(state, service),
+    })
+}
+
+fn show(state: &Store, task: &Task) -> Value {
+    let name = match &task.owner {
+        TaskOwner::Service { name, slot, .. } => format!("{name}.{slot}"),
+        TaskOwner::Attachment { .. } => String::new(),
+    };
+    let status = &task.status;
+    let why = match status.error.is_empty() {
+        true => hindrance(state, task).unwrap_or_else(|| status.message.clone()),
+        false => status.error.clone(),
+    };
+    json!({
+        "Name": name,
+        "Host": hostname(state, task.node.as_ref()),
+        "State": status.state.as_str(),
+        "Since": rfc3339(status.since),
+        "Why": why,
+    })
+}
+
+fn hostname(state: &Store, id: Option<&NodeId>) -> String {
+    let node = id.and_then(|id| state.node(id));
+    node.map_or_else(String::new, |node| node.name().to_owned())
+}
+
+/// `POST /orch/plan`: what would happen to the tasks. The body is one of `{"Drain": NODE}`,
+/// `{"Lose": NODE}`, `{"Service": SERVICE, "Spec": {...}}` and `{"Rebalance": SERVICES}`.
+pub async fn plan(
+    State(api): State<Api>,
+    JsonBody(mut body): JsonBody,
+) -> Result<Json<Value>, ApiError> {
+    let state = api.manager()?.state();
+    let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
+    let plan = match (text("Drain"), text("Lose"), text("Service")) {
+        (Some(node), None, None) => Plan::Drain(find_node(&state, &node)?.id.clone()),
+        (None, Some(node), None) => Plan::Lose(find_node(&state, &node)?.id.clone()),
+        (None, None, Some(service)) => {
+            let id: ServiceId = find_service(&state, &service)?.id.clone();
+            let (spec, _) = services::decode(&state, ClientVersion(None), body["Spec"].take())?;
+            Plan::Update(id, Box::new(spec))
+        }
+        (None, None, None) if !body["Rebalance"].is_null() => Plan::Rebalance(
+            crate::handlers::rebalance::services(&state, &body["Rebalance"])?,
+        ),
+        _ => {
+            return Err(ApiError::bad_request(
+                "say one thing that is to be planned: Drain, Lose, Rebalance, or Service with a Spec",
+            ));
+        }
+    };
+    // Takes long in a large cluster, and must not block other requests.
+    let foreseen = tokio::task::spawn_blocking(move || {
+        let steps = plan::foresee(&state, now(), plan)?;
+        let shown = steps.iter().map(|step| show_step(&state, step));
+        Ok::<_, orch_core::control::ControlError>(json!(shown.collect::<Vec<_>>()))
+    });
+    let failed = |error: tokio::task::JoinError| {
+        ApiError::new(http::StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+    };
+    Ok(Json(foreseen.await.map_err(failed)??))
+}
+
+fn show_step(state: &Store, step: &Step) -> Value {
+    json!({
+        "Name": format!("{}.{}", step.service, step.slot),
+        "From": hostname(state, step.from.as_ref()),
+        "To": hostname(state, step.to.as_ref()),
+        "Wanted": step.wanted,
+        "Error": step.error,
+    })
+}

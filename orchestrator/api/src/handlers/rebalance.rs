@@ -1,0 +1,81 @@
+//! `/orch/rebalance`: asks for a rebalancing, and shows its progress.
+
+use axum::Json;
+use axum::extract::State;
+use orch_core::control::{Command, find_service, task_name};
+use orch_core::ids::{ServiceId, TaskId};
+use orch_core::objects::Service;
+use orch_core::orchestrate::rebalance::why_fixed;
+use orch_core::store::State as Store;
+use serde_json::{Map, Value, json};
+
+use crate::Api;
+use crate::error::ApiError;
+use crate::wire::extract::JsonBody;
+
+/// The services of a request, which names them in a list or asks for `"all"`. Empty means all.
+pub fn services(state: &Store, asked: &Value) -> Result<Vec<ServiceId>, ApiError> {
+    if asked == "all" {
+        return Ok(Vec::new());
+    }
+    let refused =
+        || ApiError::bad_request("name the services to rebalance in a list, or say \"all\"");
+    let names = asked.as_array().filter(|names| !names.is_empty());
+    let find = |name: &Value| {
+        Ok(find_service(state, name.as_str().ok_or_else(refused)?)?
+            .id
+            .clone())
+    };
+    names.ok_or_else(refused)?.iter().map(find).collect()
+}
+
+/// `POST /orch/rebalance` with `{"Services": [NAME, ...]}` or `{"Services": "all"}`.
+/// Answers with the names of the services that get a turn.
+pub async fn begin(
+    State(api): State<Api>,
+    JsonBody(body): JsonBody,
+) -> Result<Json<Value>, ApiError> {
+    let manager = api.manager()?;
+    let state = manager.state();
+    let ids = services(&state, &body["Services"])?;
+    let asked = state.services().filter(|service| match ids.is_empty() {
+        true => why_fixed(&service.spec).is_none() && !service.is_updating(),
+        false => ids.contains(&service.id),
+    });
+    let names: Vec<&String> = asked.map(|service| &service.spec.name).collect();
+    let answer = json!({ "Waiting": names });
+    manager.run(Command::Rebalance(ids)).await?;
+    Ok(Json(answer))
+}
+
+/// `GET /orch/rebalance`: the services that are not done, the move under way, and why the last
+/// rebalancing of a service was given up.
+pub async fn progress(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+    let state = api.manager()?.state();
+    let waiting: Vec<&String> = state
+        .rebalancing()
+        .map(|service| &service.spec.name)
+        .collect();
+    let first = state.rebalancing().next();
+    let moving = first.and_then(|service| show_move(&state, service));
+    let failed = state.services().filter_map(|service| {
+        let why = service.balance.as_ref()?.failure.as_ref()?;
+        Some((service.spec.name.clone(), json!(why)))
+    });
+    let failed: Map<String, Value> = failed.collect();
+    Ok(Json(
+        json!({ "Waiting": waiting, "Moving": moving, "Failed": failed }),
+    ))
+}
+
+fn show_move(state: &Store, service: &Service) -> Option<Value> {
+    let moving = service.balance.as_ref()?.moving.as_ref()?;
+    let host = |task: &TaskId| Some(state.node(state.task(task)?.node.as_ref()?)?.name());
+    Some(json!({
+        "Service": service.spec.name,
+        "Task": moving.new,
+        "Name": task_name(state, state.task(&moving.new)?),
+        "From": host(&moving.old),
+        "To": host(&moving.new),
+    }))
+}
