@@ -2,9 +2,9 @@
 //! swarm.
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::{self, Daemon, Host, Options, address, links};
-use xtask::story::names;
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host, Options, address, links};
+use orch_lab::story::names;
+use orch_lab::story::stage::Stage;
 
 use crate::group::await_managers;
 use crate::harness::in_watched_lab;

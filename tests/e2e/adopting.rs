@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use xtask::lab::place::Place;
-use xtask::lab::probe::{self, Load};
-use xtask::lab::{CLIENT, Daemon, Options};
-use xtask::story::stage::{SOON, Stage, ensure};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::probe::{self, Load};
+use orch_lab::lab::{CLIENT, Daemon, Options};
+use orch_lab::story::stage::{SOON, Stage, ensure};
+use xtask_base::wait;
 
 use crate::guide::reader::Reader;
 use crate::harness::in_watched_lab;

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
+use orch_lab::lab::Host;
+use orch_lab::lab::http::Api;
+use orch_lab::lab::place::inspect;
+use orch_lab::story::names;
 use serde_json::Value;
-use xtask::lab::Host;
-use xtask::lab::http::Api;
-use xtask::lab::place::inspect;
-use xtask::story::names;
 
 use crate::harness::in_swarm;
 

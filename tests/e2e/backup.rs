@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{Daemon, Host, Options};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
-use xtask::lab::{Daemon, Host, Options};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::wait;
 
 use crate::harness::in_watched_lab;
 

@@ -7,11 +7,11 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::Daemon;
+use orch_lab::story::cluster::same;
+use orch_lab::story::stage::SOON;
 use serde_json::{Value, json};
-use xtask::lab::Daemon;
-use xtask::story::cluster::same;
-use xtask::story::stage::SOON;
-use xtask::wait;
+use xtask_base::wait;
 
 use crate::harness::{in_swarm, refused};
 

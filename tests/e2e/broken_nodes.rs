@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, CLIENT, Daemon, Host, Options, host};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{Stage, contains};
-use xtask::wait;
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::wait;
 
 use crate::harness::in_unwatched_lab;
 use crate::survival::script;

@@ -7,12 +7,12 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use orch_lab::lab::http::{Answer, Api};
+use orch_lab::lab::{Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage};
 use orch_tests::history::{History, Outcome, Read, Span, Write, contradictions};
 use serde_json::{Value, json};
-use xtask::lab::http::{Answer, Api};
-use xtask::lab::{Daemon, Host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait::{self, secs};
+use xtask_base::wait::{self, secs};
 
 /// A client removes its services again, except for those whose number is a multiple of this. A
 /// service's number counts the client's writes before it: three for a removed service, and two for

@@ -4,9 +4,9 @@
 mod swarm;
 
 use anyhow::{Result, anyhow, ensure};
-use xtask::cmd::Output;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::Stage;
+use xtask_base::cmd::Output;
 
 use crate::harness::in_swarm;
 

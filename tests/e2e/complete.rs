@@ -5,9 +5,9 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::{self, Daemon};
-use xtask::story::stage::{self, SOON, contains};
-use xtask::wait::{self, secs};
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::stage::{self, SOON, contains};
+use xtask_base::wait::{self, secs};
 
 use crate::harness::{in_swarm, in_unwatched_lab};
 

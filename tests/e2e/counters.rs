@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
-use xtask::lab::place::Place;
+use orch_lab::lab::place::Place;
 
 /// The counters at one moment.
 pub struct Counters(String);

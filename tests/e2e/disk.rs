@@ -1,7 +1,7 @@
 //! Hosts whose disks fill up.
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Options};
+use orch_lab::lab::{self, Daemon, Options};
 
 use crate::group::{await_managers, three_managers};
 use crate::harness::{in_unwatched_lab, in_watched_lab, on_hosts};

@@ -1,10 +1,10 @@
 //! Hosts that take no new tasks: paused hosts keep their tasks, drained ones move them elsewhere.
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, contains, ensure as ensure_that};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, contains, ensure as ensure_that};
+use xtask_base::wait;
 
 use crate::harness::in_swarm;
 

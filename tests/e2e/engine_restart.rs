@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Daemon, Host, Options, host, probe};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host, probe};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::wait;
 
 use crate::harness::{in_lab, in_watched_lab};
 use crate::names::loses_engine_rules;

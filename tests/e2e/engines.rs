@@ -2,11 +2,11 @@
 //! names, networks, attaching, and containers after a restart.
 
 use anyhow::{Result, ensure};
-use xtask::engines::Engine;
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::stage::{SOON, Stage};
-use xtask::story::{self, STEPS};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::stage::{SOON, Stage};
+use orch_lab::story::{self, STEPS};
+use xtask_base::engines::Engine;
+use xtask_base::wait;
 
 use crate::harness::in_watched_lab;
 use crate::names::loses_engine_rules;

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
+use orch_lab::story::stage::{SOON, Stage};
 use tempfile::TempDir;
-use xtask::cmd::{Background, Cmd, Output};
-use xtask::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::cmd::{Background, Cmd, Output};
+use xtask_base::wait;
 
 use crate::clients;
 use crate::group::{await_managers, nodes};

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::cmd::Cmd;
+use xtask_base::wait;
 
 use crate::harness::{in_swarm, refused};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{Daemon, Host, Options};
+use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
-use xtask::lab::{Daemon, Host, Options};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::wait;
 
 /// The options for a lab with a swarm of three hosts, all of them managers.
 pub fn three_managers() -> Options {

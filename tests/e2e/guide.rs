@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Result, ensure};
+use orch_lab::lab::{CLIENT, Options};
+use orch_lab::story::stage::{SOON, Stage};
 use regex::Regex;
-use xtask::lab::{CLIENT, Options};
-use xtask::story::stage::{SOON, Stage};
-use xtask::{wait, workspace};
+use xtask_base::{wait, workspace};
 
 use crate::harness::{in_watched_lab, on_hosts};
 use page::{Page, Step};

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Host, Lab, Options};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host, Lab, Options};
+use orch_lab::story::stage::Stage;
 
 use crate::watch::Watch;
 
@@ -88,6 +88,6 @@ pub fn refused(stage: &Stage, host: Host, words: &str, wanted: &[&str]) -> Resul
             "{word:?} is not in {message:?}"
         );
     }
-    let same = xtask::story::cluster::same(&before, &stage.cluster.memory()?);
+    let same = orch_lab::story::cluster::same(&before, &stage.cluster.memory()?);
     stage.holds("the refused command has changed nothing", same)
 }

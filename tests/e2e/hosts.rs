@@ -4,12 +4,12 @@
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use xtask::cmd::Output;
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::cluster::Task;
-use xtask::story::names;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::names;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::cmd::Output;
+use xtask_base::wait;
 
 use crate::group::leader;
 use crate::harness::in_watched_lab;

@@ -4,9 +4,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab;
+use orch_lab::story::stage::contains;
 use serde_json::Value;
-use xtask::lab;
-use xtask::story::stage::contains;
 
 use crate::harness::in_swarm;
 

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::stage::Stage;
+use xtask_base::cmd::Cmd;
 
 use crate::group::await_managers;
 use crate::harness::{in_swarm, in_watched_lab, on_hosts, refused};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, CLIENT, Daemon, Options, host};
-use xtask::wait;
+use orch_lab::lab::{self, CLIENT, Daemon, Options, host};
+use xtask_base::wait;
 
 use crate::harness::in_lab;
 

@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage, contains};
 use serde_json::Value;
-use xtask::cmd::Output;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::{wait, workspace};
+use xtask_base::cmd::Output;
+use xtask_base::{wait, workspace};
 
 use crate::group::{await_managers, three_managers};
 use crate::harness::{in_lab, on_hosts};

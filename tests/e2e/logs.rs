@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::{self, Daemon, host::set_link};
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, host::set_link};
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::wait;
 
 use crate::group::{leader, nodes, three_managers};
 use crate::harness::in_watched_lab;

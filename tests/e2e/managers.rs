@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, Daemon, Host, Options, probe};
-use xtask::story::stage::SOON;
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Daemon, Host, Options, probe};
+use orch_lab::story::stage::SOON;
+use xtask_base::wait;
 
 use crate::group::{await_managers, leader, services, three_managers};
 use crate::harness::{in_lab, in_watched_lab};

@@ -10,11 +10,11 @@ mod values;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage, contains};
 use serde_json::Value;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait::{self, secs};
-use xtask::workspace;
+use xtask_base::wait::{self, secs};
+use xtask_base::workspace;
 
 use crate::harness::in_swarm;
 use access::{API_PORT, Access, METRICS_PORT};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::wait;
 
 use crate::harness::in_swarm;
 

@@ -4,12 +4,12 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::http::Api;
+use orch_lab::lab::place::inspect;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{self, SOON, Stage};
 use serde_json::Value;
-use xtask::lab::http::Api;
-use xtask::lab::place::inspect;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{self, SOON, Stage};
-use xtask::wait;
+use xtask_base::wait;
 
 use crate::harness::in_swarm;
 

@@ -8,12 +8,12 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result, ensure};
 use orch_dataplane::Namespace;
-use xtask::lab::place::Place;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::cluster::Task;
-use xtask::story::names;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::names;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use crate::harness::in_swarm;
 

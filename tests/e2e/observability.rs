@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host, host};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::Stage;
 use serde_json::Value;
-use xtask::lab::{self, Daemon, Host, host};
-use xtask::story::cluster::Task;
-use xtask::story::stage::Stage;
-use xtask::wait;
+use xtask_base::wait;
 
 use crate::harness::{in_swarm, on_hosts};
 use crate::survival::{clock, set_clock};

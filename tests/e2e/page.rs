@@ -8,11 +8,11 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{self, SOON, Stage};
 use serde_json::json;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{self, SOON, Stage};
-use xtask::wait::{self, secs};
-use xtask::workspace;
+use xtask_base::wait::{self, secs};
+use xtask_base::workspace;
 
 use self::browser::Browser;
 use self::http::{Answer, Server};

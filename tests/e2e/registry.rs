@@ -6,11 +6,11 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 
 use anyhow::{Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage};
 use serde_json::{Value, json};
-use xtask::cmd::{Background, Cmd};
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::cmd::{Background, Cmd};
+use xtask_base::wait;
 
 use crate::harness::in_swarm;
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{self, CLIENT, Daemon, Host, host::cmd_on};
-use xtask::story::stage::{Stage, contains};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, host::cmd_on};
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::cmd::Cmd;
 
 use crate::guide::page::Page;
 use crate::harness::in_swarm;

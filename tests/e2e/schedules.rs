@@ -5,10 +5,10 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Daemon, Host, probe};
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait::{self, secs};
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Daemon, Host, probe};
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::wait::{self, secs};
 
 use crate::group::{await_managers, leader, three_managers};
 use crate::guide::{OF_SCHEDULES, play, reader::Reader};

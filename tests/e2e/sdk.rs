@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::Daemon;
-use xtask::story::stage::Stage;
+use orch_lab::lab::Daemon;
+use orch_lab::story::stage::Stage;
+use xtask_base::cmd::Cmd;
 
 use crate::harness::in_swarm;
 

@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Daemon, client_address, host, probe};
-use xtask::story::cluster::Task;
-use xtask::story::names;
-use xtask::story::stage::{Stage, ensure};
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Daemon, client_address, host, probe};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::names;
+use orch_lab::story::stage::{Stage, ensure};
 
 use crate::harness::{in_swarm, in_watched_lab};
 
@@ -35,7 +35,7 @@ fn answering(place: &str, address: &str) -> Result<String> {
 }
 
 fn answers(stage: &Stage, place: &str, address: &str) -> Result<()> {
-    let reached = xtask::wait::until("an answer", xtask::story::stage::SOON, || {
+    let reached = xtask_base::wait::until("an answer", orch_lab::story::stage::SOON, || {
         answering(place, address)
     });
     stage.holds(&format!("{place} is answered at {address}"), reached)?;
@@ -43,12 +43,15 @@ fn answers(stage: &Stage, place: &str, address: &str) -> Result<()> {
 }
 
 fn refuses(stage: &Stage, place: &str, address: &str) -> Result<()> {
-    let refused = xtask::wait::until("a refusal", xtask::story::stage::SOON, || {
-        match answering(place, address) {
-            Ok(id) => bail!("{id} answers"),
-            Err(_) => Ok(()),
-        }
-    });
+    let refused =
+        xtask_base::wait::until(
+            "a refusal",
+            orch_lab::story::stage::SOON,
+            || match answering(place, address) {
+                Ok(id) => bail!("{id} answers"),
+                Err(_) => Ok(()),
+            },
+        );
     stage.holds(&format!("{place} is refused at {address}"), refused)
 }
 
@@ -72,7 +75,7 @@ fn endpoint_options_set_affinity_and_allowed_clients_of_a_published_port() -> Re
         })?;
         stage.orchctl(n1, "service update --endpoint-opt-rm affinity redis")?;
         let mut met = BTreeSet::new();
-        let several = xtask::wait::until("two tasks", xtask::story::stage::SOON, || {
+        let several = xtask_base::wait::until("two tasks", orch_lab::story::stage::SOON, || {
             met.insert(answering(CLIENT, &n1.address())?);
             ensure(met.len() > 1, format!("{met:?}"))
         });
@@ -199,7 +202,8 @@ fn task_resolves_docker_run_containers_of_its_network_by_name_alias_and_id() -> 
 fn found(stage: &Stage, asker: &Task, name: &str) -> Result<()> {
     let ping = format!("timeout 3 redis-cli -h {name} ping");
     let claim = format!("the guest answers as {name}");
-    let pong = |output: &xtask::cmd::Output| ensure(output.stdout.trim() == "PONG", output.shown());
+    let pong =
+        |output: &xtask_base::cmd::Output| ensure(output.stdout.trim() == "PONG", output.shown());
     stage.inside_until(asker, &ping, &claim, pong).map(drop)
 }
 
@@ -269,7 +273,7 @@ fn removed_task_with_a_long_drain_time_runs_until_its_last_connection_ends() -> 
             ensure(goes_on, format!("{tasks:?}"))
         })?;
         drop(talk);
-        let stopped = xtask::wait::until("its end", xtask::story::stage::SOON, || {
+        let stopped = xtask_base::wait::until("its end", orch_lab::story::stage::SOON, || {
             let tasks = stage.cluster.tasks("redis")?;
             ensure(tasks.is_empty(), format!("{tasks:?}"))
         });

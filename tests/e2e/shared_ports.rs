@@ -2,8 +2,8 @@
 //! daemon must find the container's network namespace for that, when the engine has made it.
 
 use anyhow::{Result, ensure};
-use xtask::lab::Options;
-use xtask::lab::place::Place;
+use orch_lab::lab::Options;
+use orch_lab::lab::place::Place;
 
 use crate::harness::in_lab;
 

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use orch_dataplane::Namespace;
-use xtask::lab::place::Place;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::names;
-use xtask::story::stage::Stage;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::names;
+use orch_lab::story::stage::Stage;
 
 use crate::harness::in_swarm;
 use crate::names::Resolver;

@@ -10,12 +10,12 @@ mod without_engine;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{Stage, contains};
 use serde_json::json;
-use xtask::cmd::Cmd;
-use xtask::engines::Engine;
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{Stage, contains};
+use xtask_base::cmd::Cmd;
+use xtask_base::engines::Engine;
 
 use crate::group::{await_managers, leader};
 use crate::harness::in_lab;

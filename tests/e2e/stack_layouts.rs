@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use xtask::cmd::Cmd;
-use xtask::engines::Engine;
-use xtask::workspace;
+use xtask_base::cmd::Cmd;
+use xtask_base::engines::Engine;
+use xtask_base::workspace;
 
 const FILES: u64 = 24;
 const SERVICES: usize = 25;

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{Stage, contains};
 
 use crate::harness::in_swarm;
 

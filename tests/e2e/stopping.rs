@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::cluster::Task;
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::Stage;
 
 use crate::harness::in_swarm;
 

@@ -4,10 +4,10 @@
 use std::fs;
 
 use anyhow::Result;
-use xtask::cmd::Cmd;
-use xtask::lab::{self, Daemon};
-use xtask::story::stage::{Stage, contains};
-use xtask::workspace;
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::cmd::Cmd;
+use xtask_base::workspace;
 
 use crate::harness::on_hosts;
 

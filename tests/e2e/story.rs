@@ -1,8 +1,8 @@
 //! All steps of `cargo xtask demo`, played as a test.
 
 use anyhow::Result;
-use xtask::lab::Options;
-use xtask::story::{self, STEPS};
+use orch_lab::lab::Options;
+use orch_lab::story::{self, STEPS};
 
 use crate::harness::in_watched_lab;
 

@@ -7,11 +7,11 @@ use std::thread;
 use std::time::SystemTime;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::stage::{self, SOON, Stage};
 use serde_json::{Value, json};
-use xtask::cmd::{Background, Cmd};
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::stage::{self, SOON, Stage};
-use xtask::wait;
+use xtask_base::cmd::{Background, Cmd};
+use xtask_base::wait;
 
 use crate::clients::{self, Progress};
 use crate::group::{await_managers, leader, three_managers};

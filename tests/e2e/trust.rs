@@ -7,10 +7,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use xtask::cmd::{Cmd, Output};
-use xtask::lab::{self, Daemon, Host, Options};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon, Host, Options};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::cmd::{Cmd, Output};
+use xtask_base::wait;
 
 use crate::clients;
 use crate::group::{await_managers, leader, nodes};

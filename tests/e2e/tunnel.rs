@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, ensure};
 use aya::maps::{HashMap, Map, MapData};
 use orch_ebpf_common::{Address, LAYOUT_VERSION};
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Host, Options};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
-use xtask::lab::place::Place;
-use xtask::lab::{self, Host, Options};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::wait;
 
 use crate::counters::Counters;
 use crate::harness::in_lab;

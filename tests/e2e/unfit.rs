@@ -2,8 +2,8 @@
 //! what is missing and how to fix it.
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::Stage;
 
 use crate::harness::on_hosts;
 

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use xtask::cmd::Output;
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Daemon, probe};
-use xtask::story::stage::{Stage, ensure};
-use xtask::wait::secs;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Daemon, probe};
+use orch_lab::story::stage::{Stage, ensure};
+use xtask_base::cmd::Output;
+use xtask_base::wait::secs;
 
 use crate::harness::in_swarm;
 

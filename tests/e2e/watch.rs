@@ -6,9 +6,9 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use aya::maps::{Map, MapData, PerCpuArray};
 use orch_ebpf_common::{DropReason, LAYOUT_VERSION};
-use xtask::lab::place::Place;
-use xtask::lab::probe::{self, Held};
-use xtask::lab::{CLIENT, Daemon, Host};
+use orch_lab::lab::place::Place;
+use orch_lab::lab::probe::{self, Held};
+use orch_lab::lab::{CLIENT, Daemon, Host};
 
 /// The port on which test servers listen, on the hosts and on the machine `client`. No service
 /// publishes this port.

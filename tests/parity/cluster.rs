@@ -4,9 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host, links};
 use serde_json::Value;
-use xtask::lab::{self, Daemon, Host, links};
-use xtask::wait::{self, secs};
+use xtask_base::wait::{self, secs};
 
 /// The overlay network of all services.
 pub const NETWORK: &str = "parity";

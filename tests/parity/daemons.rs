@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use xtask::lab::{self, Daemon};
-use xtask::wait::{self, secs};
+use orch_lab::lab::{self, Daemon};
+use xtask_base::wait::{self, secs};
 
 use crate::case::{Case, ON_FAILURE, PINNED, SHARED, SLOW_STOP, VOLUME};
 use crate::cluster::Cluster;

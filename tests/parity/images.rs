@@ -2,7 +2,7 @@
 //! digest, and uses the local image if that fails (moby, `daemon/cluster/executor/container`).
 
 use anyhow::Result;
-use xtask::lab;
+use orch_lab::lab;
 
 use crate::case::{Case, PINNED};
 use crate::scenario::Scenario;

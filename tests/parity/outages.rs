@@ -3,7 +3,7 @@
 //! (`orchestrator/restart`).
 
 use anyhow::Result;
-use xtask::wait::secs;
+use xtask_base::wait::secs;
 
 use crate::case::{Case, PINNED, SHARED, VOLUME};
 use crate::scenario::Scenario;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
+use orch_lab::isolation::REPORT;
+use orch_lab::lab::{self, Daemon, Lab, Options, host};
 use serde_json::json;
-use xtask::cmd::Background;
-use xtask::lab::{self, Daemon, Lab, Options, host};
-use xtask::test::REPORT;
-use xtask::{wait, workspace};
+use xtask_base::cmd::Background;
+use xtask_base::{wait, workspace};
 
 use crate::case::Case;
 use crate::cluster::{Cluster, TIMEOUT, registry_address};

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
 use serde_json::Value;
-use xtask::cmd::Cmd;
-use xtask::lab::{self, Daemon, Host};
-use xtask::wait::{self, secs};
+use xtask_base::cmd::Cmd;
+use xtask_base::wait::{self, secs};
 
 use crate::cluster::{Cluster, NETWORK, TIMEOUT};
 

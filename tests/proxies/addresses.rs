@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use xtask::story::stage::{self, SOON, Stage};
-use xtask::wait::{self, secs};
+use orch_lab::story::stage::{self, SOON, Stage};
+use xtask_base::wait::{self, secs};
 
 use crate::in_swarm;
 

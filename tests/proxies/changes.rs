@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, CLIENT, Host, host, proxies};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{self, SOON, Stage, contains};
-use xtask::wait::{self, secs};
+use orch_lab::lab::{self, CLIENT, Host, host, proxies};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{self, SOON, Stage, contains};
+use xtask_base::wait::{self, secs};
 
 use crate::in_swarm;
 use crate::load::{Load, RATE, Request, Site};

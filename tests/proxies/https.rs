@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::Result;
-use xtask::cmd::Cmd;
-use xtask::lab::{self, CLIENT, host, proxies};
-use xtask::story::stage::contains;
-use xtask::workspace;
+use orch_lab::lab::{self, CLIENT, host, proxies};
+use orch_lab::story::stage::contains;
+use xtask_base::cmd::Cmd;
+use xtask_base::workspace;
 
 use crate::in_swarm;
 

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use nix::sched::{CloneFlags, setns};
-use xtask::lab::CLIENT;
-use xtask::lab::place::Place;
-use xtask::wait::{self, secs};
+use orch_lab::lab::CLIENT;
+use orch_lab::lab::place::Place;
+use xtask_base::wait::{self, secs};
 
 /// HTTP requests per second that the test sends to each service through its proxy.
 pub const RATE: u32 = 40;

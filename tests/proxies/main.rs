@@ -9,8 +9,8 @@ mod https;
 mod load;
 
 use anyhow::Result;
-use xtask::lab::{Lab, Options};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{Lab, Options};
+use orch_lab::story::stage::Stage;
 
 /// Runs a scenario in a swarm of `count` hosts with one manager, and removes the lab.
 fn in_swarm(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {

@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, Daemon, Host, Kind, Lab, Options};
-use xtask::releases::SECOND;
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Daemon, Host, Kind, Lab, Options};
+use orch_lab::releases::SECOND;
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::wait;
 
 use crate::capture::Capture;
 use crate::talkers::{self, icmp_count};

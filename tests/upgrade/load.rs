@@ -2,11 +2,11 @@
 //! pings per second. None of it may be lost.
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Background;
-use xtask::lab::place::Place;
-use xtask::lab::{CLIENT, probe};
-use xtask::story::cluster::Task;
-use xtask::story::stage::Stage;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{CLIENT, probe};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::Stage;
+use xtask_base::cmd::Background;
 
 /// The port on which the service listens in its containers. `PUBLISHED` is its published port.
 pub const PORT: u16 = 7007;

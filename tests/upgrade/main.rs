@@ -17,12 +17,12 @@ mod talkers;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon, Host, Kind, Lab, Options};
-use xtask::package::{self, Programs, Size};
-use xtask::releases::{self, Release};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{Stage, contains};
-use xtask::workspace;
+use orch_lab::lab::{self, Daemon, Host, Kind, Lab, Options};
+use orch_lab::releases::{self, Release};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::package::{self, Programs, Size};
+use xtask_base::workspace;
 
 use load::Load;
 
@@ -180,7 +180,7 @@ fn both_clients_work(stage: &Stage, release: &Release, old: Host, new: Host) -> 
     for words in commands {
         stage.orchctl(old, words)?;
         let socket = format!("unix://{}", new.socket(Daemon::Orchd).display());
-        let client = xtask::cmd::Cmd::new(release.program("orchctl"));
+        let client = xtask_base::cmd::Cmd::new(release.program("orchctl"));
         let output = client.words(words).env("ORCH_HOST", socket).ok();
         stage.holds(&format!("the older client can run `{words}`"), output)?;
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::address;
-use xtask::story::stage::contains;
-use xtask::vm::kernel::Release;
-use xtask::vm::machine::Machines;
+use orch_lab::lab::address;
+use orch_lab::story::stage::contains;
+use orch_lab::vm::kernel::Release;
+use orch_lab::vm::machine::Machines;
 
 use crate::capture::{Capture, SECRET};
 use crate::uplinks::{BIG, form_cluster};

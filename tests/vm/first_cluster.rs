@@ -2,9 +2,9 @@
 //! hosts.
 
 use anyhow::{Context, Result, ensure};
-use xtask::vm::kernel::Release;
-use xtask::vm::machine::{Machines, PATIENCE};
-use xtask::wait;
+use orch_lab::vm::kernel::Release;
+use orch_lab::vm::machine::{Machines, PATIENCE};
+use xtask_base::wait;
 
 use crate::page::{Page, Step};
 use crate::{JOINS_LATER, install, step};

@@ -19,7 +19,7 @@ mod uplinks;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use xtask::vm::machine::Machines;
+use orch_lab::vm::machine::Machines;
 
 /// `swarm join` prints this if the host has not joined after 20 s. Emulated hosts need longer, but
 /// join in the end.

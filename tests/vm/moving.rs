@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{CLIENT, address, probe};
-use xtask::vm::kernel::Release;
-use xtask::vm::machine::Machines;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{CLIENT, address, probe};
+use orch_lab::vm::kernel::Release;
+use orch_lab::vm::machine::Machines;
 
 use crate::{install, run, step, until};
 

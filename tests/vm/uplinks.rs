@@ -3,9 +3,9 @@
 //! two kinds. A WireGuard uplink is a special case, because its packets have no Ethernet header.
 
 use anyhow::{Result, ensure};
-use xtask::lab::address;
-use xtask::vm::kernel::Release;
-use xtask::vm::machine::Machines;
+use orch_lab::lab::address;
+use orch_lab::vm::kernel::Release;
+use orch_lab::vm::machine::Machines;
 
 use crate::{JOINS_LATER, encryption, install, run, step, until};
 

@@ -2,13 +2,12 @@
 //! story is a series of steps, from making a swarm to removing everything.
 
 use anyhow::{Context, Result, bail};
-
-use crate::ebpf;
-use crate::engines::Engine;
-use crate::lab::{self, Kind, Lab, Options};
-use crate::setup;
-use crate::story::{self, STEPS};
-use crate::workspace;
+use orch_lab::lab::{self, Kind, Lab, Options};
+use orch_lab::story::{self, STEPS};
+use xtask_base::ebpf;
+use xtask_base::engines::Engine;
+use xtask_base::setup;
+use xtask_base::workspace;
 
 /// Plays the steps of the user's story in a new lab, and then ends the lab. Fails if a step fails
 /// or if anything of the lab is left behind. With `keep`, leaves out the last step, which dissolves

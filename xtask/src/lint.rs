@@ -5,10 +5,9 @@ mod circles;
 mod tidy;
 
 use anyhow::{Result, bail};
-
-use crate::ebpf;
-use crate::wait::secs;
-use crate::workspace;
+use xtask_base::ebpf;
+use xtask_base::wait::secs;
+use xtask_base::workspace;
 
 /// Runs the checks one after the other, and stops at the first one that fails.
 pub fn run() -> Result<()> {

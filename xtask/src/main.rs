@@ -6,16 +6,23 @@
     reason = "a task runner talks to its user"
 )]
 
+mod demo;
+mod lint;
+mod sim;
+mod test;
+
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use xtask::cmd::quote;
-use xtask::engines::{self, Engine};
-use xtask::lab::environment::Environment;
-use xtask::lab::{self, Daemon, Kind, Lab, Options, host, power};
-use xtask::test::{self, Part};
-use xtask::{bench, demo, ebpf, interrupt, isolation, lint, package, setup, sim, wait, workspace};
+use orch_lab::isolation;
+use orch_lab::lab::environment::Environment;
+use orch_lab::lab::{self, Daemon, Kind, Lab, Options, host, power};
+use xtask_base::cmd::quote;
+use xtask_base::engines::{self, Engine};
+use xtask_base::{ebpf, interrupt, package, setup, wait, workspace};
+
+use test::Part;
 
 /// The project's tasks.
 #[derive(Parser)]
@@ -63,7 +70,7 @@ enum Task {
     /// disks and networks
     Sim(sim::Options),
     /// Run benchmarks and write the results to docs/benchmarks; needs root and an idle machine
-    Bench(bench::Options),
+    Bench(orch_bench::Options),
     /// Run a cluster of several hosts on this machine
     #[command(subcommand)]
     Lab(LabTask),
@@ -197,7 +204,7 @@ fn run(task: Task) -> Result<u8> {
             test::run(part, filter.as_deref())?;
         }
         Task::Sim(options) => sim::run(options)?,
-        Task::Bench(options) => bench::run(&options)?,
+        Task::Bench(options) => orch_bench::run(&options)?,
         Task::Lab(task) => return run_lab(task),
         Task::Isolated {
             name,

@@ -3,10 +3,10 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use xtask_base::wait::secs;
+use xtask_base::workspace;
 
 use crate::test::SIMULATOR;
-use crate::wait::secs;
-use crate::workspace;
 
 /// Options of `cargo xtask sim`.
 #[derive(Debug, Clone, Copy, Args)]

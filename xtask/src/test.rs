@@ -14,18 +14,17 @@ use std::thread;
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
+use orch_lab::lab;
+use orch_lab::releases::{self, Release};
+use orch_lab::vm;
+use xtask_base::cmd::Cmd;
+use xtask_base::ebpf;
+use xtask_base::setup;
+use xtask_base::wait::secs;
+use xtask_base::workspace;
 
-use crate::cmd::Cmd;
-use crate::ebpf;
-use crate::lab;
-use crate::releases::{self, Release};
-use crate::setup;
-use crate::vm;
-use crate::wait::secs;
-use crate::workspace;
 use outcome::Outcome;
 use programs::Program;
-pub use scenarios::REPORT;
 
 /// A part of the test suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -94,6 +93,9 @@ pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
             build_tests(parts)
         })?
     } else {
+        if parts.contains(&Part::Bpf) {
+            workspace::build()?;
+        }
         build_tests(parts)?
     };
     let mut outcome = Outcome::default();

@@ -13,11 +13,11 @@ use std::sync::LazyLock;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, bail};
+use orch_lab::lab::{Daemon, Host, Options};
 use regex::Regex;
-use xtask::cmd::{Cmd, Output};
-use xtask::engines::Engine;
-use xtask::lab::{Daemon, Host, Options};
-use xtask::workspace;
+use xtask_base::cmd::{Cmd, Output};
+use xtask_base::engines::Engine;
+use xtask_base::workspace;
 
 use crate::harness::in_lab;
 

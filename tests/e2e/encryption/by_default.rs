@@ -2,10 +2,10 @@
 //! port, and later a router with a small MTU is between them.
 
 use anyhow::{Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, client_address, host};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{echo, expect_listed, is_echoed, upheavals};

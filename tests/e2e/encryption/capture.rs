@@ -11,9 +11,9 @@ use anyhow::{Result, anyhow, ensure};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::sockopt::RcvBufForce;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket};
-use xtask::lab::place::Place;
-use xtask::lab::{SWITCH, client_address};
-use xtask::story::stage::Stage;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{SWITCH, client_address};
+use orch_lab::story::stage::Stage;
 
 /// The text that the scenarios send through their networks.
 pub const SECRET: &str = "TOP-SECRET";

@@ -1,9 +1,9 @@
 //! A host's WireGuard device, as `ip`, `pgrep` and `orchctl doctor` show it.
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::Host;
+use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
-use xtask::lab::Host;
-use xtask::story::stage::{Stage, contains};
 
 /// The device that carries a host's encrypted networks.
 pub const MAIN: &str = "orch-wg";

@@ -12,9 +12,9 @@ mod upheavals;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::{Cmd, Output};
-use xtask::lab::{self, CLIENT, Daemon, Host, Options, host};
-use xtask::story::stage::{Stage, contains};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::cmd::{Cmd, Output};
 
 use crate::harness::in_unwatched_lab;
 use capture::{Capture, SECRET};

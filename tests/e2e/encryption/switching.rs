@@ -1,10 +1,10 @@
 //! A cluster with plain networks begins to encrypt, and one host's firewall is in the way.
 
 use anyhow::{Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, Daemon, Host, Options, probe};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, Daemon, Host, Options, probe};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{device, docker, expect_listed, expect_readable, prints, talkers};

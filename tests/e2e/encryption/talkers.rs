@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use xtask::lab;
-use xtask::lab::place::Place;
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab;
+use orch_lab::lab::place::Place;
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use super::capture::SECRET;
 use crate::counters::Counters;

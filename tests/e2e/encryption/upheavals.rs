@@ -4,10 +4,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use xtask::lab::probe;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait::{self, secs};
+use orch_lab::lab::probe;
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait::{self, secs};
 
 use super::talkers::{self, Talker, icmp_count};
 use super::{NETWORK, device, docker};

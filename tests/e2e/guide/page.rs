@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use regex::Regex;
-use xtask::workspace;
+use xtask_base::workspace;
 
 #[derive(Default)]
 pub struct Page {

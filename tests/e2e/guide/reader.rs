@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use xtask::cmd::Cmd;
-use xtask::lab::{self, CLIENT, Daemon, Host, Kind, RUN, host};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Kind, RUN, host};
+use xtask_base::cmd::Cmd;
 
 /// A script that starts an ssh server, which accepts the key `$0`, and that makes ssh use this key
 /// and share one connection per host. It changes only files of a host of the lab.

@@ -7,10 +7,10 @@ mod scene;
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail, ensure};
-use xtask::lab::Options;
-use xtask::lab::probe::{self, Answer};
-use xtask::story::stage::SOON;
-use xtask::wait;
+use orch_lab::lab::Options;
+use orch_lab::lab::probe::{self, Answer};
+use orch_lab::story::stage::SOON;
+use xtask_base::wait;
 
 use crate::harness::in_watched_lab;
 use cells::{Cell, Destination, Protocol, Source, cells};

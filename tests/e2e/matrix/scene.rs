@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use anyhow::{Context, Result};
-use xtask::lab::place::Place;
-use xtask::lab::probe;
-use xtask::lab::{self, CLIENT, Daemon, Host, client_address, client_address6};
-use xtask::story::cluster::Task;
-use xtask::story::stage::Stage;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::probe;
+use orch_lab::lab::{self, CLIENT, Daemon, Host, client_address, client_address6};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::Stage;
 
 use super::cells::{Cell, Destination, Family, Ingress, Protocol, Side, Source};
 use crate::watch;

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{CLIENT, Host, host};
-use xtask::story::stage::Stage;
+use orch_lab::lab::{CLIENT, Host, host};
+use orch_lab::story::stage::Stage;
+use xtask_base::cmd::Cmd;
 
 use crate::guide::page::Page;
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use regex::Regex;
 use serde_json::Value;
-use xtask::cmd::Cmd;
-use xtask::workspace;
+use xtask_base::cmd::Cmd;
+use xtask_base::workspace;
 
 /// The folder in which the package installs the files for Prometheus and Grafana.
 pub const INSTALLED: &str = "/usr/share/orchd/monitoring";

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{CLIENT, Host, host};
+use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
-use xtask::cmd::{Background, Cmd};
-use xtask::lab::{CLIENT, Host, host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use xtask_base::cmd::{Background, Cmd};
+use xtask_base::wait;
 
 use super::access::Access;
 use super::packaged::{self, found, list};

@@ -3,8 +3,8 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
-use xtask::story::stage::{Stage, contains};
 
 use super::access::{API_PORT, Access, Answer, METRICS_TOKEN, READ_TOKEN, wrong_tokens};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{CLIENT, Host, host};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::{CLIENT, Host, host};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::cmd::Cmd;
+use xtask_base::wait;
 
 use super::access::Access;
 

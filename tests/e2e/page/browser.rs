@@ -6,11 +6,11 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use orch_lab::lab::Host;
+use orch_lab::story::stage::{SOON, contains};
 use serde_json::{Value, json};
-use xtask::cmd::Background;
-use xtask::lab::Host;
-use xtask::story::stage::{SOON, contains};
-use xtask::wait;
+use xtask_base::cmd::Background;
+use xtask_base::wait;
 
 use super::http::Server;
 

@@ -7,11 +7,11 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow};
 use nix::sched::{CloneFlags, setns};
+use orch_lab::lab::Host;
+use orch_lab::lab::place::Place;
+use orch_lab::story::stage::SOON;
 use serde_json::Value;
-use xtask::lab::Host;
-use xtask::lab::place::Place;
-use xtask::story::stage::SOON;
-use xtask::wait;
+use xtask_base::wait;
 
 /// A server on a host's loopback address.
 #[derive(Debug, Clone, Copy)]

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use xtask::lab::{Host, power, probe};
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::lab::{Host, power, probe};
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use super::OPTIONS;
 use crate::encryption::capture::{Capture, SECRET};

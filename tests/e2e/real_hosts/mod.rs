@@ -10,16 +10,16 @@ mod standin;
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use xtask::lab::environment::{Environment, Firewall, OUTSIDE_NAME, Resolver};
-use xtask::lab::place::Place;
-use xtask::lab::probe::{self, Answer};
-use xtask::lab::{
+use orch_lab::lab::environment::{Environment, Firewall, OUTSIDE_NAME, Resolver};
+use orch_lab::lab::place::Place;
+use orch_lab::lab::probe::{self, Answer};
+use orch_lab::lab::{
     self, CLIENT, Host, INTERNET, INTERNET_SERVER, Kind, Options, internet_address, power,
 };
-use xtask::story::cluster::Task;
-use xtask::story::names;
-use xtask::story::stage::{SOON, Stage};
-use xtask::wait;
+use orch_lab::story::cluster::Task;
+use orch_lab::story::names;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use crate::guide;
 use crate::guide::reader::Reader;

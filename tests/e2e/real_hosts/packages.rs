@@ -4,11 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::place::Place;
-use xtask::lab::{self, CLIENT, Host, Kind, Options, probe};
-use xtask::package::{self, Programs, Size, VERSION};
-use xtask::story::stage::{Stage, contains};
-use xtask::workspace;
+use orch_lab::lab::place::Place;
+use orch_lab::lab::{self, CLIENT, Host, Kind, Options, probe};
+use orch_lab::story::stage::{Stage, contains};
+use xtask_base::package::{self, Programs, Size, VERSION};
+use xtask_base::workspace;
 
 use super::OPTIONS;
 use crate::harness::in_unwatched_lab;

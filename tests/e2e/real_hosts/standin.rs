@@ -6,10 +6,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use xtask::cmd::Output;
-use xtask::lab::{self, Daemon, Host, Kind, Options, power};
-use xtask::story::stage::{self, Stage, contains};
-use xtask::wait::{self, secs};
+use orch_lab::lab::{self, Daemon, Host, Kind, Options, power};
+use orch_lab::story::stage::{self, Stage, contains};
+use xtask_base::cmd::Output;
+use xtask_base::wait::{self, secs};
 
 use crate::harness::in_unwatched_lab;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Result, ensure};
-use xtask::cmd::Cmd;
-use xtask::lab::{self, Daemon, Host};
-use xtask::story::stage::{SOON, Stage, contains};
-use xtask::wait::{self, secs};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage, contains};
+use xtask_base::cmd::Cmd;
+use xtask_base::wait::{self, secs};
 
 use super::{docker, log_in, start};
 use crate::harness::in_swarm;

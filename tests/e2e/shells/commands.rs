@@ -4,10 +4,10 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use xtask::lab::{self, Daemon};
-use xtask::story::cluster::Task;
-use xtask::story::stage::{SOON, contains};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::cluster::Task;
+use orch_lab::story::stage::{SOON, contains};
+use xtask_base::wait;
 
 use super::{Scene, name_for};
 

@@ -1,10 +1,10 @@
 //! Streams that outlive an election, and streams that are cut.
 
 use anyhow::{Context, Result, ensure};
-use xtask::cmd::Background;
-use xtask::lab::{self, Daemon};
-use xtask::story::stage::{SOON, contains};
-use xtask::wait;
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::stage::{SOON, contains};
+use xtask_base::cmd::Background;
+use xtask_base::wait;
 
 use super::Scene;
 

@@ -1,8 +1,8 @@
 //! Hosts that refuse a shell.
 
 use anyhow::{Result, ensure};
-use xtask::lab::{self, Daemon};
-use xtask::story::stage::{SOON, contains};
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::stage::{SOON, contains};
 
 use super::Scene;
 

@@ -1,8 +1,8 @@
 //! A manager whose own engine hangs or is dead.
 
 use anyhow::Result;
-use xtask::lab::{self, Daemon};
-use xtask::story::stage::SOON;
+use orch_lab::lab::{self, Daemon};
+use orch_lab::story::stage::SOON;
 
 use super::Scene;
 

@@ -4,6 +4,8 @@
 //! The imports are found in the text of the source files, as rustfmt leaves it. An import is a path
 //! that begins with `crate::`, or with enough `super::` to lead to the top of the crate. Tests may
 //! import anything.
+//!
+//! A directory whose `mod.rs` only lists modules is a group. Its members count as top modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 /// Folders in which crates are looked for. Each subfolder that contains `src` counts as a crate.
-const CRATES: [&str; 3] = ["orchestrator", "ebpf", "."];
+const CRATES: [&str; 4] = ["orchestrator", "ebpf", "xtask", "."];
 
 /// The name of each module, with the names of the modules that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -39,6 +41,7 @@ pub fn check(root: &Path) -> Result<Vec<String>> {
 fn imports(sources: &Path) -> Result<Imports> {
     let mut files = Vec::new();
     collect(sources, &mut files)?;
+    let groups = groups(sources)?;
     let mut imports = Imports::new();
     for file in files {
         let place = file.strip_prefix(sources)?.with_extension("");
@@ -46,15 +49,38 @@ fn imports(sources: &Path) -> Result<Imports> {
         if place.last() == Some(&"mod") {
             place.pop();
         }
-        let [module, ..] = place.as_slice() else {
-            continue;
-        };
-        let text = fs::read_to_string(&file)?;
-        let imported = imports.entry((*module).to_owned()).or_default();
-        imported.extend(imported_modules(&text, place.len()));
-        imported.remove(*module);
+        let module = top_module(&place.join("::"), &groups);
+        let paths = imported_paths(&fs::read_to_string(&file)?, &place);
+        let imported = imports.entry(module.clone()).or_default();
+        imported.extend(paths.iter().map(|path| top_module(path, &groups)));
+        imported.remove(&module);
     }
     Ok(imports)
+}
+
+/// The directories of `sources` that only group modules.
+fn groups(sources: &Path) -> Result<BTreeSet<String>> {
+    let only_lists = |line: &str| {
+        line.is_empty() || line.starts_with("//") || line.split(' ').any(|word| word == "mod")
+    };
+    let mut groups = BTreeSet::new();
+    for entry in fs::read_dir(sources)? {
+        let entry = entry?;
+        let text = fs::read_to_string(entry.path().join("mod.rs"));
+        if text.is_ok_and(|text| text.lines().all(only_lists)) {
+            groups.insert(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    Ok(groups)
+}
+
+/// The top module that a path from the crate's root leads into.
+fn top_module(path: &str, groups: &BTreeSet<String>) -> String {
+    let mut names = path.split("::");
+    match (names.next().unwrap_or_default(), names.next()) {
+        (group, Some(member)) if groups.contains(group) => format!("{group}::{member}"),
+        (module, _) => module.to_owned(),
+    }
 }
 
 /// Adds the Rust files below `folder` to `files`. Skips each file or folder that is called `tests`,
@@ -73,50 +99,40 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// The top modules that a source file imports. `depth` is the number of `super::` that lead from
-/// this file to the top of the crate.
-fn imported_modules(text: &str, depth: usize) -> BTreeSet<String> {
+/// The paths that the source file of `module` imports, from the crate's root.
+fn imported_paths(text: &str, module: &[&str]) -> BTreeSet<String> {
     let text = text.split("#[cfg(test)]\nmod tests {").next();
     let lines = text.unwrap_or_default().lines();
     let code = lines.filter(|line| !line.trim_start().starts_with("//"));
     let code: String = code.flat_map(|line| [line.trim(), " "]).collect();
-    let code = code.replace(&"super::".repeat(depth), "crate::");
-    let mut found = BTreeSet::new();
-    for path in code.split("crate::").skip(1) {
-        match path.strip_prefix('{') {
-            Some(group) => found.extend(members(group)),
-            None => found.extend(first_word(path)),
-        }
+    let mut code = code.replace(&"super::".repeat(module.len()), "crate::");
+    if let [top, _, ..] = module {
+        code = code.replace(
+            &"super::".repeat(module.len() - 1),
+            &format!("crate::{top}::"),
+        );
     }
-    found
+    code.split("crate::").skip(1).flat_map(paths).collect()
 }
 
-/// The first word of each path in a group of imports. `group` is the text after the group's opening
-/// brace.
-fn members(group: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    let (mut depth, mut begins) = (0, true);
-    for (at, letter) in group.char_indices() {
-        match letter {
-            '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            ',' if depth == 0 => begins = true,
-            ' ' => {}
-            _ if begins => {
-                found.extend(first_word(&group[at..]));
-                begins = false;
-            }
+/// The paths of the use tree with which `text` begins: `a::{b, c}` has `a::b` and `a::c`.
+fn paths(text: &str) -> Vec<String> {
+    let text = text.trim_start();
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_:".contains(c));
+    let prefix = &text[..text.len() - rest.len()];
+    if !rest.starts_with('{') {
+        return Vec::from_iter((!prefix.is_empty()).then(|| prefix.to_owned()));
+    }
+    let (mut found, mut depth) = (Vec::new(), 0);
+    for (at, character) in rest.char_indices() {
+        depth += i32::from(character == '{') - i32::from(character == '}');
+        match (depth, character) {
+            (0, _) => break,
+            (1, '{' | ',') => found.extend(paths(&rest[at + 1..])),
             _ => {}
         }
     }
-    found
-}
-
-fn first_word(text: &str) -> Option<String> {
-    let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    let word = text.split(|letter| !is_name(letter)).next()?;
-    (!word.is_empty()).then(|| word.to_owned())
+    found.iter().map(|path| format!("{prefix}{path}")).collect()
 }
 
 /// The circles of imports, each as a text such as `a → b → a`. Each module that is in any circle
@@ -170,9 +186,17 @@ mod tests {
         let text = "use crate::one;\nuse crate::{\n    two::{A, B},\n    three,\n};\n\
                     use super::super::four::C;\nuse super::near;\n// crate::comment\n\
                     fn f() { crate::five::g() }\n#[cfg(test)]\nmod tests {\n    use crate::six;\n}";
-        let found = imported_modules(text, 2);
+        let found = imported_paths(text, &["top", "file"]);
         let found: Vec<&str> = found.iter().map(String::as_str).collect();
-        assert_eq!(found, ["five", "four", "one", "three", "two"]);
+        let expected = "five::g four::C one three top::near two::A two::B";
+        assert_eq!(found.join(" "), expected);
+    }
+
+    #[test]
+    fn members_of_a_group_count_as_top_modules() {
+        let groups = ["group".to_owned()].into();
+        assert_eq!(top_module("group::one::Item", &groups), "group::one");
+        assert_eq!(top_module("other::one::Item", &groups), "other");
     }
 
     #[test]

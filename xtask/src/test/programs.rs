@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-
-use crate::cmd::Cmd;
-use crate::wait::secs;
-use crate::workspace;
+use xtask_base::cmd::Cmd;
+use xtask_base::wait::secs;
+use xtask_base::workspace;
 
 /// A test program. It contains the tests of one target of a Rust package.
 #[derive(Debug)]

@@ -9,15 +9,15 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use orch_lab::isolation::{self, REPORT};
+use orch_lab::lab;
+use orch_lab::vm;
+use xtask_base::cmd::Cmd;
+use xtask_base::engines::{self, Engine};
+use xtask_base::interrupt;
+use xtask_base::wait::secs;
 
 use super::programs::Program;
-use crate::cmd::Cmd;
-use crate::engines::{self, Engine};
-use crate::interrupt;
-use crate::isolation;
-use crate::lab;
-use crate::vm;
-use crate::wait::secs;
 
 /// Number of scenarios that run at the same time, each with its own lab. Three keep two processors
 /// busy. More would only slow each other down, until Docker's own time limits are exceeded.
@@ -62,9 +62,6 @@ const REAL_HOSTS: &str = "real_hosts::";
 
 /// Time limit of each scenario that `play_in_turn` runs: those with proxies or emulated machines.
 const IN_TURN: Duration = secs(3600);
-
-/// Prefix of the lines of a scenario's output that are shown even if it passes.
-pub const REPORT: &str = "  -> ";
 
 /// The output of a scenario that has ended, and whether the scenario passed.
 struct Played {
@@ -242,7 +239,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::workspace;
+    use xtask_base::workspace;
 
     /// Joins the text of all files below a folder, so that the names of tests can be found in it.
     fn sources(folder: &Path) -> String {

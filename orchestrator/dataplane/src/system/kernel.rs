@@ -94,8 +94,6 @@ pub(crate) enum ProgramKind {
     Classifier,
     /// For sockets that connect to an IPv4 address.
     Connect4,
-    /// Reads a packet and returns a number.
-    SocketFilter,
 }
 
 /// The part of `union bpf_attr` that `BPF_PROG_LOAD` reads.
@@ -134,7 +132,6 @@ pub(crate) fn load_program(
     let (kind, attach_type) = match kind {
         ProgramKind::Classifier => (3, 0),
         ProgramKind::Connect4 => (18, CGROUP_INET4_CONNECT),
-        ProgramKind::SocketFilter => (1, 0),
     };
     let attribute = ProgramLoad {
         kind,

@@ -2,23 +2,18 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `keys` | this host's private keys |
 //! | `plan` | the peers of each device and the entries of the maps; pure |
 //! | `kernel` | devices of the kernel's module |
 //! | `knock` | tests whether the ports of other hosts are open |
 //! | `process` | devices of the program `orchd-wireguard`, for kernels without the module |
 //! | [`protocol`] | the messages to that program |
-//! | [`queues`] | how that program keeps a flood apart from other packets |
 //!
 //! A device keeps its key and its port for as long as it exists. To change them, it is replaced.
 
 mod kernel;
-mod keys;
 pub(crate) mod knock;
 pub(crate) mod plan;
 mod process;
-pub mod protocol;
-pub mod queues;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -32,7 +27,7 @@ use crate::devices::{self, Sysctl};
 use crate::netlink::{Device, DeviceKind, Netlink};
 use protocol::{Identity, Peers, Update};
 
-pub use keys::{OwnKeys, PrivateKey};
+pub use orchd_wireguard::{OwnKeys, PrivateKey, protocol};
 
 /// Bytes that WireGuard adds to a packet, with its UDP header and without the outer IP header.
 const OVERHEAD: u32 = 8 + 32;

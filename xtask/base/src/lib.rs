@@ -1,0 +1,15 @@
+//! What all tasks of `cargo xtask` build on: running commands, installing tools, and building the
+//! programs and their package.
+
+#![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
+
+pub mod arch;
+pub mod cmd;
+pub mod ebpf;
+pub mod engines;
+pub mod interrupt;
+pub mod package;
+pub mod setup;
+pub mod suite;
+pub mod wait;
+pub mod workspace;

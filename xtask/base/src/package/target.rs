@@ -1,0 +1,42 @@
+//! Builds the programs for the package and the tarball.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use crate::arch::Arch;
+use crate::wait::secs;
+use crate::{setup, workspace};
+
+/// Builds the programs that users install. Returns the folder that contains them.
+pub(super) fn build(arch: Arch) -> Result<PathBuf> {
+    let cargo = workspace::cargo()
+        .words("build --release --package orchd --package orchctl --package orchd-standin")
+        .words("--package orchd-wireguard");
+    let (cargo, folder) = match arch.is_foreign() {
+        false => (cargo, workspace::target()),
+        true => {
+            setup::cross(arch)?;
+            let triple = arch.triple();
+            let variable = triple.to_uppercase().replace('-', "_");
+            let cargo = cargo
+                .args(["--target", &triple])
+                .env(&format!("CARGO_TARGET_{variable}_LINKER"), arch.tool("gcc"));
+            (cargo, workspace::target().join(triple))
+        }
+    };
+    let built = cargo.limit(secs(3600)).through_ok();
+    built.context("the programs do not build")?;
+    Ok(folder.join("release"))
+}
+
+/// The path of an orchctl that runs on this machine. If the package is for another architecture,
+/// this orchctl is built first.
+pub(super) fn orchctl(arch: Arch) -> Result<PathBuf> {
+    if !arch.is_foreign() {
+        return Ok(workspace::target().join("release/orchctl"));
+    }
+    let cargo = workspace::cargo().words("build --package orchctl");
+    cargo.limit(secs(2400)).through_ok()?;
+    Ok(workspace::target().join("debug/orchctl"))
+}

@@ -1,0 +1,102 @@
+//! Compares two routes with `probe compare`, which uses them alternately.
+//!
+//! This module must not know which software a route leads through.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use xtask_base::cmd::Cmd;
+use xtask_base::wait::{self, secs};
+use xtask_base::workspace;
+
+use super::machine;
+use super::paths::Metric;
+use super::scene::Probe;
+use super::statistics::Figures;
+
+/// Ports of the servers of the two routes. They differ because both servers may run in the same
+/// network namespace.
+pub const PORTS: [u16; 2] = [11_111, 11_112];
+
+/// Result of one comparison of a measured route with its baseline.
+#[derive(Debug, Clone, Serialize)]
+pub struct Round {
+    /// The machine's load average just before the comparison.
+    pub load: f64,
+    /// The measured figures.
+    #[serde(flatten)]
+    pub figures: BTreeMap<Metric, Figures>,
+}
+
+/// The kinds of traffic that `probe compare` can measure, and the metrics that it prints for each.
+const RUNS: [(&str, &[Metric]); 4] = [
+    ("round-trips", &[Metric::P50, Metric::P99]),
+    ("path", &[Metric::PathP50, Metric::PathP99]),
+    ("stream", &[Metric::Throughput]),
+    ("connections", &[Metric::Rate]),
+];
+
+/// Measures two routes alternately, and returns each metric's values and their ratio. Each kind of
+/// traffic that the metrics need runs for `seconds`.
+pub fn compare(
+    baseline: &Probe,
+    measured: &Probe,
+    metrics: &[Metric],
+    seconds: u32,
+) -> Result<Round> {
+    let load = machine::load()?;
+    let mut figures = BTreeMap::new();
+    for (what, printed) in RUNS {
+        if !printed.iter().any(|metric| metrics.contains(metric)) {
+            continue;
+        }
+        let routes = [baseline.route(PORTS[0])?, measured.route(PORTS[1])?];
+        let probe = Cmd::new(workspace::binary("probe"))
+            .args(["compare", what, &seconds.to_string()])
+            .args(routes)
+            .limit(secs(u64::from(seconds) + 15));
+        let text = probe.ok()?;
+        for (metric, line) in printed.iter().zip(text.lines()) {
+            let read = read(line).with_context(|| format!("probe printed {line:?}"))?;
+            figures.insert(*metric, read);
+        }
+    }
+    Ok(Round { load, figures })
+}
+
+/// Waits until a route carries traffic, which also warms it up.
+pub fn ready(probe: &Probe, title: &str) -> Result<()> {
+    wait::until(&format!("an answer: {title}"), secs(60), || {
+        compare(probe, probe, &[Metric::PathP50], 0)
+    })
+    .map(drop)
+}
+
+/// Parses a line `FIGURE RATIO BASELINE MEASURED`. `None` if a number is missing or invalid.
+fn read(line: &str) -> Option<Figures> {
+    let mut numbers = line.split(' ').skip(1).map(str::parse);
+    let mut next = || numbers.next()?.ok();
+    Some(Figures {
+        ratio: next()?,
+        baseline: next()?,
+        measured: next()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_read_from_the_output_of_probe() {
+        let figures = Figures {
+            ratio: 1.25,
+            baseline: 20.0,
+            measured: 25.5,
+        };
+        assert_eq!(read("p99 1.25 20.000 25.5"), Some(figures));
+        assert_eq!(read("p99 1.25 20.000"), None);
+        assert_eq!(read("p99 1.25 NaNa 1"), None);
+    }
+}

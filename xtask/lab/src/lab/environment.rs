@@ -1,0 +1,197 @@
+//! Special surroundings that a lab can have: a second uplink, a VPN, a firewall, a resolver on each
+//! host, and containers outside of the cluster.
+
+use anyhow::{Result, ensure};
+use serde::{Deserialize, Serialize};
+use xtask_base::cmd::Cmd;
+use xtask_base::wait::secs;
+
+use super::full::debian;
+use super::host::{Daemon, Host, cmd_in};
+use super::layout::{INTERNET, Kind, SWITCH, switch_address};
+use super::links::{self, SECOND_UPLINK};
+use super::vpn;
+
+/// Special surroundings of a lab's hosts; none by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::Args)]
+#[serde(default)]
+pub struct Environment {
+    /// Give the hosts a second interface for their default route, to a network that cannot reach
+    /// the first interface's addresses
+    #[arg(long)]
+    pub second_uplink: bool,
+    /// Also connect the hosts and the machine `client` by a VPN, through a tun device
+    #[arg(long)]
+    pub vpn: bool,
+    /// Run a firewall on each host that opens the ports for ssh, TCP 2377 and UDP 4789
+    #[arg(long, value_enum)]
+    pub firewall: Option<Firewall>,
+    /// Run a DNS resolver on each host, which forwards queries to the resolver of the hosts'
+    /// network
+    #[arg(long, value_enum)]
+    pub resolver: Option<Resolver>,
+    /// Set `ndots` in the hosts' resolv.conf: names with fewer dots are tried with search domains
+    /// first
+    #[arg(long)]
+    pub ndots: Option<u8>,
+    /// Run a container outside of the cluster on each host, in Docker's bridge network
+    #[arg(long)]
+    pub other_containers: bool,
+}
+
+/// The firewall of a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Firewall {
+    /// Ubuntu's firewall
+    Ufw,
+    /// The firewall of Fedora and Red Hat
+    Firewalld,
+}
+
+/// The resolver on a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Resolver {
+    /// systemd-resolved, at 127.0.0.53
+    Resolved,
+    /// dnsmasq, at 127.0.0.1
+    Dnsmasq,
+}
+
+/// Name of the container that runs outside of the cluster.
+pub const OTHER_CONTAINER: &str = "bystander";
+/// A DNS name that the resolver of the hosts' network knows, and the address of that name.
+pub const OUTSIDE_NAME: (&str, &str) = ("www.example.com", "203.0.113.80");
+
+impl Environment {
+    /// Makes the networks and servers that these surroundings need outside of the hosts.
+    pub fn create(self, nodes: u8, mtu: u16) -> Result<()> {
+        if self.second_uplink {
+            links::create_internet(mtu)?;
+        }
+        if self.vpn {
+            vpn::create(nodes)?;
+        }
+        if self.resolver.is_some() {
+            serve_names()?;
+        }
+        Ok(())
+    }
+
+    /// Whether thin hosts can have these surroundings. Thin hosts cannot run a VPN, a firewall or a
+    /// resolver.
+    pub fn suits_thin_hosts(self) -> bool {
+        !self.vpn && self.firewall.is_none() && self.resolver.is_none()
+    }
+
+    /// Connects a host to the lab's networks. A thin host also gets its addresses here. Full hosts
+    /// configure their interfaces themselves.
+    pub fn wire(self, host: Host, mtu: u16) -> Result<()> {
+        let name = host.name();
+        match host.kind() {
+            Kind::Full => links::wire(&name, mtu)?,
+            Kind::Thin => links::plug(&name, host.number(), mtu)?,
+        }
+        if self.second_uplink {
+            links::connect(&name, SECOND_UPLINK, INTERNET, mtu)?;
+            if host.kind() == Kind::Thin {
+                links::use_second_uplink(&name, host.number())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a host's network namespace and its connections to the lab's networks.
+    pub fn unplug(self, host: Host) -> Result<()> {
+        let switches: &[&str] = match self.second_uplink {
+            true => &[SWITCH, INTERNET],
+            false => &[SWITCH],
+        };
+        links::unplug(&host.name(), switches)
+    }
+
+    /// The text of a host's `resolv.conf`.
+    pub fn resolv_conf(self) -> String {
+        let server = match self.resolver {
+            None => switch_address(),
+            Some(Resolver::Resolved) => "127.0.0.53".to_owned(),
+            Some(Resolver::Dnsmasq) => "127.0.0.1".to_owned(),
+        };
+        let ndots = self.ndots.map(|count| format!("options ndots:{count}\n"));
+        format!("nameserver {server}\n{}", ndots.unwrap_or_default())
+    }
+
+    /// Turns on the resolver and the firewall that the lab's options name. The host must have
+    /// booted.
+    pub fn set_up(self, host: Host) -> Result<()> {
+        match self.resolver {
+            None => {}
+            Some(Resolver::Resolved) => run(host, "systemctl enable --now systemd-resolved")?,
+            Some(Resolver::Dnsmasq) => run(host, "systemctl enable --now dnsmasq")?,
+        }
+        match self.firewall {
+            None => {}
+            Some(Firewall::Ufw) => {
+                for allowed in ["ssh", "2377/tcp", "4789/udp"] {
+                    run(host, &format!("ufw allow {allowed}"))?;
+                }
+                run(host, "ufw --force enable")?;
+                // Enables ufw's systemd unit. Without it, ufw would be off after a reboot.
+                run(host, "systemctl enable ufw")?;
+            }
+            Some(Firewall::Firewalld) => {
+                run(host, "systemctl enable --now firewalld")?;
+                run(
+                    host,
+                    "firewall-cmd --permanent --add-port=2377/tcp --add-port=4789/udp",
+                )?;
+                run(host, "firewall-cmd --reload")?;
+                // The engine must be restarted, because it looks for firewalld only when it starts.
+                run(host, "systemctl restart docker")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the container that runs outside of the cluster, if the lab has such containers. The
+    /// host must have the images.
+    pub fn populate(self, host: Host) -> Result<()> {
+        if self.other_containers {
+            let run = format!(
+                "run --detach --restart always --name {OTHER_CONTAINER} busybox:1.35 \
+                 httpd -f -h /bin"
+            );
+            super::docker(host, Daemon::Engine).words(&run).ok()?;
+        }
+        Ok(())
+    }
+}
+
+fn run(host: Host, line: &str) -> Result<()> {
+    let (program, words) = line.split_once(' ').unwrap_or((line, ""));
+    let output = host.cmd(program)?.words(words).limit(secs(120)).output()?;
+    ensure!(
+        output.success(),
+        "`{line}` on {}: {}",
+        host.name(),
+        output.shown()
+    );
+    Ok(())
+}
+
+/// Starts the DNS server of the hosts' network. It ends together with the lab.
+fn serve_names() -> Result<()> {
+    let (name, address) = OUTSIDE_NAME;
+    in_debian(SWITCH, "dnsmasq")
+        .words("--conf-file=/dev/null --no-resolv --no-hosts --pid-file --user=root")
+        .arg(format!("--address=/{name}/{address}"))
+        .ok()
+        .map(drop)
+}
+
+/// A command that runs a program from the file tree of the hosts' Debian. The program uses the
+/// network namespace `namespace`, which does not belong to a host.
+pub fn in_debian(namespace: &str, program: &str) -> Cmd {
+    cmd_in(namespace, "chroot")
+        .arg(debian::folder())
+        .arg(program)
+}
