@@ -18,12 +18,12 @@
 //! decisions write the flows of both directions. Packets between two tasks usually need none.
 //!
 //! A *conversation* is a TCP connection, an SCTP association, or all UDP or ICMP echo packets
-//! between the same two ends. If it has flows, there is one [`flow`] for each direction.
+//! between the same two ends. If it has flows, there is one flow for each direction.
 //!
-//! The files form three layers. Data: `skb`, `packet`, `maps`, `shared`, `flow`, `frontend`.
-//! Decisions: `from_task`, `from_tunnel`, `from_wireguard`, `from_uplink`, `from_host`, `service`,
-//! `egress`, `ingress`, `follow`. Carrying them out: `settle`, `new_flow`, `deliver`, `wrap`,
-//! `unwrap`, `encrypted`, and the files that build answers.
+//! A packet starts in [`entry`], and [`conntrack`] looks for its flow. If it has none, [`lb`] or
+//! [`route`] decides. Then [`rewrite`] translates it and [`route`] delivers it, through [`tunnel`]
+//! if it goes to another node; or [`respond`] turns it into a response. All of these build on
+//! [`parse`], [`state`] and [`kernel`].
 //!
 //! The kernel's verifier checks a function again for each path that leads to it. An exported
 //! function (`no_mangle`, `extern "C"`) is checked only once, for any arguments. So functions to
@@ -42,80 +42,34 @@
 #![no_main]
 #![feature(asm_experimental_arch)]
 
-mod arp;
-mod asked_address;
-mod backend;
-mod clock;
-mod congestion;
-mod cut;
-mod decision;
-mod deliver;
-mod dns;
-mod egress;
-mod encrypted;
-mod event;
-mod exit;
-mod family;
-mod family_error;
-mod find_socket;
-mod flow;
-mod follow;
-mod fragment;
-mod from_host;
-mod from_task;
-mod from_tunnel;
-mod from_uplink;
-mod from_wireguard;
-mod frontend;
-mod hosts;
-mod icmp;
-mod icmp_error;
-mod ingress;
-mod ip;
-mod lost;
-mod maps;
-mod mss;
-mod mtu;
-mod narrow_path;
-mod nat;
-mod ndp;
-mod new_flow;
-mod numbers;
-mod order;
-mod packet;
-mod probe;
-mod quoted;
-mod recent;
-mod refusals;
-mod reply;
-mod scratch;
-mod sctp;
-mod sctp_abort;
-mod service;
-mod settle;
-mod share;
-mod shared;
-mod skb;
-mod socket;
-mod tcp_reset;
-mod tunnel_port;
-mod unaligned;
-mod unwrap;
-mod wrap;
+mod conntrack;
+mod entry;
+mod kernel;
+mod lb;
+mod parse;
+mod respond;
+mod rewrite;
+mod route;
+mod state;
+mod tunnel;
 
 use aya_ebpf::bindings::TC_ACT_SHOT;
 use aya_ebpf::macros::{cgroup_sock_addr, classifier};
 use aya_ebpf::programs::{SockAddrContext, TcContext};
 
-use crate::decision::{DROPPED, Outcome, verdict};
-use crate::skb::Skb;
-use crate::socket::Socket;
+use crate::entry::socket::Socket;
+use crate::entry::{from_host, from_task, from_tunnel, from_uplink, from_wireguard};
+use crate::kernel::skb::Skb;
+use crate::parse::packet;
+use crate::route::decision::{DROPPED, Outcome, verdict};
+use crate::state::{event, maps, scratch};
+use crate::tunnel::{encrypted, tunnel_port};
 
 /// Converts the result of handling a packet to the tc verdict with which the program ends. If the
 /// packet is dropped for a `DropReason`, also counts it, and sends an event if a reader is
 /// attached. Packets that are answered with ICMP "no route" or "packet too big", or refused because
-/// an encryption key is missing, count as dropped too. They are counted before, in [`egress`],
-/// [`icmp`] and `encrypted`.
+/// an encryption key is missing, count as dropped too. They are counted before, in `egress`,
+/// `icmp` and `encrypted`.
 #[inline(always)]
 fn end(skb: Skb, outcome: Outcome) -> i32 {
     let verdict = verdict(outcome);

@@ -1,0 +1,257 @@
+//! Delivers packets that have a flow, as the flow says, and records the state of the conversation
+//! in the flow.
+
+use aya_ebpf::bindings::BPF_ANY;
+use orch_ebpf_common::{Address, Delivery, DropReason, EndpointKey, Flow, Origin, Phase};
+
+use crate::conntrack::flow::{self, REPLY, count, set_other_key};
+use crate::conntrack::ingress;
+use crate::conntrack::recent::Way;
+use crate::kernel::clock::now;
+use crate::lb::{frontend, service};
+use crate::parse::packet::{Kind, Packet};
+use crate::rewrite::{family, icmp_error};
+use crate::route::decision::Outcome;
+use crate::route::{deliver, egress};
+use crate::state::maps::{self, FLOWS, OPENING};
+use crate::state::scratch::Scratch;
+use crate::state::shared::{Shared, field};
+
+const INGRESS: u8 = Origin::Ingress as u8;
+const DIRECT: u8 = Origin::Direct as u8;
+const PUBLISHED: u8 = Origin::Published as u8;
+const ENDPOINT: u8 = Delivery::Endpoint as u8;
+const TUNNEL: u8 = Delivery::Tunnel as u8;
+const UPLINK: u8 = Delivery::Uplink as u8;
+
+/// Delivers a packet by the flow with the key `scratch.key`. An ICMP error is delivered by the flow
+/// for replies to the packet that it quotes. `None` if there is no flow, or if the packet needs a
+/// new decision, for example because its backend is gone. `way` is the decision about an earlier
+/// packet of the same connection, if [`crate::conntrack::recent`] remembers one.
+#[inline(always)]
+pub fn follow(packet: &Packet, scratch: &mut Scratch, way: Option<&Way>) -> Option<Outcome> {
+    follow_from(packet, scratch, &Address::UNSPECIFIED, way)
+}
+
+/// Delivers a packet that the host `node` sent through the tunnel, by the flow with the key
+/// `scratch.key`. `None` if there is no flow, or if the packet needs a new decision, as in
+/// [`follow`].
+#[inline(always)]
+pub fn follow_from(
+    packet: &Packet,
+    scratch: &mut Scratch,
+    node: &Address,
+    way: Option<&Way>,
+) -> Option<Outcome> {
+    if packet.kind == Kind::IcmpError {
+        return icmp_error::follow(packet, scratch);
+    }
+    if !packet.has_flow() {
+        return None;
+    }
+    let (mut entry, mut proven) = flow::look_up(scratch)?;
+    if !flow::came_through(&scratch.forward, node) {
+        ingress::take_over(packet, scratch, entry, node);
+        (entry, proven) = flow::look_up(scratch)?;
+        if !flow::came_through(&scratch.forward, node) {
+            return Some(Err(DropReason::IngressCollision));
+        }
+    }
+    if !goes_on(packet, scratch, entry, proven, way) {
+        return None;
+    }
+    let flow = &scratch.forward;
+    if let Some(task) = way.map(|way| &way.endpoint)
+        && task.ifindex != 0
+        && !family::changes(packet, flow)
+    {
+        return Some(deliver::to_known(packet, flow, task));
+    }
+    let verdict = deliver::by_flow(packet, flow, way.map(|way| &way.endpoint));
+    if flow.origin == REPLY || !deliver::lacks_task(verdict) {
+        return Some(Ok(verdict));
+    }
+    if may_move(packet) {
+        return None;
+    }
+    Some(service::refuse(packet, scratch, flow.service))
+}
+
+/// Whether another backend could take over the conversation. This is so for the first packet of a
+/// TCP or SCTP connection, and for every packet of other protocols, which have no connections.
+#[inline(always)]
+fn may_move(packet: &Packet) -> bool {
+    packet.opens() || !packet.is_stateful()
+}
+
+/// Whether the packet may be delivered as its flow `scratch.forward` says; `false` if it needs a
+/// new decision, for example because its backend is gone. Also counts the packet in `entry`, the
+/// same flow in the connection table, and keeps the state of the conversation up to date.
+///
+/// For most packets of a connection, this needs no other data than the flow, because [`note`] is
+/// called only once a second, and for packets that may prove or end the conversation. If `way` is
+/// given, another packet of the connection has passed this check in the same clock tick, so the
+/// clock need not be read.
+#[inline(always)]
+pub fn goes_on(
+    packet: &Packet,
+    scratch: &mut Scratch,
+    entry: Shared<Flow>,
+    proven: bool,
+    way: Option<&Way>,
+) -> bool {
+    if scratch.forward.origin != REPLY
+        && may_move(packet)
+        && (scratch.forward.is_closing() || !frontend::still_serves(packet.config, scratch, entry))
+    {
+        return false;
+    }
+    let flow = &scratch.forward;
+    // The packet is counted before the call of `note`, because `note` may copy the flow with its
+    // counters from the table `OPENING` to `FLOWS`. The copy would lack a later count.
+    count(packet, entry, flow.service);
+    let may_prove = if packet.is_stateful() {
+        !packet.opens()
+    } else {
+        flow.origin == REPLY
+    };
+    let closes = packet.closes() && flow.flags & Flow::ENDED == 0;
+    let is_settled = !closes && (proven || !may_prove);
+    (is_settled && (way.is_some() || flow.last_seen == now()))
+        || note(packet, scratch, entry, proven)
+}
+
+/// Records in the flows of both directions that the conversation is active, and in which phase it
+/// is. Once a second is enough if the conversation is `proven`: both sides are known to take part,
+/// and its flows are in the table `FLOWS`.
+///
+/// `false` if the packet needs a new decision. There are three reasons: the packet must not leave
+/// by the old way any more, see [`egress::keeps_way`]; the client's address has another owner;
+/// or the packet is the client's, and the flow for its replies is gone or belongs to another
+/// conversation.
+///
+/// Both flows expire together, so a conversation without replies keeps its source port.
+///
+/// Other CPUs may write the same fields at the same time. At worst, a phase is wrong and the flows
+/// expire too early or too late, or replies leave by the previous device until the next second. No
+/// flag is lost, because [`Flow::ENDED`] is the only flag that ever changes.
+#[inline(never)]
+fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: bool) -> bool {
+    if has_other_client(packet, &scratch.forward) {
+        return false;
+    }
+    if scratch.forward.delivery == UPLINK
+        && scratch.forward.origin == DIRECT
+        && !egress::keeps_way(packet, scratch, entry)
+    {
+        return false;
+    }
+    let is_reply = scratch.forward.origin == REPLY;
+    let now = now();
+    set_other_key(scratch);
+    let other = if proven {
+        Shared::of_table(&FLOWS, &scratch.reply_key)
+    } else {
+        Shared::of_table(&OPENING, &scratch.reply_key)
+    };
+    let Some(other) = other else {
+        // The flow of the other direction is missing. A reply can be delivered without it. A packet
+        // of the client cannot, because the answer to it would have no flow.
+        return is_reply;
+    };
+    if !is_other(scratch, other) {
+        return is_reply;
+    }
+    field!(entry.last_seen).set(now);
+    // The flow of the other direction is marked as last used in the previous second, not in the
+    // current one. A flow's route is checked only once a second, so the current second would make
+    // that direction skip its check. A steady stream of replies would then hide a changed route
+    // from a client that sends little.
+    let last_seen = field!(other.last_seen);
+    last_seen.set(last_seen.get().max(now.saturating_sub(1)));
+    if scratch.forward.origin == PUBLISHED && field!(other.delivery).get() == UPLINK {
+        // From now on, replies leave by the device by which this packet of the client arrived. That
+        // device can change, for example when a VPN device is removed and created again.
+        field!(other.ifindex).set(packet.skb.ifindex());
+    }
+    if packet.closes() {
+        field!(entry.flags).set(scratch.forward.flags | Flow::ENDED);
+        let is_over = packet.aborts() || field!(other.flags).get() & Flow::ENDED != 0;
+        let phase = if is_over {
+            Phase::Closed
+        } else {
+            Phase::Closing
+        };
+        field!(entry.phase).set(phase as u8);
+        field!(other.phase).set(phase as u8);
+    } else if scratch.forward.phase == Phase::Opening as u8 {
+        field!(entry.phase).set(Phase::Established as u8);
+    }
+    if !proven && proves(packet, &scratch.forward, other) {
+        promote(scratch, entry, other);
+    }
+    true
+}
+
+/// Whether the address of the flow's client belongs to another client by now. There are two cases:
+///
+/// - The flow treats it as an outside client, but it is now known as a task. That happens if the
+///   address was not known yet when the flow was opened.
+/// - It was a task of this host, and a task of another host has got its address. Flows outlast
+///   their tasks, and would rewrite the replies that the new task gets from tasks of this host.
+#[inline(always)]
+fn has_other_client(packet: &Packet, flow: &Flow) -> bool {
+    let client = match flow.origin {
+        REPLY if matches!(flow.delivery, TUNNEL | ENDPOINT) => flow.destination,
+        INGRESS => flow.source,
+        _ => return false,
+    };
+    let key = EndpointKey {
+        vni: flow.vni,
+        address: client,
+    };
+    let was_task = flow.origin == REPLY && flow.delivery == ENDPOINT;
+    maps::endpoint(&key).is_some_and(|task| !was_task || !task.node.is(&packet.config.node))
+}
+
+/// Whether a packet proves that both sides take part in the conversation. For TCP and SCTP, this
+/// takes a packet of the client after a reply. For other protocols, any reply is enough. With
+/// direct return, replies from a task of another host do not pass the ingress host. So on the
+/// ingress host, any packet of the client proves a TCP or SCTP connection, unless it opens the
+/// connection. Conversations of other protocols are proven there only if the task runs there too.
+#[inline(always)]
+fn proves(packet: &Packet, flow: &Flow, other: Shared<Flow>) -> bool {
+    if !packet.is_stateful() {
+        return flow.origin == REPLY;
+    }
+    let answered = field!(other.phase).get() == Phase::Established as u8
+        || flow.flags & Flow::DIRECT_RETURN != 0;
+    flow.origin != REPLY && !packet.opens() && answered
+}
+
+/// Copies both flows of a conversation from the table `OPENING` to the table `FLOWS`. The old
+/// entries are not deleted, because other CPUs may be using them. Look-ups search `FLOWS` first and
+/// do not use them any more, so the kernel evicts them when `OPENING` needs room. If other CPUs
+/// count packets in the old entries during the copying, the new entries lack these packets.
+#[inline(always)]
+fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
+    entry.copy_to(&mut scratch.forward);
+    other.copy_to(&mut scratch.reply);
+    if scratch.reply.phase == Phase::Opening as u8 {
+        scratch.reply.phase = Phase::Established as u8;
+    }
+    // Failed inserts are ignored. If a flow is then missing in `FLOWS`, a later packet copies it
+    // from the table `OPENING` again, or gets a new decision.
+    _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, BPF_ANY.into());
+    _ = FLOWS.insert(&scratch.key, &scratch.forward, BPF_ANY.into());
+}
+
+/// Whether the flow `other` leads back to the source of `scratch.key`, and so belongs to the other
+/// direction of the same conversation.
+#[inline(always)]
+fn is_other(scratch: &Scratch, other: Shared<Flow>) -> bool {
+    let key = &scratch.key;
+    field!(other.vni).get() == key.vni
+        && field!(other.destination).get() == key.source
+        && field!(other.destination_port).get() == key.source_port
+}

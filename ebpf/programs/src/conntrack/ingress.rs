@@ -1,0 +1,121 @@
+//! Handles packets of outside clients that entered the cluster through a published port of another
+//! host, the ingress host. Processes of the ingress host itself count as outside clients too.
+//!
+//! The host on which the task runs remembers the ingress host. Replies go back through the ingress
+//! host. With direct return, they go straight to the client, and have the ingress host's address as
+//! their source.
+//!
+//! A client may use the same port for connections to two ingress hosts, and both may choose the
+//! same task. To distinguish the replies, the task sees another client port in the second
+//! conversation. On the task's host, the field `branch` is set in the key for the client's packets
+//! of the second conversation. The same holds for a process of the task's own host that uses one
+//! port for the task's address and for a published port of another host.
+
+use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Vni};
+
+use crate::conntrack::flow;
+use crate::kernel::clock;
+use crate::parse::packet::{Kind, Packet};
+use crate::route::decision::OPEN;
+use crate::route::egress;
+use crate::route::exit::{ReplyPath, Way};
+use crate::state::maps;
+use crate::state::scratch::{Scratch, room};
+use crate::state::shared::{Shared, field};
+
+/// Prepares a conversation between a task of this host and an outside client, whose packets the
+/// ingress host `node` sends through the tunnel. Sets `scratch.forward` and `scratch.reply_path`,
+/// and returns the decision [`OPEN`]; the flows are written to the table later.
+#[inline(never)]
+pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
+    let (published, ifindex) = direct_return(packet, &mut scratch.way);
+    let key = &scratch.key;
+    scratch.forward = Flow {
+        source: key.source,
+        destination: key.destination,
+        destination_port: key.destination_port,
+        vni: key.vni,
+        node: *node,
+        delivery: Delivery::Endpoint as u8,
+        origin: Origin::Ingress as u8,
+        ..Flow::default()
+    };
+    scratch.reply_path = ReplyPath {
+        node: *node,
+        ifindex,
+        published,
+        delivery: if ifindex != 0 {
+            Delivery::Uplink as u8
+        } else {
+            Delivery::Tunnel as u8
+        },
+        hides_client: false,
+    };
+    OPEN
+}
+
+/// For direct return: the published port that the client addressed, and the device that leads to
+/// the client. Both are zero if the replies must go back through the ingress host. This is always
+/// so if the client is a host of the cluster, because that host may not accept replies that come
+/// from another host.
+#[inline(always)]
+fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
+    const NONE: (Be16, u32) = (Be16::ZERO, 0);
+    let port = room().map_or(Be16::ZERO, |room| room.arrival.published);
+    if port == Be16::ZERO {
+        return NONE;
+    }
+    let client = packet.ip.source;
+    let local = EndpointKey {
+        vni: Vni::HOST,
+        address: client,
+    };
+    if maps::peer(&client).is_some() || maps::local_address(&local).is_some() {
+        return NONE;
+    }
+    match egress::find_way(packet, &client, way) {
+        true => (port, way.ifindex),
+        false => NONE,
+    }
+}
+
+/// Handles a packet that came through the ingress host `node`, although `held`, the flow with the
+/// packet's key, belongs to another ingress host. An unspecified address stands for this host. The
+/// caller looks up the flow again after this call.
+///
+/// If the packet belongs to a conversation of its own, `scratch.key` gets the branch of `node`,
+/// which distinguishes the two conversations.
+///
+/// Otherwise, `held` belongs to `node` from now on. This is so if the packet comes from the middle
+/// of a connection, no flow has that branch, and neither side has ended the connection of `held`.
+/// Then the client's packets take another way than before, for example because a published address
+/// has moved to another host. An expired `held` goes to `node` too, unless the packet continues a
+/// connection that has a flow with that branch. `held` keeps its host if that host or `node` is
+/// this one, because replies to a client of this host do not take the tunnel.
+///
+/// Other CPUs may see the change half finished. At worst, their packets are lost.
+#[inline(never)]
+pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, node: &Address) {
+    scratch.key.branch = flow::branch(node);
+    if scratch.forward.origin != Origin::Ingress as u8 || node.is(&Address::UNSPECIFIED) {
+        return;
+    }
+    let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
+    if within && flow::find(&scratch.key).is_some() {
+        return;
+    }
+    let flow = &scratch.forward;
+    let moves = within && !flow.is_closing();
+    if !(moves || flow.is_stale(scratch.key.protocol, clock::now())) {
+        return;
+    }
+    scratch.key.branch = Be16::ZERO;
+    flow::set_other_key(scratch);
+    if let Some(reply) = flow::find(&scratch.reply_key) {
+        field!(reply.node).set(*node);
+        if field!(reply.flags).get() & Flow::DIRECT_RETURN != 0 {
+            field!(reply.source).set(*node);
+        }
+    }
+    field!(held.node).set(*node);
+}

@@ -1,0 +1,330 @@
+//! Opens conversations: writes the flows of both directions, and chooses a source port that
+//! distinguishes the replies from those of other conversations.
+
+use aya_ebpf::bindings::{__sk_buff, BPF_ANY, BPF_NOEXIST};
+use orch_ebpf_common::headers::{Part, TCP};
+use orch_ebpf_common::share::port_of_client;
+use orch_ebpf_common::{Be16, Config, Decision, Delivery, DropReason, Flow, FlowKey, Origin};
+
+use crate::conntrack::flow;
+use crate::conntrack::{find_socket, recent, share};
+use crate::kernel::clock::now;
+use crate::kernel::numbers;
+use crate::kernel::skb::Skb;
+use crate::parse::packet::Packet;
+use crate::route::decision::{FORWARD, OPEN, Outcome, verdict};
+use crate::route::exit::ReplyPath;
+use crate::state::event;
+use crate::state::maps::{self, FLOWS, OPENING};
+use crate::state::scratch::Scratch;
+use crate::state::shared::{Shared, field};
+
+/// The number of source ports that are tried for a new conversation. If none of them is free, the
+/// packet is dropped.
+const PORT_ATTEMPTS: u32 = 16;
+/// After this many failed attempts to find a source port, free ports count as scarce. Then any port
+/// from 1024 on may be tried, also one that the host may give to a new socket. And a conversation
+/// that is over keeps its port only for [`Flow::OVER_IDLE_SECONDS`].
+const ATTEMPTS_UNTIL_SCARCE: u32 = 5;
+
+/// For a packet that goes directly from one task to another: whether the connection tables already
+/// have a flow with the key of the replies to this packet. Such a flow belongs to a conversation
+/// between the same two tasks and ports, but through a virtual address. It would rewrite the
+/// replies to this packet by mistake.
+#[inline(always)]
+pub fn has_way_back(scratch: &mut Scratch) -> bool {
+    scratch.reply_key = scratch.key.reversed(scratch.key.vni);
+    flow::find(&scratch.reply_key).is_some()
+}
+
+/// Prepares a conversation with the task that has the packet's destination address, without
+/// translating that address: sets `scratch.forward` and `scratch.reply_path`. Always returns the
+/// decision [`OPEN`]. The flows are written later, by [`open`].
+#[inline(always)]
+pub fn direct(scratch: &mut Scratch, reply_path: ReplyPath) -> Outcome {
+    let key = &scratch.key;
+    scratch.forward = Flow {
+        source: key.source,
+        destination: key.destination,
+        destination_port: key.destination_port,
+        vni: key.vni,
+        delivery: Delivery::Endpoint as u8,
+        origin: Origin::Direct as u8,
+        ..Flow::default()
+    };
+    scratch.reply_path = reply_path;
+    Ok(OPEN)
+}
+
+/// Writes the flows of both directions of a new conversation. Returns the decision [`FORWARD`], by
+/// which the packet is then delivered, or the reason to drop the packet.
+///
+/// Before the call, the caller sets `scratch.key` to the packet's key, `scratch.forward` to the
+/// packet's flow, and `scratch.reply_path` to how the replies are delivered. This function adds the
+/// source port and the times to the flow.
+#[inline(never)]
+pub fn open(packet: &Packet, scratch: &mut Scratch) -> i32 {
+    verdict(try_open(packet, scratch))
+}
+
+#[inline(always)]
+fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
+    // A later fragment cannot open a conversation. Its ports are unknown, or the datagram's first
+    // fragment was refused.
+    if packet.ip.part == Part::Later {
+        return Err(DropReason::Fragment);
+    }
+    let now = now();
+    if !share::take(scratch, now) {
+        return Err(DropReason::FlowTableFull);
+    }
+    let forward = &mut scratch.forward;
+    forward.last_seen = now;
+    forward.opened = now;
+    let path = &scratch.reply_path;
+    let straight = path.published != Be16::ZERO;
+    let key = &scratch.key;
+    scratch.reply = Flow {
+        source: if straight { path.node } else { key.destination },
+        destination: key.source,
+        source_port: if straight {
+            path.published
+        } else {
+            key.destination_port
+        },
+        destination_port: key.source_port,
+        vni: key.vni,
+        node: path.node,
+        last_seen: now,
+        opened: now,
+        delivery: path.delivery,
+        ifindex: path.ifindex,
+        flags: flag(straight, Flow::DIRECT_RETURN) | flag(key.branch != Be16::ZERO, Flow::BRANCH),
+        service: forward.service,
+        ..Flow::default()
+    };
+    claim_source_port(packet, scratch)?;
+    scratch.forward.packets = 1;
+    scratch.forward.bytes = packet.frame_len().into();
+    maps::count_packet(scratch.forward.service, scratch.forward.bytes);
+    if OPENING
+        .insert(&scratch.key, &scratch.forward, BPF_ANY.into())
+        .is_err()
+    {
+        return Err(DropReason::FlowTableFull);
+    }
+    recent::note_begin(&scratch.key);
+    recent::note_begin(&scratch.reply_key);
+    // An earlier conversation may have left a flow with the same key in the table `FLOWS`. It is
+    // removed, because look-ups search that table first and would find the old flow.
+    _ = FLOWS.remove(&scratch.key);
+    maps::count_conversation();
+    if let Some(counters) = maps::service_counters(scratch.forward.service) {
+        counters.flows += 1;
+    }
+    event::emit(packet, scratch, Decision::Opened, scratch.forward.service);
+    Ok(FORWARD)
+}
+
+#[inline(always)]
+const fn flag(set: bool, flag: u8) -> u8 {
+    if set { flag } else { 0 }
+}
+
+/// Finds a source port that distinguishes the replies from those of other conversations, and writes
+/// the flow for the replies.
+///
+/// The first attempt is the client's own port. The exception is a packet that leaves to the outside
+/// and has a source port from the host's ephemeral range. Then the first attempt is the result of
+/// [`port_before`], unless that result is zero.
+///
+/// A port is free if no other conversation uses it with the same remote address and port. That
+/// includes conversations without flows, see [`is_used_without_flow`].
+///
+/// All attempts after the first one use random ports. At first, these are ports that the host gives
+/// to its own new sockets last or never, see [`Config::port_for_task`].
+#[inline(always)]
+fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReason> {
+    let config = packet.config;
+    let leaves = scratch.forward.delivery == Delivery::Uplink as u8;
+    let own = scratch.key.source_port;
+    let keeps = !leaves || !config.is_ephemeral(own.get());
+    let first = if keeps { own } else { port_before(scratch) };
+    for attempt in 0..PORT_ATTEMPTS {
+        let are_short = attempt >= ATTEMPTS_UNTIL_SCARCE;
+        let wanted = if attempt == 0 { first.get() } else { 0 };
+        if propose_port(packet.skb.as_raw(), config, scratch, wanted, are_short)
+            && claim(scratch, are_short)
+        {
+            if leaves && config.is_ephemeral(scratch.forward.source_port.get()) {
+                maps::note_lent_port();
+            }
+            return Ok(());
+        }
+    }
+    Err(DropReason::NoPortLeft)
+}
+
+/// Sets the source port of `scratch.forward` to `wanted`, or to a random port if that is zero, and
+/// sets `scratch.reply_key` to match. `false` if a conversation without flows uses that port.
+/// Exported, so that the verifier does not check it again for each attempt.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn propose_port(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    scratch: *mut Scratch,
+    wanted: u16,
+    are_short: bool,
+) -> bool {
+    // SAFETY: the only caller, `claim_source_port`, passes the kernel's pointer to the packet. It
+    // makes the other pointers from references, and does not use `scratch` during this call.
+    let arguments = unsafe { (Skb::from_raw(skb), config.as_ref(), scratch.as_mut()) };
+    let (skb, Some(config), Some(scratch)) = arguments else {
+        return false;
+    };
+    scratch.forward.source_port = Be16::new(match wanted {
+        0 if are_short => port_of_client(Config::any_port(numbers::random()), scratch.owner),
+        0 => port_of_client(config.port_for_task(numbers::random()), scratch.owner),
+        wanted => wanted,
+    });
+    scratch.reply_key = FlowKey {
+        vni: scratch.forward.vni,
+        source: scratch.forward.destination,
+        destination: scratch.forward.source,
+        source_port: scratch.forward.destination_port,
+        destination_port: scratch.forward.source_port,
+        protocol: scratch.key.protocol,
+        reserved: 0,
+        branch: Be16::ZERO,
+    };
+    !is_used_without_flow(skb, scratch)
+}
+
+/// Whether a conversation without flows gets packets with the key `scratch.reply_key`. A flow with
+/// that key would take them away. Only their sockets show such conversations. There are two kinds:
+///
+/// - Those of the host's processes. They matter if the packet leaves to the outside.
+/// - A task's direct TCP connections to other tasks. Linux lets connections to different addresses
+///   share a source port, but a virtual address may lead to one of those tasks. UDP sockets do not
+///   share their ports.
+#[inline(always)]
+fn is_used_without_flow(skb: Skb, scratch: &mut Scratch) -> bool {
+    let (key, reply) = (&scratch.key, &scratch.reply_key);
+    if scratch.forward.delivery == Delivery::Uplink as u8 {
+        return find_socket::of_host(skb, reply, &mut scratch.socket);
+    }
+    // A direct connection that keeps its port would find its own socket.
+    let is_own =
+        scratch.forward.origin == Origin::Direct as u8 && reply.destination_port == key.source_port;
+    scratch.reply_path.delivery == Delivery::Endpoint as u8
+        && key.protocol == TCP
+        && !is_own
+        && find_socket::connected_of_sender(skb, reply, &mut scratch.socket)
+}
+
+/// The port that replaced the client's source port when the client last used that source port for
+/// the same outside server. Zero if there is no record of this, or if the packets had another
+/// source address then.
+///
+/// The client gets that port again, because a server that has closed a TCP connection remembers it
+/// for about a minute (`TIME_WAIT`). During this time, it accepts a new connection from the same
+/// port only if the sequence numbers or timestamps are higher than before. They usually are if the
+/// client is the same, but may not be if the port now stands for another client.
+#[inline(always)]
+fn port_before(scratch: &Scratch) -> Be16 {
+    Be16::new(raw_port_before(scratch) as u16)
+}
+
+/// Looks up the old flow with the key `scratch.key` in `FLOWS`, and returns the source port that
+/// this flow gives to packets. 0 if there is no such flow, or if its source address is not that of
+/// `scratch.forward`. Not inlined, so that the copy of the key is on the stack only during this
+/// call.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn raw_port_before(scratch: *const Scratch) -> u32 {
+    // SAFETY: the only caller, `port_before`, makes the pointer from a reference that is valid
+    // during this call.
+    let Some(scratch) = (unsafe { scratch.as_ref() }) else {
+        return 0;
+    };
+    // Before Linux 6.2, the verifier accepts a map's key only if it lies on the stack, in a packet
+    // or in a map. So the key is copied to the stack.
+    let key = scratch.key;
+    match Shared::of_table(&FLOWS, &key) {
+        Some(before) if field!(before.source).get() == scratch.forward.source => {
+            field!(before.source_port).get().get().into()
+        }
+        _ => 0,
+    }
+}
+
+/// Writes the flow `scratch.reply` with the key `scratch.reply_key`. `false` if an active
+/// conversation already uses that key.
+///
+/// If two CPUs replace the same expired flow at the same time, the last one wins. The other
+/// conversation is opened again as soon as its client's next packet finds a flow that belongs to
+/// another conversation, see [`crate::conntrack::follow`].
+#[inline(always)]
+fn claim(scratch: &mut Scratch, are_short: bool) -> bool {
+    if let Some(held) = Shared::of_table(&FLOWS, &scratch.reply_key) {
+        if !gives_way(held.as_ptr(), scratch, scratch.key.protocol, are_short) {
+            return false;
+        }
+        if FLOWS.remove(&scratch.reply_key).is_ok() {
+            // An old flow with the key of the replies was just removed from the table `FLOWS`. The
+            // table `OPENING` may still have a copy of it. So the new flow for the replies is
+            // written with `BPF_ANY`, which replaces such a copy.
+            return write_reply(scratch, BPF_ANY);
+        }
+    }
+    if write_reply(scratch, BPF_NOEXIST) {
+        return true;
+    }
+    // `gives_way` gets the protocol 0, so that the old flow expires after the short idle time. The
+    // long idle time of TCP is only for established connections, and flows in the table `OPENING`
+    // are not established.
+    Shared::of_table(&OPENING, &scratch.reply_key)
+        .is_some_and(|held| gives_way(held.as_ptr(), scratch, 0, are_short))
+        && write_reply(scratch, BPF_ANY)
+}
+
+/// Writes the flow `scratch.reply` with the key `scratch.reply_key` to the table `OPENING`. `false`
+/// if the table does not accept the entry, for example because the key exists and `flags` is
+/// `BPF_NOEXIST`.
+#[inline(always)]
+fn write_reply(scratch: &Scratch, flags: u32) -> bool {
+    let (key, reply) = (&scratch.reply_key, &scratch.reply);
+    OPENING.insert(key, reply, flags.into()).is_ok()
+}
+
+/// Whether the flow `scratch.reply` may replace the existing flow `held`. It may if `held` belongs
+/// to the same conversation or has expired. If free ports are scarce (`are_short`), it also may if
+/// `held` belongs to a closed connection or an answered DNS query, and has been idle for more than
+/// [`Flow::OVER_IDLE_SECONDS`]. Overwrites `scratch.held` with a copy of `held`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn gives_way(
+    held: *mut Flow,
+    scratch: *mut Scratch,
+    protocol: u8,
+    are_short: bool,
+) -> bool {
+    // SAFETY: the only caller, `claim`, makes the pointer `scratch` from a mutable reference that
+    // it does not use during this call.
+    let (false, Some(scratch)) = (held.is_null(), unsafe { scratch.as_mut() }) else {
+        return false;
+    };
+    // SAFETY: `held` is not null, and `claim` got it from a connection table. So it points to a
+    // `Flow` in a map, which consists of integers.
+    unsafe { Shared::new(held) }.copy_to(&mut scratch.held);
+    let (held, reply) = (&scratch.held, &scratch.reply);
+    let is_same = held.source == reply.source
+        && held.destination == reply.destination
+        && held.source_port == reply.source_port
+        && held.destination_port == reply.destination_port
+        && held.vni == reply.vni
+        && held.node == reply.node;
+    let now = reply.last_seen;
+    is_same || held.is_stale(protocol, now) || (are_short && held.is_over(protocol, now))
+}

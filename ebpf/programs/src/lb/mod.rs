@@ -1,0 +1,5 @@
+//! Load balancing: from a virtual IP or a published port to a backend.
+
+pub mod backend;
+pub mod frontend;
+pub mod service;

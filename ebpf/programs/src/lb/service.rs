@@ -1,0 +1,193 @@
+//! Handles packets to frontends, that is, to services' virtual addresses and to published ports.
+
+use orch_ebpf_common::{
+    Address, Decision, Delivery, DropReason, EndpointKey, Flow, Frontend, FrontendKey, Origin,
+};
+
+use crate::lb::backend;
+use crate::parse::packet::{Kind, Packet};
+use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
+use crate::route::{deliver, egress};
+use crate::state::scratch::Scratch;
+use crate::state::{event, maps};
+
+/// The first port of Linux's default ephemeral range. A socket that does not ask for a particular
+/// port gets one from this range.
+const EPHEMERAL: u16 = 32768;
+
+/// Decides what happens to a packet without a flow that goes to a service's virtual address.
+/// Usually chooses a backend, prepares `scratch.forward` and returns [`OPEN`]; replies will be
+/// delivered as `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, or if a TCP
+/// or SCTP packet does not open a connection. For a ping, returns [`ECHOED`], or
+/// [`HOST_UNREACHABLE`] if there is no backend.
+///
+/// If the address is a retired one and its task is still known, packets that do not begin a
+/// conversation are delivered to that task instead.
+#[inline(never)]
+pub fn virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> i32 {
+    verdict(try_virtual_address(packet, scratch, frontend))
+}
+
+#[inline(always)]
+fn try_virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> Outcome {
+    let key = &scratch.key;
+    if frontend.flags & Frontend::RETIRED != 0
+        && !begins(packet)
+        && let Some(endpoint) = maps::endpoint(&EndpointKey {
+            vni: key.vni,
+            address: key.destination,
+        })
+    {
+        return deliver::to_endpoint(packet, key.vni, endpoint);
+    }
+    if packet.kind == Kind::EchoRequest {
+        return Ok(if frontend.count > 0 {
+            ECHOED
+        } else {
+            HOST_UNREACHABLE
+        });
+    }
+    can_be_served(packet)?;
+    let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
+    scratch.frontend = FrontendKey::vip(key.vni, key.destination);
+    scratch.client = key.source;
+    if within || !backend::choose(packet, scratch, frontend)? {
+        return refuse(packet, scratch, frontend.service);
+    }
+    forward(scratch, frontend, Origin::Vip);
+    if scratch.backend.address == scratch.key.source && scratch.backend.vni == scratch.key.vni {
+        // The task that is the client was also chosen as the backend. It would reject packets that
+        // have its own address as their source. So the source becomes the virtual address.
+        scratch.forward.source = scratch.key.destination;
+    }
+    Ok(OPEN)
+}
+
+/// Whether a packet begins a conversation: it opens a TCP or SCTP connection, or is an echo
+/// request. For UDP, this is a guess. A datagram counts as a reply if it goes from a port below
+/// [`EPHEMERAL`] to a port from [`EPHEMERAL`] on, and otherwise as a beginning.
+#[inline(always)]
+fn begins(packet: &Packet) -> bool {
+    match packet.kind {
+        Kind::Tcp | Kind::Sctp => packet.opens(),
+        Kind::Udp => {
+            packet.source_port.get() >= EPHEMERAL || packet.destination_port.get() < EPHEMERAL
+        }
+        kind => kind == Kind::EchoRequest,
+    }
+}
+
+/// Decides what happens to a packet to the published port `scratch.frontend` of this host. Chooses
+/// a backend, prepares `scratch.forward` and returns [`OPEN`]; replies will be delivered as
+/// `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, and a reason to drop the
+/// packet if the port does not accept this client.
+///
+/// If the frontend has a Maglev table, the same client address and port get the same backend again,
+/// as long as the set of backends is unchanged. So a connection can then continue even if its flow
+/// was lost.
+#[inline(never)]
+pub fn published(packet: &Packet, scratch: &mut Scratch) -> i32 {
+    verdict(try_published(packet, scratch))
+}
+
+#[inline(always)]
+fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
+    let Some(frontend) = maps::frontend(&scratch.frontend) else {
+        // The port was still published when the program looked it up for this packet, but has been
+        // removed since. So the packet is refused, without a count for any service.
+        return refuse(packet, scratch, 0);
+    };
+    can_be_served(packet)?;
+    let is_hidden = scratch.reply_path.hides_client;
+    scratch.client = if is_hidden {
+        egress::source(packet)?
+    } else {
+        scratch.key.source
+    };
+    if !backend::takes(scratch, frontend) {
+        count_refused(frontend.service);
+        return Err(DropReason::SourceDenied);
+    }
+    if !backend::choose(packet, scratch, frontend)? {
+        return refuse(packet, scratch, frontend.service);
+    }
+    forward(scratch, frontend, Origin::Published);
+    let is_v4 = packet.ip.is_v4;
+    // If the client and the backend have addresses of different families, the backend cannot see
+    // the client's address. So an address of this host replaces it.
+    let crosses = scratch.backend.address.is_v4() != is_v4;
+    scratch.forward.source = if crosses {
+        egress::source_of(packet.config, !is_v4)?
+    } else {
+        scratch.client
+    };
+    if scratch.frontend.address != Address::any(is_v4) {
+        scratch.forward.flags |= Flow::ONE_ADDRESS;
+    }
+    let asked = scratch.key.destination;
+    if frontend.flags & Frontend::DIRECT_RETURN != 0
+        && scratch.reply_path.delivery == Delivery::Uplink as u8
+        && asked == packet.config.node
+        && !(crosses || is_hidden)
+    {
+        scratch.forward.flags |= Flow::DIRECT_RETURN;
+    }
+    Ok(OPEN)
+}
+
+/// Returns the decision [`REFUSED`]; the answer to the sender is made later. Also reports the
+/// refusal as a flow event, and counts it for the service `service`. If `service` is 0, no service
+/// is involved, and the refusal is not counted.
+#[inline(always)]
+pub fn refuse(packet: &Packet, scratch: &Scratch, service: u32) -> Outcome {
+    count_refused(service);
+    event::emit(packet, scratch, Decision::Refused, service);
+    Ok(REFUSED)
+}
+
+#[inline(always)]
+fn count_refused(service: u32) {
+    if let Some(counters) = maps::service_counters(service) {
+        counters.refused += 1;
+    }
+}
+
+/// `Ok` for TCP, UDP and SCTP packets, which backends can serve. For all other kinds, returns the
+/// reason to drop the packet.
+#[inline(always)]
+fn can_be_served(packet: &Packet) -> Result<(), DropReason> {
+    match packet.kind {
+        Kind::Tcp | Kind::Udp | Kind::Sctp => Ok(()),
+        Kind::Fragment => Err(DropReason::Fragment),
+        Kind::EchoReply
+        | Kind::EchoRequest
+        | Kind::IcmpError
+        | Kind::Neighbour
+        | Kind::OtherIcmp => Err(DropReason::IcmpNotTranslated),
+        Kind::Other => Err(DropReason::UnsupportedProtocol),
+    }
+}
+
+/// Sets `scratch.forward` to the flow that leads to the backend `scratch.backend`. This flow
+/// replaces the packet's destination address, and also the destination port if the backend names
+/// one. It keeps the source.
+#[inline(always)]
+fn forward(scratch: &mut Scratch, frontend: &Frontend, origin: Origin) {
+    let (key, backend) = (&scratch.key, &scratch.backend);
+    scratch.forward = Flow {
+        source: key.source,
+        destination: backend.address,
+        source_port: key.source_port,
+        destination_port: if backend.port.get() == 0 {
+            key.destination_port
+        } else {
+            backend.port
+        },
+        vni: backend.vni,
+        delivery: Delivery::Endpoint as u8,
+        origin: origin as u8,
+        service: frontend.service,
+        generation: frontend.generation,
+        ..Flow::default()
+    };
+}

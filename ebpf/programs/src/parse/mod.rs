@@ -1,0 +1,5 @@
+//! Parsed packet headers.
+
+pub mod ip;
+pub mod packet;
+pub mod quoted;

@@ -1,0 +1,9 @@
+//! Decisions about a packet, and its delivery to a task, a node or the outside.
+
+pub mod cut;
+pub mod decision;
+pub mod deliver;
+pub mod egress;
+pub mod exit;
+pub mod mtu;
+pub mod settle;

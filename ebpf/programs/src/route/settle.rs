@@ -1,0 +1,97 @@
+//! Carries out the decisions that other files make about packets: opens conversations, forwards
+//! packets by their flows, cuts them into fragments, and answers with refusals or to pings.
+
+use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
+use orch_ebpf_common::headers::Part;
+use orch_ebpf_common::{Config, DropReason};
+
+use crate::conntrack::new_flow;
+use crate::lb::service;
+use crate::parse::packet::{Headers, Kind, Packet};
+use crate::respond::{icmp, refusals, sctp_abort, tcp_reset};
+use crate::route::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, verdict};
+use crate::route::{cut, deliver};
+use crate::state::scratch::{Scratch, scratch};
+
+/// Carries out the decision in `outcome`, and returns the resulting tc verdict, or a reason to drop
+/// the packet as [`verdict`] encodes it. If `outcome` is not a decision, but already a tc verdict
+/// or a reason to drop, it is returned unchanged.
+#[inline(always)]
+pub fn settle(packet: &Packet, outcome: Outcome) -> Outcome {
+    let verdict = outcome?;
+    if Decision::of(verdict).is_none() {
+        return Ok(verdict);
+    }
+    let (skb, config, headers) = packet.raw();
+    Ok(settle_decision(skb, config, headers, verdict))
+}
+
+/// Carries out `decision` for [`settle`]. Returns a tc verdict, or a reason to drop the packet as
+/// [`verdict`] encodes it. The function is exported so that the verifier checks it only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn settle_decision(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    headers: *mut Headers,
+    decision: i32,
+) -> i32 {
+    // SAFETY: the only caller, `settle`, passes the pointers of `Packet::raw`, and keeps that
+    // packet borrowed during the call.
+    match unsafe { Packet::from_raw(skb, config, headers) } {
+        Some(packet) => verdict(carry_out(&packet, decision)),
+        None => verdict(Err(DropReason::NotConfigured)),
+    }
+}
+
+#[inline(always)]
+fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
+    let scratch = scratch()?;
+    // The order of the steps matters, because each can return the decision for a later one:
+    // `PUBLISHED` usually leads to `OPEN`, and `OPEN` to `FORWARD`.
+    if decision == PUBLISHED {
+        decision = service::published(packet, scratch);
+    }
+    if decision == OPEN {
+        decision = new_flow::open(packet, scratch);
+    }
+    if decision == FORWARD {
+        decision = deliver::by_flow(packet, &scratch.forward, None);
+    }
+    let Some(decision) = Decision::of(decision) else {
+        return Ok(decision);
+    };
+    if decision == Decision::Cut {
+        return Ok(cut::into_fragments(packet, scratch));
+    }
+    // Each sender gets only a limited rate of refusals; beyond it, its packets are dropped without
+    // an answer. Echo replies are not limited, because they are not refusals.
+    if decision != Decision::Echoed && !refusals::may_answer(packet, decision) {
+        return Err(DropReason::TooManyRefusals);
+    }
+    match decision {
+        Decision::Refused => answer_refused(packet, scratch),
+        Decision::Echoed => Ok(icmp::echo_reply(packet)),
+        Decision::HostUnreachable => Ok(icmp::host_unreachable(packet, scratch)),
+        Decision::NoRoute => Ok(icmp::no_route(packet, scratch)),
+        Decision::TooBig => Ok(icmp::too_big(packet)),
+        // The `if` statements before this `match` have carried out these four decisions, and no
+        // step returns an earlier one. So this case never occurs.
+        Decision::Published | Decision::Open | Decision::Forward | Decision::Cut => Ok(TC_ACT_SHOT),
+    }
+}
+
+/// Answers that nothing listens at the destination: with a reset for TCP, an ABORT for SCTP, "port
+/// unreachable" for UDP, and "host unreachable" for a ping. Other packets, and fragments after the
+/// first, are dropped without an answer.
+#[inline(always)]
+fn answer_refused(packet: &Packet, scratch: &mut Scratch) -> Outcome {
+    match packet.kind {
+        _ if packet.ip.part == Part::Later => Err(DropReason::Fragment),
+        Kind::Tcp => Ok(tcp_reset::refuse(packet)),
+        Kind::Sctp => Ok(sctp_abort::refuse(packet)),
+        Kind::Udp => Ok(icmp::port_unreachable(packet, scratch)),
+        Kind::EchoRequest => Ok(icmp::host_unreachable(packet, scratch)),
+        _ => Err(DropReason::NoBackend),
+    }
+}

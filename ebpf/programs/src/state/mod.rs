@@ -1,0 +1,6 @@
+//! The maps: shared tables, per-CPU working memory and the event ring.
+
+pub mod event;
+pub mod maps;
+pub mod scratch;
+pub mod shared;
