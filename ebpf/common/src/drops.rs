@@ -51,7 +51,7 @@ drop_reasons! {
     Multicast = "multicast",
     /// A later fragment whose first one was not seen, towards something that needs translation.
     Fragment = "fragment",
-    /// A tunnel packet from a machine that is no host of the cluster.
+    /// A tunnel packet from a machine that is not a cluster node.
     UnknownPeer = "unknown-peer",
     /// A network that this host does not know.
     UnknownNetwork = "unknown-network",
@@ -61,7 +61,7 @@ drop_reasons! {
     EndpointNotAttached = "endpoint-not-attached",
     /// A service's backends changed during the choice, or a refused packet gets no answer.
     NoBackend = "no-backend",
-    /// The connection table took no new entry.
+    /// The connection table is full, or the sender is over its quota.
     FlowTableFull = "flow-table-full",
     /// All ports of the host that were tried belong to other connections.
     NoPortLeft = "no-port-left",
@@ -69,7 +69,7 @@ drop_reasons! {
     IcmpNotTranslated = "icmp-not-translated",
     /// To an outside address, from a task of an internal network.
     InternalNetwork = "internal-network",
-    /// The host sent something into the host link that is no published port and no reply.
+    /// The host sent something into the host link that is neither for a published port nor a reply.
     HostUnexpected = "host-unexpected",
     /// The kernel refused to rewrite the packet.
     RewriteFailed = "rewrite-failed",
@@ -94,7 +94,7 @@ drop_reasons! {
     /// To or from the tunnel's port of a cluster host, but not from one tunnel to another.
     /// Containers and other machines may not use that port.
     NoTunnel = "no-tunnel",
-    /// A tunnel packet that came by a device that does not lead to the host whose address it has.
+    /// A tunnel packet that arrived on a device that does not lead to its source node.
     WrongDevice = "wrong-device",
     /// The sender has reached its limit of refusals for this time.
     TooManyRefusals = "too-many-refusals",

@@ -53,7 +53,7 @@ pub fn count(packet: &Packet, flow: Shared<Flow>, service: u32) {
 
 /// Sets `scratch.reply_key` to the key of a conversation's other direction. `scratch.key` and
 /// `scratch.forward` are the key and the flow of the first direction.
-#[inline(always)]
+#[inline(never)]
 pub fn set_other_key(scratch: &mut Scratch) {
     let (key, flow) = (&scratch.key, &scratch.forward);
     let straight = flow.origin == REPLY && flow.flags & Flow::DIRECT_RETURN != 0;

@@ -1,20 +1,20 @@
 //! Delivers packets that have a flow, as the flow says, and records the state of the conversation
 //! in the flow.
 
-use aya_ebpf::bindings::BPF_ANY;
-use orch_ebpf_common::{Address, Delivery, DropReason, EndpointKey, Flow, Origin, Phase};
+use aya_ebpf::bindings::{__sk_buff, BPF_ANY};
+use orch_ebpf_common::{Address, Config, Delivery, DropReason, EndpointKey, Flow, Origin, Phase};
 
 use crate::conntrack::flow::{self, REPLY, count, set_other_key};
 use crate::conntrack::ingress;
 use crate::conntrack::recent::Way;
 use crate::kernel::clock::now;
 use crate::lb::{frontend, service};
-use crate::parse::packet::{Kind, Packet};
+use crate::parse::packet::{Headers, Kind, Packet};
 use crate::rewrite::{family, icmp_error};
 use crate::route::decision::Outcome;
 use crate::route::{deliver, egress};
 use crate::state::maps::{self, FLOWS, OPENING};
-use crate::state::scratch::Scratch;
+use crate::state::scratch::{Scratch, scratch};
 use crate::state::shared::{Shared, field};
 
 const INGRESS: u8 = Origin::Ingress as u8;
@@ -43,10 +43,10 @@ pub fn follow_from(
     node: &Address,
     way: Option<&Way>,
 ) -> Option<Outcome> {
-    if packet.kind == Kind::IcmpError {
+    if way.is_none() && packet.kind == Kind::IcmpError {
         return icmp_error::follow(packet, scratch);
     }
-    if !packet.has_flow() {
+    if way.is_none() && !packet.has_flow() {
         return None;
     }
     let (mut entry, mut proven) = flow::look_up(scratch)?;
@@ -100,7 +100,8 @@ pub fn goes_on(
     proven: bool,
     way: Option<&Way>,
 ) -> bool {
-    if scratch.forward.origin != REPLY
+    if way.is_none()
+        && scratch.forward.origin != REPLY
         && may_move(packet)
         && (scratch.forward.is_closing() || !frontend::still_serves(packet.config, scratch, entry))
     {
@@ -117,8 +118,36 @@ pub fn goes_on(
     };
     let closes = packet.closes() && flow.flags & Flow::ENDED == 0;
     let is_settled = !closes && (proven || !may_prove);
-    (is_settled && (way.is_some() || flow.last_seen == now()))
-        || note(packet, scratch, entry, proven)
+    if is_settled && (way.is_some() || flow.last_seen == now()) {
+        return true;
+    }
+    let (skb, config, headers) = packet.raw();
+    scratch.lend();
+    update_flows(skb, config, headers, entry.as_ptr(), proven)
+}
+
+/// Calls [`note`]. Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn update_flows(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    headers: *mut Headers,
+    entry: *mut Flow,
+    proven: bool,
+) -> bool {
+    // SAFETY: `goes_on` passes the result of `Packet::raw` for a packet that stays borrowed, and
+    // the pointer of a `Shared`.
+    match unsafe {
+        (
+            Packet::from_raw(skb, config, headers),
+            Shared::from_raw(entry),
+            scratch(),
+        )
+    } {
+        (Some(packet), Some(entry), Ok(scratch)) => note(&packet, scratch, entry, proven),
+        _ => false,
+    }
 }
 
 /// Records in the flows of both directions that the conversation is active, and in which phase it
@@ -135,7 +164,7 @@ pub fn goes_on(
 /// Other CPUs may write the same fields at the same time. At worst, a phase is wrong and the flows
 /// expire too early or too late, or replies leave by the previous device until the next second. No
 /// flag is lost, because [`Flow::ENDED`] is the only flag that ever changes.
-#[inline(never)]
+#[inline(always)]
 fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: bool) -> bool {
     if has_other_client(packet, &scratch.forward) {
         return false;
@@ -199,7 +228,7 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
 ///   address was not known yet when the flow was opened.
 /// - It was a task of this host, and a task of another host has got its address. Flows outlast
 ///   their tasks, and would rewrite the replies that the new task gets from tasks of this host.
-#[inline(always)]
+#[inline(never)]
 fn has_other_client(packet: &Packet, flow: &Flow) -> bool {
     let client = match flow.origin {
         REPLY if matches!(flow.delivery, TUNNEL | ENDPOINT) => flow.destination,
@@ -252,6 +281,6 @@ fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
 fn is_other(scratch: &Scratch, other: Shared<Flow>) -> bool {
     let key = &scratch.key;
     field!(other.vni).get() == key.vni
-        && field!(other.destination).get() == key.source
+        && field!(other.destination).get().is(&key.source)
         && field!(other.destination_port).get() == key.source_port
 }

@@ -45,7 +45,7 @@ fn send(mut packet: Packet) -> Outcome {
     if let Some(way) = way
         && let Some(endpoint) = way.straight()
     {
-        return settle::settle(&packet, deliver::again(&packet, way.vni, endpoint));
+        return settle::settle(&packet, deliver::unchanged(&packet, way.vni, endpoint));
     }
     let scratch = scratch()?;
     match way {
@@ -128,7 +128,7 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             return new_flow::direct(scratch, ReplyPath::TASK);
         }
         recent::remember(packet, Vni::HOST, endpoint);
-        return deliver::to_endpoint(packet, vni, endpoint);
+        return deliver::unchanged(packet, vni, endpoint);
     }
     match maps::subnet(vni, scratch.key.destination) {
         Some(subnet) => inside(packet, scratch, subnet),

@@ -50,7 +50,10 @@ pub fn ingress(skb: Skb) -> Outcome {
 extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {
     // SAFETY: the only caller, `ingress`, passes the kernel's pointer to the packet.
     let skb = unsafe { Skb::from_raw(skb) };
-    let (Some((vni, node)), Ok(room)) = (skb.tunnel_source(over_v4), room()) else {
+    let Ok(room) = room() else {
+        return false;
+    };
+    let Some((vni, node)) = skb.tunnel_source(over_v4) else {
         return false;
     };
     room.arrival = Arrival {
@@ -112,5 +115,5 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome
     if packet.has_flow() && maps::endpoint(&from).is_none() {
         return Ok(ingress::enter(packet, scratch, node));
     }
-    deliver::to_endpoint(packet, vni, endpoint)
+    deliver::unchanged(packet, vni, endpoint)
 }

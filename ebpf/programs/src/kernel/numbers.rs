@@ -1,5 +1,7 @@
 //! Checksums and random numbers, which helper functions of the kernel compute.
 
+use core::arch::asm;
+
 use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_get_prandom_u32};
 
 /// The one's complement sum of the first `len` bytes and of `seed`. It may need more than 16 bits,
@@ -20,4 +22,13 @@ pub fn sum(bytes: &mut [u8], len: usize, seed: u32) -> u32 {
 pub fn random() -> u32 {
     // SAFETY: the helper has no arguments.
     unsafe { bpf_get_prandom_u32() }
+}
+
+/// Hides what the compiler knows about a number, so that it keeps a bounds check that the verifier
+/// needs. Unlike `black_box`, this uses no stack.
+#[inline(always)]
+pub fn opaque(mut number: usize) -> usize {
+    // SAFETY: the instruction changes nothing. Without one, the line information is invalid.
+    unsafe { asm!("{0} += 0", inout(reg) number, options(nomem, nostack)) };
+    number
 }

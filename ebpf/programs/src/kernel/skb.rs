@@ -19,6 +19,7 @@ use orch_ebpf_common::headers::{
 };
 use orch_ebpf_common::{Address, Be16, Be32, DropReason, MacAddress};
 
+use crate::kernel::numbers::opaque;
 use crate::kernel::unaligned;
 
 pub use exits::{AF_INET, TUNNEL_TTL, to_neighbour};
@@ -190,6 +191,13 @@ impl Skb {
         if let Some(value) = self.peek(offset) {
             return Ok(value);
         }
+        self.load_anywhere(offset)
+    }
+
+    /// Like [`Self::load`], but always calls the kernel's helper. For rare packets: it is slower,
+    /// but leaves far less code to verify.
+    #[inline(always)]
+    pub fn load_anywhere<T: Wire>(self, offset: usize) -> Result<T, DropReason> {
         let mut value = MaybeUninit::<T>::uninit();
         let to = value.as_mut_ptr().cast();
         // SAFETY: `self.0` is the kernel's valid pointer to the packet. The helper fills all of
@@ -226,9 +234,9 @@ impl Skb {
         /// limit. Larger offsets are rare: they occur after long IPv6 extension headers or long DNS
         /// names, for example.
         const FAR: usize = 0xff;
-        // `black_box` makes the compiler use the same number for the comparison and for the
+        // `opaque` makes the compiler use the same number for the comparison and for the
         // addition below. The verifier knows the range only of the number that was compared.
-        let offset = core::hint::black_box(offset);
+        let offset = opaque(offset);
         if offset > FAR {
             return None;
         }
@@ -415,12 +423,12 @@ impl Skb {
 
 /// Returns `len` if it is between 1 and `max`, and otherwise `None`.
 ///
-/// The verifier knows the range only of the number that was compared. `black_box` keeps the
+/// The verifier knows the range only of the number that was compared. `opaque` keeps the
 /// compiler from comparing one number and returning another one. The comparison is made with
 /// `len - 1`, because the verifier learns nothing from `len != 0` before Linux 6.8.
 #[inline(always)]
 fn within(len: usize, max: usize) -> Option<usize> {
-    let below = core::hint::black_box(len.wrapping_sub(1));
+    let below = opaque(len.wrapping_sub(1));
     (below < max).then(|| below + 1)
 }
 

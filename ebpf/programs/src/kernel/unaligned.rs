@@ -7,6 +7,25 @@
 
 use core::arch::asm;
 
+/// Runs `$access` for each whole word within `$len` bytes, with the constant `$at` as its offset,
+/// so that the offset becomes part of the instruction. Returns the number of bytes covered.
+macro_rules! for_words {
+    ($len:ident, $at:ident, $access:block) => {
+        for_words!($len, $at, $access, 0 4 8 12 16 20 24 28 32 36 40 44)
+    };
+    ($len:ident, $at:ident, $access:block, $($offset:literal)*) => {{
+        let mut done = 0;
+        $({
+            const $at: usize = $offset;
+            if $at + 4 <= $len {
+                $access
+                done = $at + 4;
+            }
+        })*
+        done
+    }};
+}
+
 /// Copies `len` bytes from the packet's memory at `from` to `to`. `len` must be known when the
 /// program is compiled.
 ///
@@ -15,21 +34,20 @@ use core::arch::asm;
 /// Both `from` and `to` must have room for `len` bytes.
 #[inline(always)]
 pub unsafe fn load(from: usize, to: *mut u8, len: usize) {
-    let mut done = 0;
     // SAFETY: the caller guarantees that `from` and `to` have `len` bytes each, and the loops stay
     // within these.
     unsafe {
-        while done + 4 <= len {
+        let mut done = for_words!(len, AT, {
             let word: u64;
             asm!(
-                "{0} = *(u32 *)({1} + 0)",
+                "{0} = *(u32 *)({1} + {2})",
                 out(reg) word,
-                in(reg) from + done,
+                in(reg) from,
+                const AT,
                 options(nostack, readonly, pure),
             );
-            to.add(done).cast::<u32>().write_unaligned(word as u32);
-            done += 4;
-        }
+            to.add(AT).cast::<u32>().write_unaligned(word as u32);
+        });
         while done < len {
             let byte = ((from + done) as *const u8).read();
             to.add(done).write(byte);
@@ -46,20 +64,19 @@ pub unsafe fn load(from: usize, to: *mut u8, len: usize) {
 /// Both `from` and `to` must have room for `len` bytes, and the packet must be writable.
 #[inline(always)]
 pub unsafe fn store(from: *const u8, to: usize, len: usize) {
-    let mut done = 0;
     // SAFETY: the caller guarantees that `from` and `to` have `len` bytes each, and that the packet
     // is writable. The loops stay within these bytes.
     unsafe {
-        while done + 4 <= len {
-            let word: u32 = from.add(done).cast::<u32>().read_unaligned();
+        let mut done = for_words!(len, AT, {
+            let word: u32 = from.add(AT).cast::<u32>().read_unaligned();
             asm!(
-                "*(u32 *)({0} + 0) = {1}",
-                in(reg) to + done,
+                "*(u32 *)({0} + {2}) = {1}",
+                in(reg) to,
                 in(reg) u64::from(word),
+                const AT,
                 options(nostack),
             );
-            done += 4;
-        }
+        });
         while done < len {
             ((to + done) as *mut u8).write(from.add(done).read());
             done += 1;

@@ -38,7 +38,7 @@ fn try_virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Fronte
             address: key.destination,
         })
     {
-        return deliver::to_endpoint(packet, key.vni, endpoint);
+        return deliver::unchanged(packet, key.vni, endpoint);
     }
     if packet.kind == Kind::EchoRequest {
         return Ok(if frontend.count > 0 {

@@ -72,7 +72,7 @@ impl Ip {
         if is_v4 {
             return self.read_v4(skb, l3, available);
         }
-        if read_v6(self, skb, l3, available) {
+        if read_v6(self, skb.as_raw(), l3, available) {
             Ok(())
         } else {
             Err(DropReason::Malformed)
@@ -140,13 +140,13 @@ impl Ip {
     #[inline(always)]
     fn try_pass_extension(&mut self, skb: Skb) -> Result<(), DropReason> {
         if self.protocol == FragmentHeader::NUMBER {
-            let fragment: FragmentHeader = skb.load(self.l4)?;
+            let fragment: FragmentHeader = skb.load_anywhere(self.l4)?;
             self.protocol = fragment.next;
             self.l4 += FragmentHeader::LEN;
             self.part = fragment.part();
             self.id = fragment.id;
         } else {
-            let extension: ExtensionHeader = skb.load(self.l4)?;
+            let extension: ExtensionHeader = skb.load_anywhere(self.l4)?;
             self.protocol = extension.next;
             self.l4 += extension.header_len();
         }
@@ -167,9 +167,11 @@ extern "C" fn pass_extension(ip: *mut Ip, skb: *mut __sk_buff) -> bool {
 }
 
 /// Reads an IPv6 header with its extension headers into `ip`. `false` if they are malformed or cut
-/// off. Not inlined, because every program would otherwise contain the loop over the extension
-/// headers several times.
+/// off. Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
 #[inline(never)]
-fn read_v6(ip: &mut Ip, skb: Skb, l3: usize, available: u32) -> bool {
-    ip.try_read_v6(skb, l3, available).is_ok()
+extern "C" fn read_v6(ip: *mut Ip, skb: *mut __sk_buff, l3: usize, available: u32) -> bool {
+    // SAFETY: `Ip::read` makes `ip` from a mutable reference, and gets `skb` from `Skb::as_raw`.
+    let (ip, skb) = unsafe { (ip.as_mut(), Skb::from_raw(skb)) };
+    ip.is_some_and(|ip| ip.try_read_v6(skb, l3, available).is_ok())
 }

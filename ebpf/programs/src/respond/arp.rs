@@ -24,7 +24,7 @@ pub fn answer(skb: Skb, attachment: &Attachment) -> i32 {
 
 #[inline(always)]
 fn reply(skb: Skb, attachment: &Attachment) -> Outcome {
-    let request: ArpMessage = skb.load(EthernetHeader::LEN)?;
+    let request: ArpMessage = skb.load_anywhere(EthernetHeader::LEN)?;
     let target = Address::from_v4(Be32::from_bytes(request.target));
     // An announcement of 0.0.0.0 is dropped silently too. Docker sends it by mistake: it stores the
     // container's address in 16 bytes and reads 4 of them from the wrong end.
@@ -37,10 +37,10 @@ fn reply(skb: Skb, attachment: &Attachment) -> Outcome {
     {
         return Err(DropReason::ArpUnanswered);
     }
-    skb.store(EthernetHeader::LEN, &request.reply(MacAddress::GATEWAY))?;
+    skb.store_anywhere(EthernetHeader::LEN, &request.reply(MacAddress::GATEWAY))?;
     // The answer is sent back with the two link-layer addresses of the request's frame swapped. The
     // frame's destination may be the broadcast address, which must not become a source. So the
     // gateway's address replaces it before the swap.
-    skb.store(0, &MacAddress::GATEWAY)?;
+    skb.store_anywhere(0, &MacAddress::GATEWAY)?;
     reflect_to_task(skb)
 }

@@ -21,6 +21,7 @@ use orch_ebpf_common::{
     Attachment, Be16, Config, DropReason, NameAddresses, Sandbox, Vni, WireName,
 };
 
+use crate::kernel::numbers::opaque;
 use crate::parse::packet::{Headers, Packet};
 use crate::route::decision::Outcome;
 use crate::state::maps;
@@ -119,14 +120,19 @@ fn find_end(packet: &Packet, scratch: &mut Scratch) -> bool {
     if packet.skb.load_bytes(at, &mut scratch.packet, len).is_err() {
         return false;
     }
-    let wire = scratch.packet.first_chunk::<NAME_BYTES>();
-    match wire.and_then(name_len) {
-        Some(name_len) if name_len <= len => {
-            scratch.name_len = name_len as u32;
-            true
-        }
-        _ => false,
-    }
+    scratch.name_len = measure_name(scratch);
+    scratch.name_len != 0 && scratch.name_len as usize <= len
+}
+
+/// The length of the name in `scratch.packet`; 0 if it is malformed. Exported, so that the verifier
+/// checks the loop only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn measure_name(scratch: *const Scratch) -> u32 {
+    // SAFETY: `find_end` makes the pointer from a reference.
+    let scratch = unsafe { scratch.as_ref() };
+    let wire = scratch.and_then(|scratch| scratch.packet.first_chunk::<NAME_BYTES>());
+    wire.and_then(name_len).unwrap_or(0) as u32
 }
 
 /// The networks in which a container's query is looked up, by index. Index 0 is `vni`, the network
@@ -141,7 +147,7 @@ fn network(sandbox: Option<&Sandbox>, vni: Vni, index: usize) -> Option<Vni> {
     if index > sandbox.count as usize {
         return None;
     }
-    sandbox.networks.get(index - 1).copied()
+    sandbox.networks.get(opaque(index - 1)).copied()
 }
 
 /// Looks up the addresses that belong to the name `scratch.name`: first in the network `vni`, then

@@ -8,15 +8,14 @@ use crate::parse::packet::{Kind, L3, Packet};
 use crate::parse::quoted::QUOTED_MAX;
 use crate::respond::reply;
 use crate::rewrite::nat::store_addresses;
-use crate::route::decision::{Outcome, verdict};
-use crate::route::deliver;
+use crate::route::decision::{Outcome, SEND_BACK, verdict};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, room};
 
 /// Number of bytes that an ICMP error quotes after the IP header of the refused packet.
 const QUOTED_PAYLOAD: usize = 8;
 
-/// Turns a ping (ICMP echo request) into the reply to it, and returns the verdict that sends the
+/// Turns a ping (ICMP echo request) into the reply to it, and returns the decision that sends the
 /// reply back by the device by which the ping arrived.
 #[inline(never)]
 pub fn echo_reply(packet: &Packet) -> i32 {
@@ -30,7 +29,7 @@ fn try_echo_reply(packet: &Packet) -> Outcome {
         // A later fragment has neither the ICMP type nor the checksum, which are in the first
         // fragment. So only its addresses change.
         store_addresses(packet.skb, L3, ip.is_v4, &ip.destination, &ip.source)?;
-        return packet.reflect();
+        return Ok(SEND_BACK);
     }
     let (request, reply) = (
         IcmpHeader::echo_request(ip.is_v4),
@@ -40,37 +39,15 @@ fn try_echo_reply(packet: &Packet) -> Outcome {
     packet
         .skb
         .replace_l4(ip.l4 + IcmpHeader::CHECKSUM, difference, false)?;
-    packet.skb.store(ip.l4, &reply)?;
+    packet.skb.store_anywhere(ip.l4, &reply)?;
     // Swapping the source and the destination address does not change any checksum.
     store_addresses(packet.skb, L3, ip.is_v4, &ip.destination, &ip.source)?;
-    packet.reflect()
+    Ok(SEND_BACK)
 }
 
-/// Turns a packet into ICMP "host unreachable", and returns the verdict that sends it back. The
-/// error means that nothing answers at the destination address, or that the sender must not reach
-/// it. Later fragments, and ICMP messages other than pings, are dropped instead.
-#[inline(always)]
-pub fn host_unreachable(packet: &Packet, scratch: &mut Scratch) -> i32 {
-    unreachable(packet, scratch, Unreachable::Host)
-}
-
-/// Turns a packet into ICMP "port unreachable", and returns the verdict that sends it back. The
-/// error means that nothing listens on the destination port. Later fragments are dropped instead.
-#[inline(always)]
-pub fn port_unreachable(packet: &Packet, scratch: &mut Scratch) -> i32 {
-    unreachable(packet, scratch, Unreachable::Port)
-}
-
-/// Turns a packet into ICMP "network unreachable", and returns the verdict that sends it back. The
-/// error means that no route leads to the destination. Later fragments are dropped instead.
-#[inline(always)]
-pub fn no_route(packet: &Packet, scratch: &mut Scratch) -> i32 {
-    unreachable(packet, scratch, Unreachable::Network)
-}
-
-/// Turns a packet into ICMP "packet too big", and returns the verdict that sends it back. The error
-/// reports that packets of up to `room().mtu` bytes would fit. The packet counts as dropped. Later
-/// fragments, and ICMP messages other than pings, get no error.
+/// Turns a packet into ICMP "packet too big", and returns the decision that sends it back. The
+/// error reports that packets of up to `room().mtu` bytes would fit. The packet counts as dropped.
+/// Later fragments, and ICMP messages other than pings, get no error.
 #[inline(never)]
 pub fn too_big(packet: &Packet) -> i32 {
     verdict(try_too_big(packet))
@@ -85,11 +62,13 @@ fn try_too_big(packet: &Packet) -> Outcome {
     let room = room()?;
     let icmp = IcmpHeader::too_big(packet.ip.is_v4, room.mtu);
     turn_into_error(packet, &mut room.bytes, icmp)?;
-    deliver::answer(packet)
+    Ok(SEND_BACK)
 }
 
+/// Turns a packet into ICMP "destination unreachable", and returns the decision that sends it back.
+/// Later fragments, and ICMP messages other than pings, are dropped instead.
 #[inline(never)]
-fn unreachable(packet: &Packet, scratch: &mut Scratch, what: Unreachable) -> i32 {
+pub fn unreachable(packet: &Packet, scratch: &mut Scratch, what: Unreachable) -> i32 {
     verdict(try_unreachable(packet, scratch, what))
 }
 
@@ -103,7 +82,7 @@ fn try_unreachable(packet: &Packet, scratch: &mut Scratch, what: Unreachable) ->
     }
     let icmp = IcmpHeader::unreachable(packet.ip.is_v4, what);
     turn_into_error(packet, &mut scratch.packet, icmp)?;
-    deliver::answer(packet)
+    Ok(SEND_BACK)
 }
 
 /// Whether a packet may be answered with an ICMP error. Among ICMP messages, only an echo request
@@ -140,6 +119,6 @@ fn turn_into_error(
     icmp.checksum = checksum::finish(numbers::sum(room, quoted, seed));
 
     let l4 = reply::begin(packet, protocol, payload)?;
-    packet.skb.store(l4, &icmp)?;
+    packet.skb.store_anywhere(l4, &icmp)?;
     packet.skb.store_bytes(l4 + IcmpHeader::LEN, room, quoted)
 }

@@ -40,7 +40,7 @@ fn try_answer(packet: &Packet, attachment: &Attachment) -> Outcome {
     {
         return Err(UNANSWERED);
     }
-    let target: Address = packet.skb.load(ip.l4 + IcmpHeader::LEN)?;
+    let target: Address = packet.skb.load_anywhere(ip.l4 + IcmpHeader::LEN)?;
     if target == attachment.v6 {
         return Err(UNANSWERED);
     }
@@ -69,11 +69,11 @@ fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
     };
     const L4: usize = L3 + Ipv6Header::LEN;
     packet.skb.resize(L4 + NeighbourMessage::LEN)?;
-    packet.skb.store(L3, &header)?;
-    packet.skb.store(L4, &message)?;
+    packet.skb.store_anywhere(L3, &header)?;
+    packet.skb.store_anywhere(L4, &message)?;
     // The answer is sent back with the two link-layer addresses of the solicitation's frame
     // swapped. The frame's destination may be a multicast address, which must not become a source.
     // So the gateway's link-layer address replaces it before the swap.
-    packet.skb.store(0, &gateway)?;
+    packet.skb.store_anywhere(0, &gateway)?;
     reflect_to_task(packet.skb)
 }

@@ -1,16 +1,18 @@
 //! Turns a packet into an answer to the packet's sender.
 
+use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::headers::{Ipv4Header, Ipv6Header};
-use orch_ebpf_common::{DropReason, checksum};
+use orch_ebpf_common::{Config, DropReason, checksum};
 
-use crate::parse::packet::{L3, Packet};
+use crate::parse::packet::{Headers, L3, Packet};
 
 /// Turns the packet into the beginning of an answer to its sender. The answer gets a new IP header,
 /// and after it room for `payload` bytes, which the caller fills in. Returns the offset of that
 /// room.
 #[inline(always)]
 pub fn begin(packet: &Packet, protocol: u8, payload: usize) -> Result<usize, DropReason> {
-    match write_header(packet, protocol, payload) {
+    let (skb, config, headers) = packet.raw();
+    match write_reply_header(skb, config, headers, protocol, payload) {
         0 => Err(DropReason::RewriteFailed),
         l4 => Ok(l4),
     }
@@ -24,9 +26,21 @@ pub fn pseudo_header(packet: &Packet, protocol: u8, payload: usize) -> u32 {
     checksum::pseudo_header(source, destination, protocol, payload as u16)
 }
 
-#[inline(always)]
-fn write_header(packet: &Packet, protocol: u8, payload: usize) -> usize {
-    try_write_header(packet, protocol, payload).unwrap_or(0)
+/// Does the work of [`begin`]; 0 on failure. Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn write_reply_header(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    headers: *mut Headers,
+    protocol: u8,
+    payload: usize,
+) -> usize {
+    // SAFETY: `begin` passes the result of `Packet::raw` for a packet that stays borrowed.
+    let packet = unsafe { Packet::from_raw(skb, config, headers) };
+    packet.map_or(0, |packet| {
+        try_write_header(&packet, protocol, payload).unwrap_or(0)
+    })
 }
 
 #[inline(always)]
@@ -37,13 +51,13 @@ fn try_write_header(packet: &Packet, protocol: u8, payload: usize) -> Result<usi
         make_room(packet, l4 + payload)?;
         let (source, destination) = (ip.destination.v4(), ip.source.v4());
         let header = Ipv4Header::new(source, destination, protocol, payload as u16);
-        skb.store(L3, &header)?;
+        skb.store_anywhere(L3, &header)?;
         return Ok(l4);
     }
     let l4 = L3 + Ipv6Header::LEN;
     make_room(packet, l4 + payload)?;
     let header = Ipv6Header::new(ip.destination, ip.source, protocol, payload as u16);
-    skb.store(L3, &header)?;
+    skb.store_anywhere(L3, &header)?;
     Ok(l4)
 }
 

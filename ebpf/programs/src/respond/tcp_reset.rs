@@ -5,10 +5,9 @@ use orch_ebpf_common::{DropReason, checksum};
 
 use crate::parse::packet::Packet;
 use crate::respond::reply;
-use crate::route::decision::{Outcome, verdict};
-use crate::route::deliver;
+use crate::route::decision::{Outcome, SEND_BACK, verdict};
 
-/// Turns a TCP segment into a reset for its sender, and returns the tc verdict that sends the reset
+/// Turns a TCP segment into a reset for its sender, and returns the decision that sends the reset
 /// back. A segment that is a reset itself gets no answer: the result then says to drop it.
 #[inline(never)]
 pub fn refuse(packet: &Packet) -> i32 {
@@ -23,6 +22,6 @@ fn try_refuse(packet: &Packet) -> Outcome {
     let pseudo = reply::pseudo_header(packet, TCP, TcpHeader::LEN);
     reset.checksum = checksum::finish(reset.sum() + pseudo);
     let l4 = reply::begin(packet, TCP, TcpHeader::LEN)?;
-    packet.skb.store(l4, &reset)?;
-    deliver::answer(packet)
+    packet.skb.store_anywhere(l4, &reset)?;
+    Ok(SEND_BACK)
 }

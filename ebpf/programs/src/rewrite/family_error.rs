@@ -61,7 +61,7 @@ fn translate(packet: &Packet, to: &mut IcmpHeader) -> bool {
 /// was translated. The ports and the UDP checksum are changed back.
 #[inline(always)]
 fn beginning(packet: &Packet, flow: &Flow, quoted: &Ip) -> Result<Beginning, DropReason> {
-    let mut words: Beginning = packet.skb.load(quoted.l4)?;
+    let mut words: Beginning = packet.skb.load_anywhere(quoted.l4)?;
     if quoted.protocol == UDP {
         let difference = nat::difference(quoted, &flow.destination, &flow.source);
         let ports = [words[0], words[1]];

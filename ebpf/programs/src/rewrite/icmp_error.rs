@@ -6,19 +6,19 @@
 //! leads to the sender. The rest of the error, such as the MTU of the next hop, does not change,
 //! unless the error is translated between IPv4 and IPv6.
 
+use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::headers::{
     IcmpHeader, IcmpMessage, Ipv4Header, Part, SCTP, TCP, TcpHeader, UDP, UdpHeader,
 };
-use orch_ebpf_common::{Be16, DropReason, Flow, FlowKey, Vni, checksum, headers};
+use orch_ebpf_common::{Be16, Config, DropReason, Flow, FlowKey, Vni, checksum, headers};
 
 use crate::conntrack::flow;
 use crate::parse::ip::Ip;
-use crate::parse::packet::Packet;
+use crate::parse::packet::{Headers, Packet};
 use crate::rewrite::family;
 use crate::rewrite::nat::{checksum_before, difference, store_addresses};
-use crate::route::decision::Outcome;
-use crate::route::deliver;
-use crate::state::scratch::Scratch;
+use crate::route::decision::{FORWARD, Outcome, PASS, verdict};
+use crate::state::scratch::{Scratch, scratch};
 
 /// The beginning of a packet, as an ICMP error quotes it: the IP header, and at least 8 bytes after
 /// it.
@@ -34,12 +34,38 @@ struct Quote {
     destination_port: Be16,
 }
 
-/// Delivers an ICMP error to the sender of the packet that it quotes. The quote is changed back to
-/// what that sender has sent. `None` if the quote cannot be read, if the network of `scratch.key`
-/// has no flow for replies to the quoted packet, or if the error has implausible addresses, see
-/// [`may_speak`].
+/// Decides to forward an ICMP error to the sender of the packet that it quotes. The quote is
+/// changed back to what that sender has sent. `None` if the quote cannot be read, if the network of
+/// `scratch.key` has no flow for replies to the quoted packet, or if the error has implausible
+/// addresses, see [`may_speak`].
 #[inline(always)]
 pub fn follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
+    scratch.lend();
+    let (skb, config, headers) = packet.raw();
+    match restore_quote(skb, config, headers) {
+        PASS => None,
+        decision => Some(Ok(decision)),
+    }
+}
+
+/// Does the work of [`follow`]; [`PASS`] stands for `None`. Exported, so that the verifier checks
+/// it only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn restore_quote(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    headers: *mut Headers,
+) -> i32 {
+    // SAFETY: `follow` passes the result of `Packet::raw` for a packet that stays borrowed.
+    match (unsafe { Packet::from_raw(skb, config, headers) }, scratch()) {
+        (Some(packet), Ok(scratch)) => try_follow(&packet, scratch).map_or(PASS, verdict),
+        _ => PASS,
+    }
+}
+
+#[inline(always)]
+fn try_follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     let mut quote = Quote {
         ip: Ip::quoted().ok()?,
         l3: packet.ip.l4 + IcmpHeader::LEN,
@@ -64,13 +90,13 @@ pub fn follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     if !translate(packet, scratch, &quote) {
         return Some(Err(DropReason::RewriteFailed));
     }
-    Some(Ok(deliver::by_flow(packet, &scratch.forward, None)))
+    Some(Ok(FORWARD))
 }
 
 /// Reads the IP header and the ports of the packet that an ICMP error quotes into `quote`. `false`
 /// if they cannot be read, or if the quoted packet is a later fragment or is not TCP, UDP, SCTP or
 /// ICMP echo.
-#[inline(never)]
+#[inline(always)]
 fn read(packet: &Packet, quote: &mut Quote) -> bool {
     try_read(packet, quote).is_ok()
 }
@@ -88,12 +114,12 @@ fn try_read(packet: &Packet, quote: &mut Quote) -> Result<(), DropReason> {
         TCP | UDP | SCTP => {
             // The header of UDP can be used for TCP and SCTP too, because all three have the ports
             // at the same offsets.
-            let ports: UdpHeader = packet.skb.load(quote.ip.l4)?;
+            let ports: UdpHeader = packet.skb.load_anywhere(quote.ip.l4)?;
             quote.source_port = ports.source;
             quote.destination_port = ports.destination;
         }
         protocol if protocol == headers::icmp(is_v4) => {
-            let icmp: IcmpHeader = packet.skb.load(quote.ip.l4)?;
+            let icmp: IcmpHeader = packet.skb.load_anywhere(quote.ip.l4)?;
             match icmp.message(is_v4) {
                 IcmpMessage::EchoRequest => quote.source_port = icmp.id,
                 IcmpMessage::EchoReply => quote.destination_port = icmp.id,
@@ -158,8 +184,8 @@ fn restore_addresses(
     let (skb, ip) = (packet.skb, &*quote.ip);
     if ip.is_v4 {
         let at = quote.l3 + Ipv4Header::CHECKSUM;
-        let checksum: Be16 = skb.load(at)?;
-        skb.store(at, &checksum::replace_by(checksum, difference))?;
+        let checksum: Be16 = skb.load_anywhere(at)?;
+        skb.store_anywhere(at, &checksum::replace_by(checksum, difference))?;
     } else {
         skb.replace_l4(packet.ip.l4 + IcmpHeader::CHECKSUM, difference, false)?;
     }
@@ -184,7 +210,7 @@ fn restore_ports(
     };
     let is_quoted = quote.ip.l4 + checksum_at + size_of::<Be16>() <= packet.ip.end;
     if is_quoted && quote.ip.protocol != SCTP {
-        let after: Be16 = packet.skb.load(quote.ip.l4 + checksum_at)?;
+        let after: Be16 = packet.skb.load_anywhere(quote.ip.l4 + checksum_at)?;
         let ports = [quote.source_port, quote.destination_port];
         let before = checksum_before(quote.ip, ports, flow, difference, after);
         replace(packet, quote.ip.l4 + checksum_at, after, before)?;
@@ -209,5 +235,5 @@ fn replace(packet: &Packet, at: usize, from: Be16, to: Be16) -> Result<(), DropR
     let checksum_at = packet.ip.l4 + IcmpHeader::CHECKSUM;
     let difference = checksum::field_difference(from, to);
     packet.skb.replace_l4(checksum_at, difference, false)?;
-    packet.skb.store(at, &to)
+    packet.skb.store_anywhere(at, &to)
 }

@@ -72,7 +72,7 @@ fn try_lower(packet: &Packet, is_v4: bool, mtu: u32) -> Result<(), DropReason> {
     let options = room.bytes.first_chunk::<OPTIONS>();
     let options = options.ok_or(DropReason::Malformed)?;
     let at = find(options, len, &mut room.at).ok_or(DropReason::Malformed)?;
-    let announced: Be16 = packet.skb.load(options_at + at)?;
+    let announced: Be16 = packet.skb.load_anywhere(options_at + at)?;
     let headers = TcpHeader::LEN
         + if is_v4 {
             Ipv4Header::LEN
@@ -96,7 +96,7 @@ fn try_lower(packet: &Packet, is_v4: bool, mtu: u32) -> Result<(), DropReason> {
     packet
         .skb
         .replace_l4(ip.l4 + TcpHeader::CHECKSUM, difference, false)?;
-    packet.skb.store(options_at + at, &most)
+    packet.skb.store_anywhere(options_at + at, &most)
 }
 
 /// Finds the value of the maximum segment size in the options of a TCP header. Returns the value's

@@ -62,7 +62,7 @@ pub fn into_fragments(packet: &Packet, scratch: &mut Scratch) -> i32 {
 #[inline(always)]
 fn try_cut(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let (skb, device) = (packet.skb, packet.config.vxlan_ifindex);
-    let mut header: Ipv4Header = skb.load(L3)?;
+    let mut header: Ipv4Header = skb.load_anywhere(L3)?;
     if packet.ip.part == Part::Whole && packet.kind == Kind::Udp {
         complete_checksum(packet, &header, scratch)?;
     }
@@ -76,14 +76,14 @@ fn try_cut(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         let [first, rest] = header.cut_after(payload as u16);
         // A copy of the whole packet is sent, with the header of this fragment. The function
         // `leave` later removes the bytes after the fragment's end.
-        skb.store(L3, &first)?;
+        skb.store_anywhere(L3, &first)?;
         skb.copy_to_stack(device)?;
         // Removes the fragment that was just sent from the packet's front. Its last 20 bytes stay,
         // as room for the IP header of the next fragment.
         skb.cut_front(payload)?;
         header = rest;
     }
-    skb.store(L3, &header)?;
+    skb.store_anywhere(L3, &header)?;
     Ok(skb.to_stack(device))
 }
 
@@ -99,7 +99,7 @@ pub fn is_fragment(skb: Skb) -> bool {
 #[inline(always)]
 pub fn leave(skb: Skb) -> Outcome {
     let device = skb.mark();
-    let header: Ipv4Header = skb.load(L3)?;
+    let header: Ipv4Header = skb.load_anywhere(L3)?;
     skb.resize(L3 + header.total_len.get() as usize)?;
     skb.set_mark(0);
     Ok(skb.to_next_hop(device))
@@ -114,7 +114,7 @@ fn complete_checksum(
     scratch: &mut Scratch,
 ) -> Result<(), DropReason> {
     let (skb, ip) = (packet.skb, &packet.ip);
-    let udp: UdpHeader = skb.load(ip.l4)?;
+    let udp: UdpHeader = skb.load_anywhere(ip.l4)?;
     if udp.checksum == Be16::ZERO {
         return Ok(());
     }
@@ -139,7 +139,7 @@ fn complete_checksum(
         Be16::ZERO => UdpHeader::ZERO_SUM,
         checksum => checksum,
     };
-    skb.store(ip.l4 + UdpHeader::CHECKSUM, &checksum)?;
+    skb.store_anywhere(ip.l4 + UdpHeader::CHECKSUM, &checksum)?;
     keep_checksum(skb, scratch)
 }
 

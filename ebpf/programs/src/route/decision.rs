@@ -62,6 +62,8 @@ decisions! {
     TOO_BIG, TooBig = 0x87;
     /// Cut the packet into fragments, see [`crate::route::cut`].
     CUT, Cut = 0x88;
+    /// The packet has been turned into a response: send it back the way it came.
+    SEND_BACK, SendBack = 0x89;
 }
 
 /// A result that is at least this number means that the packet is dropped: the result minus

@@ -144,31 +144,30 @@ fn find_endpoint(packet: &Packet, flow: &Flow) -> Option<&'static Endpoint> {
     Some(endpoint)
 }
 
-/// Delivers a packet without rewriting it. `endpoint` is the task that got the previous packet of
-/// the same connection.
+/// Delivers a packet without rewriting it. `endpoint` is the task that has its destination address.
 #[inline(always)]
-pub fn again(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
+pub fn unchanged(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
     if endpoint.ifindex != 0 {
         return to_task(packet, endpoint);
     }
     let (skb, config, headers) = packet.raw();
-    Ok(deliver_again(skb, config, headers, vni.get(), endpoint))
+    Ok(deliver_unchanged(skb, config, headers, vni.get(), endpoint))
 }
 
-/// The part of [`again`] for a task without a device on this host: sends the packet unchanged
+/// The part of [`unchanged`] for a task without a device on this host: sends the packet unchanged
 /// through the tunnel, unless the packet is too big or a key is missing, see `refuse`. Exported, so
 /// that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn deliver_again(
+extern "C" fn deliver_unchanged(
     skb: *mut __sk_buff,
     config: *const Config,
     headers: *mut Headers,
     vni: u32,
     endpoint: *const Endpoint,
 ) -> i32 {
-    // SAFETY: `again` passes the result of `Packet::raw` for a packet that stays borrowed during
-    // this call, and `endpoint` comes from a reference.
+    // SAFETY: `unchanged` passes the result of `Packet::raw` for a packet that stays borrowed
+    // during this call, and `endpoint` comes from a reference.
     match unsafe { (Packet::from_raw(skb, config, headers), endpoint.as_ref()) } {
         (Some(packet), Some(endpoint)) => verdict(to_endpoint(&packet, Vni::new(vni), endpoint)),
         _ => verdict(Err(DropReason::NotConfigured)),
@@ -179,7 +178,7 @@ extern "C" fn deliver_again(
 /// address, and may run on any host. Returns a decision instead if the packet must enter the
 /// tunnel and cannot, see [`refuse`].
 #[inline(always)]
-pub fn to_endpoint(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
+fn to_endpoint(packet: &Packet, vni: Vni, endpoint: &Endpoint) -> Outcome {
     if endpoint.ifindex == 0
         && let Some(refusal) = refuse(packet, vni, &endpoint.node)
     {

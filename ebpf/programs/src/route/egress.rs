@@ -18,7 +18,7 @@ use crate::route::exit::{ReplyPath, Way};
 use crate::state::maps;
 use crate::state::scratch::Scratch;
 use crate::state::shared::{Shared, field};
-use crate::tunnel::hosts::is_for_tunnel;
+use crate::tunnel::hosts::{is_for_tunnel, is_local};
 
 const AF_INET6: u8 = 10;
 
@@ -157,14 +157,10 @@ fn no_route(reason: DropReason) -> i32 {
 pub fn keeps_way(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>) -> bool {
     let (flow, way) = (&mut scratch.forward, &mut scratch.way);
     let has_way = find_way(packet, &flow.destination, way);
-    let source = EndpointKey {
-        vni: Vni::HOST,
-        address: flow.source,
-    };
     // During a conversation, this host may lose the source address, or the destination may become
     // a host of the cluster, and tasks must not send to the tunnel's UDP port there. An established
     // conversation is checked for that about once a second.
-    if maps::local_address(&source).is_none() || is_for_tunnel(packet) {
+    if !is_local(&flow.source) || is_for_tunnel(packet) {
         return false;
     }
     if way.ifindex == flow.ifindex {

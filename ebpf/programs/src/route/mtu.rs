@@ -1,9 +1,10 @@
 //! Size limits for packets that go through the tunnel, and for packets that leave to the outside.
 
-use orch_ebpf_common::Flow;
+use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::headers::{Ipv4Header, Ipv6Header, TcpHeader, UdpHeader};
+use orch_ebpf_common::{Config, Flow};
 
-use crate::parse::packet::{Kind, L3, Packet};
+use crate::parse::packet::{Headers, Kind, L3, Packet};
 use crate::state::maps;
 
 /// The kernel may merge several packets into one. If these have different sizes, as in SCTP, the
@@ -84,10 +85,25 @@ fn exceeded_by_large(packet: &Packet, flow: &Flow) -> u32 {
 #[inline(always)]
 fn is_within(packet: &Packet, most: u32) -> bool {
     let len = packet.skb.len().wrapping_sub(L3 as u32);
-    len <= most || segments_fit(packet, most)
+    let (skb, config, headers) = packet.raw();
+    len <= most || gso_segments_fit(skb, config, headers, most)
 }
 
+/// Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
 #[inline(never)]
+extern "C" fn gso_segments_fit(
+    skb: *mut __sk_buff,
+    config: *const Config,
+    headers: *mut Headers,
+    most: u32,
+) -> bool {
+    // SAFETY: `is_within` passes the result of `Packet::raw` for a packet that stays borrowed.
+    let packet = unsafe { Packet::from_raw(skb, config, headers) };
+    packet.is_some_and(|packet| segments_fit(&packet, most))
+}
+
+#[inline(always)]
 fn segments_fit(packet: &Packet, most: u32) -> bool {
     let payload = packet.skb.gso_size();
     if payload == 0 || payload == BY_PARTS {

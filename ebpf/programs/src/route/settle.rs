@@ -2,14 +2,14 @@
 //! packets by their flows, cuts them into fragments, and answers with refusals or to pings.
 
 use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
-use orch_ebpf_common::headers::Part;
+use orch_ebpf_common::headers::{Part, Unreachable};
 use orch_ebpf_common::{Config, DropReason};
 
 use crate::conntrack::new_flow;
 use crate::lb::service;
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::respond::{icmp, refusals, sctp_abort, tcp_reset};
-use crate::route::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, verdict};
+use crate::route::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, SEND_BACK, verdict};
 use crate::route::{cut, deliver};
 use crate::state::scratch::{Scratch, scratch};
 
@@ -69,29 +69,36 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
     if decision != Decision::Echoed && !refusals::may_answer(packet, decision) {
         return Err(DropReason::TooManyRefusals);
     }
-    match decision {
-        Decision::Refused => answer_refused(packet, scratch),
-        Decision::Echoed => Ok(icmp::echo_reply(packet)),
-        Decision::HostUnreachable => Ok(icmp::host_unreachable(packet, scratch)),
-        Decision::NoRoute => Ok(icmp::no_route(packet, scratch)),
-        Decision::TooBig => Ok(icmp::too_big(packet)),
-        // The `if` statements before this `match` have carried out these four decisions, and no
-        // step returns an earlier one. So this case never occurs.
-        Decision::Published | Decision::Open | Decision::Forward | Decision::Cut => Ok(TC_ACT_SHOT),
+    match respond(packet, scratch, decision)? {
+        SEND_BACK => deliver::answer(packet),
+        dropped => Ok(dropped),
     }
 }
 
-/// Answers that nothing listens at the destination: with a reset for TCP, an ABORT for SCTP, "port
-/// unreachable" for UDP, and "host unreachable" for a ping. Other packets, and fragments after the
-/// first, are dropped without an answer.
+/// Turns the packet into the response that `decision` asks for. A refusal is a reset for TCP, an
+/// ABORT for SCTP, "port unreachable" for UDP, and "host unreachable" for a ping. Other packets,
+/// and fragments after the first, are dropped without one.
 #[inline(always)]
-fn answer_refused(packet: &Packet, scratch: &mut Scratch) -> Outcome {
-    match packet.kind {
-        _ if packet.ip.part == Part::Later => Err(DropReason::Fragment),
-        Kind::Tcp => Ok(tcp_reset::refuse(packet)),
-        Kind::Sctp => Ok(sctp_abort::refuse(packet)),
-        Kind::Udp => Ok(icmp::port_unreachable(packet, scratch)),
-        Kind::EchoRequest => Ok(icmp::host_unreachable(packet, scratch)),
-        _ => Err(DropReason::NoBackend),
-    }
+fn respond(packet: &Packet, scratch: &mut Scratch, decision: Decision) -> Outcome {
+    let what = match decision {
+        Decision::Refused => match packet.kind {
+            _ if packet.ip.part == Part::Later => return Err(DropReason::Fragment),
+            Kind::Tcp => return Ok(tcp_reset::refuse(packet)),
+            Kind::Sctp => return Ok(sctp_abort::refuse(packet)),
+            Kind::Udp => Unreachable::Port,
+            Kind::EchoRequest => Unreachable::Host,
+            _ => return Err(DropReason::NoBackend),
+        },
+        Decision::HostUnreachable => Unreachable::Host,
+        Decision::NoRoute => Unreachable::Network,
+        Decision::Echoed => return Ok(icmp::echo_reply(packet)),
+        Decision::TooBig => return Ok(icmp::too_big(packet)),
+        // Never occurs: `carry_out` handles these itself.
+        Decision::Published
+        | Decision::Open
+        | Decision::Forward
+        | Decision::Cut
+        | Decision::SendBack => return Ok(TC_ACT_SHOT),
+    };
+    Ok(icmp::unreachable(packet, scratch, what))
 }

@@ -96,6 +96,18 @@ impl Scratch {
         self.key.protocol != 0
     }
 
+    /// Call this before an exported function that looks the working memory up again. It has to if
+    /// it uses a field as a map's key: before Linux 6.2, the verifier accepts no argument for that.
+    /// The pointer escapes here, so the compiler assumes that later calls read and write the
+    /// memory.
+    #[inline(always)]
+    pub fn lend(&mut self) {
+        // SAFETY: the instruction changes nothing. Without one, the line information is invalid.
+        unsafe {
+            core::arch::asm!("{0} += 0", in(reg) core::ptr::from_mut(self), options(nostack))
+        };
+    }
+
     /// Size of [`Self::packet`] in bytes.
     pub const PACKET: usize = 512;
 }

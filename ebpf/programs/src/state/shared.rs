@@ -52,6 +52,16 @@ impl<T: Copy> Shared<T> {
         Self(value)
     }
 
+    /// Makes a shared value from the argument of an exported function; `None` if that is null.
+    ///
+    /// # Safety
+    ///
+    /// The pointer must come from [`Self::as_ptr`].
+    #[inline(always)]
+    pub unsafe fn from_raw(value: *mut T) -> Option<Self> {
+        (!value.is_null()).then_some(Self(value))
+    }
+
     /// The raw pointer to the value in the map.
     #[inline(always)]
     pub const fn as_ptr(self) -> *mut T {

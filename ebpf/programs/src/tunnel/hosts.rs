@@ -23,7 +23,7 @@ pub fn is_host(address: &Address) -> bool {
 
 /// Whether an address is the one at which another host of the cluster receives its tunnel packets.
 /// The other addresses of that host are not known here.
-#[inline(always)]
+#[inline(never)]
 pub fn is_peer(address: &Address) -> bool {
     // Before Linux 6.2, the verifier accepts a map's key only if it lies on the stack, in a packet
     // or in a map. So the address is copied to the stack.
@@ -32,7 +32,7 @@ pub fn is_peer(address: &Address) -> bool {
 }
 
 /// Whether an address belongs to this host.
-#[inline(always)]
+#[inline(never)]
 pub fn is_local(address: &Address) -> bool {
     let key = EndpointKey {
         vni: Vni::HOST,

@@ -43,7 +43,7 @@ pub fn is_reported(node: &Address) -> bool {
 pub extern "C" fn note(skb: *mut __sk_buff) -> bool {
     // SAFETY: the only caller, `from_uplink`, passes the kernel's pointer to the packet.
     let skb = unsafe { Skb::from_raw(skb) };
-    let (Ok(error), Ok(config)) = (skb.load::<ErrorV4>(L3), maps::config()) else {
+    let (Ok(error), Ok(config)) = (skb.load_anywhere::<ErrorV4>(L3), maps::config()) else {
         return false;
     };
     let (too_big, [_, port, ..]) = (IcmpHeader::too_big(true, 0), error.beginning);

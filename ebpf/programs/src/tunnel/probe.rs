@@ -96,7 +96,7 @@ pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     }
     // Swapping the addresses and swapping the ports does not change any checksum.
     store_addresses(skb, L3, ip.is_v4, &ip.destination, &ip.source)?;
-    skb.store(ip.l4, &[ECHO, packet.source_port])?;
+    skb.store_anywhere(ip.l4, &[ECHO, packet.source_port])?;
     if !packet.came_by_splitter() {
         return Ok(send(packet, node));
     }

@@ -232,7 +232,7 @@ fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoin
     Some((task, true))
 }
 
-#[inline(always)]
+#[inline(never)]
 fn endpoint(vni: Vni, address: &Address) -> Option<&'static Endpoint> {
     let address = *address;
     maps::endpoint(&EndpointKey { vni, address })

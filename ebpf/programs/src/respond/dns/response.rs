@@ -201,16 +201,22 @@ fn write_records(scratch: &mut Scratch, addresses: &NameAddresses, is_v4: bool) 
 }
 
 /// Appends the record for the address at `index` to the response in `scratch.packet`, and counts it
-/// in `scratch.answers`. `false` if there is no room or no such address. The function must not be
-/// inlined: the compiler would move a pointer from record to record, and the verifier would not
-/// know the bounds of that pointer.
+/// in `scratch.answers`. `false` if there is no room or no such address. Exported, so that the
+/// verifier does not check it again for each record.
+#[unsafe(no_mangle)]
 #[inline(never)]
-fn write_record(
-    scratch: &mut Scratch,
-    addresses: &NameAddresses,
+extern "C" fn write_record(
+    scratch: *mut Scratch,
+    addresses: *const NameAddresses,
     is_v4: bool,
     index: usize,
 ) -> bool {
+    // SAFETY: `write_records` makes both pointers from references, and `scratch` from a mutable
+    // one.
+    let (Some(scratch), Some(addresses)) = (unsafe { (scratch.as_mut(), addresses.as_ref()) })
+    else {
+        return false;
+    };
     let (Ok(question_len), answers) = (question_len(scratch), scratch.answers as usize) else {
         return false;
     };
