@@ -65,7 +65,7 @@ pub fn report_fitness(
 fn isolation(tx: &Tx<'_>, node: &Node, age: Duration) -> Option<HostFault> {
     let mut connected = tx.nodes().filter(|other| {
         let is_ready = other.status.state == NodeState::Ready;
-        other.id != node.id && is_ready && other.level() >= Level::FITNESS && !other.isolated
+        other.id != node.id && is_ready && other.level() >= Level::FOURTH && !other.isolated
     });
     // A restarted orchd counts from zero again.
     let has_lasted = age >= ISOLATION_TIMEOUT || (node.isolated && node.unfit.is_some());

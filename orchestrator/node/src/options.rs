@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::builder::RangedI64ValueParser;
 use clap::{ArgGroup, Parser, Subcommand, ValueEnum};
-use orch_core::time::parse_span;
 use orch_dataplane::TableSizes;
+use orch_units::parse_duration;
 use orchd_standin::protocol;
 
 /// Turns this host into a node of a cluster whose service traffic is carried by eBPF.
@@ -215,7 +215,7 @@ fn table_size() -> RangedI64ValueParser<u32> {
 /// Reads a time between what a scheduler can keep and what users would wait for.
 fn parse_tick(text: &str) -> Result<Duration, String> {
     let range = Duration::from_millis(10)..=Duration::from_secs(5);
-    parse_span(text)
+    parse_duration(text)
         .filter(|tick| range.contains(tick))
         .ok_or_else(|| format!("expected a time from 10ms to 5s, such as 50ms, got \"{text}\""))
 }

@@ -228,9 +228,8 @@ fn moment(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Some(nanos) = extract::moment(text) {
         return Some(Timestamp::from_nanos(nanos));
     }
-    if let Ok(ago) = text.parse::<jiff::SignedDuration>() {
-        let ago = u64::try_from(ago.as_nanos()).ok()?;
-        return Some(Timestamp::from_nanos(now.as_nanos().saturating_sub(ago)));
+    if let Some(ago) = orch_units::parse_duration(text) {
+        return Some(now.before(ago));
     }
     let at = text.parse::<jiff::Timestamp>().or_else(|_| {
         let local = text.parse::<jiff::civil::DateTime>()?;

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use super::network::encrypts_by_default;
 use super::{Command, ControlError, encryption};
 use crate::level::{Level, below};
+use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
 use crate::objects::options::container::ENGINE_SOCKET;
 use crate::objects::options::cron::{Schedule, has_options};
 use crate::objects::options::endpoint::RETIRED;
+use crate::objects::options::has_extended_units;
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::{Node, ServiceSpec};
 use crate::orchestrate::cron;
@@ -60,7 +62,7 @@ const FEATURES: &[Feature] = &[
     // An older leader cannot parse it, and stops running the job.
     Feature {
         name: "the syntax of this schedule",
-        level: Level(4),
+        level: Level::FOURTH,
         version: "0.4.0",
         is_used: |_, command| {
             let schedule = spec_of(command).and_then(|spec| Schedule::of(spec).ok()?);
@@ -88,14 +90,14 @@ const FEATURES: &[Feature] = &[
     // An older leader refuses every later update of a service with one of these two.
     Feature {
         name: "the failure action \"rollback\" for a rollback",
-        level: Level(4),
+        level: Level::FOURTH,
         version: "0.4.0",
         is_used: |_, command| spec_of(command).is_some_and(ServiceSpec::rolls_back_rollback),
         concerns_all_nodes: false,
     },
     Feature {
         name: "a published port on the host network",
-        level: Level(4),
+        level: Level::FOURTH,
         version: "0.4.0",
         is_used: |_, command| spec_of(command).is_some_and(ServiceSpec::publishes_on_host),
         concerns_all_nodes: false,
@@ -105,6 +107,27 @@ const FEATURES: &[Feature] = &[
         level: Level::FOURTH,
         version: "0.4.0",
         is_used: |_, command| has_label(command, HOST_LOSS_DELAY),
+        concerns_all_nodes: false,
+    },
+    Feature {
+        name: "this syntax of a duration or size in a label",
+        level: Level::FOURTH,
+        version: "0.4.0",
+        is_used: |_, command| uses_extended_units(command),
+        concerns_all_nodes: false,
+    },
+    Feature {
+        name: BALANCE,
+        level: Level::FOURTH,
+        version: "0.4.0",
+        is_used: |_, command| has_label(command, BALANCE),
+        concerns_all_nodes: false,
+    },
+    Feature {
+        name: PREFER,
+        level: Level::FOURTH,
+        version: "0.4.0",
+        is_used: |_, command| has_label(command, PREFER),
         concerns_all_nodes: false,
     },
     Feature {
@@ -163,6 +186,15 @@ fn asks_for_schedule(command: &Command) -> bool {
     }
     matches!(command, Command::RunService(_))
         || spec_of(command).is_some_and(|spec| has_options(&spec.labels))
+}
+
+fn uses_extended_units(command: &Command) -> bool {
+    if let Command::UpdateCluster { spec, .. } = command {
+        return has_extended_units(&spec.labels);
+    }
+    spec_of(command).is_some_and(|spec| {
+        has_extended_units(&spec.labels) || has_extended_units(&spec.task.container.labels)
+    })
 }
 
 fn has_container_label(command: &Command, label: &str) -> bool {

@@ -9,9 +9,6 @@ use crate::objects::{ImageRef, Level, Service, ServiceSpec};
 use crate::schedule::may_run_on;
 use crate::store::State;
 
-/// The first level whose managers keep a digest beside the image's name.
-const LEVEL: Level = Level(4);
-
 /// What a registry says about a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
@@ -67,7 +64,7 @@ impl TagLookup {
         let follows_tag = spec.labels.contains_key(ADD_ON_SCHEDULE);
         match (self, answer) {
             (Self::Check, answer) => moved_warning(service?, spec, &answer.ok()?.digest),
-            (Self::NewTasks, Ok(_)) if state.level() < LEVEL || follows_tag => None,
+            (Self::NewTasks, Ok(_)) if state.level() < Level::FOURTH || follows_tag => None,
             (Self::Requested | Self::NewTasks, Ok(manifest)) => {
                 self.record(state, spec, manifest);
                 None
@@ -90,7 +87,7 @@ impl TagLookup {
 
     fn record(self, state: &State, spec: &mut ServiceSpec, manifest: Manifest) {
         let container = &mut spec.task.container;
-        if self == Self::Requested || state.level() < LEVEL {
+        if self == Self::Requested || state.level() < Level::FOURTH {
             container.image = format!("{}@{}", container.image, manifest.digest);
             spec.task.placement.platforms = manifest.platforms;
         } else {

@@ -78,7 +78,7 @@ pub fn open_session(
     let old = get(tx, id)?;
     super::encryption::check_session_level(tx, &description.hostname, description.level)?;
     let mut node = old.clone();
-    if description.level < Level::FITNESS {
+    if description.level < Level::FOURTH {
         // After a downgrade, no report would ever clear these.
         (node.unfit, node.isolated) = (None, false);
     }

@@ -164,7 +164,38 @@ fn schedule_that_an_older_leader_cannot_parse_waits_for_level_4() {
         let mut bench = Bench::with_nodes(1);
         bench.register(0, Level(3));
         assert_eq!(create.check_level(&bench.state).is_err(), is_new, "{text}");
-        bench.register(0, Level(4));
+        bench.register(0, Level::FOURTH);
+        bench.run(create).unwrap();
+    }
+}
+
+#[test]
+fn labels_that_older_nodes_cannot_parse_wait_for_level_4() {
+    for (label, value, is_new) in [
+        ("orch.endpoint.drain", "1m500ms", false),
+        ("orch.endpoint.drain", "1.5s", true),
+        ("orch.endpoint.retired", "0", true),
+        ("orch.update.progress-deadline", "900us", true),
+        ("orch.shm-size", " 1.5GiB", false),
+        ("orch.shm-size", "64 m", true),
+        ("orch.shm-size", "1T", true),
+        ("orch.endpoint.balance", "hash", true),
+        ("orch.endpoint.prefer", "node", true),
+    ] {
+        let mut spec = service_spec("web", 1);
+        let labels = match label {
+            "orch.shm-size" => &mut spec.task.container.labels,
+            _ => &mut spec.labels,
+        };
+        labels.insert(label.to_owned(), value.to_owned());
+        let create = Command::CreateService {
+            spec: Box::new(spec),
+            credentials: None,
+        };
+        let mut bench = Bench::with_nodes(1);
+        bench.register(0, Level(3));
+        assert_eq!(create.check_level(&bench.state).is_err(), is_new, "{value}");
+        bench.register(0, Level::FOURTH);
         bench.run(create).unwrap();
     }
 }

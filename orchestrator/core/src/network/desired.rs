@@ -47,6 +47,7 @@ pub fn common(state: &State) -> DesiredNetwork {
         ..View::without_objects(state)
     };
     hosts::set(&mut view.out, state);
+    hosts::set_zones(&mut view.out, state);
     for network in state.networks() {
         add_network(&mut view.out, network);
     }
@@ -215,9 +216,11 @@ impl<'a> View<'a> {
                 vni,
                 address: vip.address.addr(),
             };
-            self.out
-                .frontends
-                .insert(frontend, pool(service, options, backends));
+            let pool = Pool {
+                prefer: options.prefer.clone(),
+                ..pool(service, options, backends)
+            };
+            self.out.frontends.insert(frontend, pool);
         }
     }
 
@@ -470,6 +473,7 @@ fn pool(service: &Service, options: &EndpointOptions, backends: BTreeSet<Backend
         service: service.spec.name.clone(),
         backends,
         affinity: options.affinity,
+        balance: options.balance,
         direct_return: options.direct_return,
         ..Pool::default()
     }

@@ -6,6 +6,7 @@
 //! links or namespaces.
 
 mod desired;
+mod groups;
 mod names;
 #[cfg(test)]
 mod tests;
@@ -20,12 +21,14 @@ use serde::{Deserialize, Serialize};
 pub use desired::{CommonNetwork, common, desired, published_here};
 pub(crate) use desired::{drain_time, endpoint_mode, is_on_down_node, removed_service};
 
+pub use groups::{Group, GroupKind};
 pub use names::{Known, reverse_name};
 
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
 use crate::objects::encryption::{Encryption, HostKeys};
 pub use crate::objects::net::{Family, Frontend, Protocol, Sources, Subnet, Vni};
+pub use crate::objects::options::balancing::{Algorithm, Locality};
 
 /// An overlay network as a data plane sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +75,24 @@ pub struct Pool {
     /// Whether the address is a retired one of a task: existing connections continue, and only new
     /// ones are routed to the backends.
     pub retired: bool,
+    /// The load balancing algorithm; `None` for the default of each address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<Algorithm>,
+    /// Which backends clients prefer. Only virtual IPs have this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefer: Option<Locality>,
+    /// The backends that get a fixed share of new connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Canary>,
+}
+
+/// The backends that run a service's new spec while its update is held.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// Their share of new connections.
+    pub percent: u8,
+    /// A subset of [`Pool::backends`].
+    pub backends: BTreeSet<Backend>,
 }
 
 /// A live, healthy task that serves a frontend.
@@ -140,6 +161,9 @@ pub struct DesiredNetwork {
     /// The hosts that have reported their keys, by their underlay addresses.
     #[serde(default)]
     pub encrypting: BTreeMap<IpAddr, EncryptingHost>,
+    /// The values of the node labels that pools prefer, by label and underlay address.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub zones: OrdMap<String, BTreeMap<IpAddr, String>>,
 }
 
 impl DesiredNetwork {
@@ -194,6 +218,9 @@ impl DesiredNetwork {
 impl Whole for OverlayNetwork {}
 impl Whole for EncryptingHost {}
 impl Whole for Sources {}
+impl Whole for Option<Algorithm> {}
+impl Whole for Option<Locality> {}
+impl Whole for Option<Canary> {}
 
 differences! {
     /// What turns one desired state into another.
@@ -213,6 +240,7 @@ differences! {
         packet_bytes: Option<u32>,
         uses_encryption: bool,
         encrypting: BTreeMap<IpAddr, EncryptingHost>,
+        zones: OrdMap<String, BTreeMap<IpAddr, String>>,
     }
 }
 
@@ -235,5 +263,8 @@ differences! {
         direct_return: bool,
         sources: Sources,
         retired: bool,
+        balance: Option<Algorithm>,
+        prefer: Option<Locality>,
+        canary: Option<Canary>,
     }
 }

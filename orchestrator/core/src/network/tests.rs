@@ -1,6 +1,7 @@
 //! Tests of the desired network.
 
 mod encryption;
+mod groups;
 mod names;
 mod retired;
 

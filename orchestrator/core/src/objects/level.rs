@@ -11,12 +11,10 @@ pub struct Level(pub u32);
 impl Level {
     /// The level of the first release, and of nodes and data that name none.
     pub const FIRST: Self = Self(1);
-    /// From this level on, nodes report whether they can work.
-    pub const FITNESS: Self = Self(4);
-    /// The level that has volume claims and takeovers.
+    /// The level of version 0.4.0.
     pub const FOURTH: Self = Self(4);
     /// The level of this orchd.
-    pub const CURRENT: Self = Self(4);
+    pub const CURRENT: Self = Self::FOURTH;
 }
 
 impl Default for Level {

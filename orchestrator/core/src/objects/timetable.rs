@@ -78,9 +78,13 @@ impl Timetable {
             None => (None, text, false),
         };
         let rule = if let Some(span) = text.strip_prefix("@every ").map(str::trim) {
-            let whole = time::parse_span(span).filter(|span| span.as_secs() > 0);
-            needs_level_4 |= whole.is_none();
-            Rule::Every(whole.or_else(|| dialect::interval(span)).ok_or(RIGHT)?)
+            let interval = orch_units::parse_duration(span).filter(|span| !span.is_zero());
+            let interval = interval.ok_or(RIGHT)?;
+            let is_basic = time::is_basic_duration(span) && interval.as_secs() > 0;
+            needs_level_4 |= !is_basic;
+            // swarm-cronjob rounds down to seconds, but not to zero.
+            let rounded = Duration::from_secs(interval.as_secs().max(1));
+            Rule::Every(if is_basic { interval } else { rounded })
         } else {
             // `0/10` is not standard, but swarm-cronjob accepts it.
             let parser = CronParser::builder()

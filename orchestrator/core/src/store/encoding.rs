@@ -9,7 +9,8 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::state::{Change, Object, State};
+use super::kinds::{Object, State};
+use super::state::Change;
 use crate::objects::Level;
 
 /// The byte that MessagePack never uses.

@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Protocol;
-use crate::objects::options::cron;
+use crate::objects::options::{balancing, cron};
 use crate::objects::{FileKind, Network, Service, StoredFile, Task};
 use crate::planted::{self, Fault};
 
@@ -59,6 +59,8 @@ pub(super) struct Index {
     pub cron_add_ons: OrdSet<ServiceId>,
     /// The services that are to be rebalanced, with whether they still wait for their turn.
     pub rebalancing: Pairs<bool, ServiceId>,
+    /// The services by the node label whose value their clients prefer.
+    pub locality_labels: Pairs<String, ServiceId>,
     pub addresses: TakenAddresses,
     /// The ingress network. Only a transaction that replaces it may have two for a moment.
     pub ingress: OrdSet<NetworkId>,
@@ -157,6 +159,12 @@ impl Index {
         follow(&mut self.rebalancing, change, |service| {
             let balance = service.balance.as_ref().filter(|balance| balance.is_asked);
             balance.map(|balance| (balance.moving.is_none(), service.id.clone()))
+        });
+        follow(&mut self.locality_labels, change, |service| {
+            Some((
+                balancing::locality_label(&service.spec.labels)?,
+                service.id.clone(),
+            ))
         });
         let ports = |service: Option<&Service>| service.map_or(0, |s| s.spec.endpoint.ports.len());
         if let Some(service) = new.or(old).filter(|_| ports(old) != ports(new)) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::index::{self, Load, TakenAddresses};
-use super::state::State;
+use super::kinds::State;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Protocol;
 use crate::objects::{
@@ -29,6 +29,18 @@ fn by_prefix<'a, K: Ord + AsRef<str>, T>(
 }
 
 impl State {
+    /// The node labels that services name in `orch.endpoint.prefer`.
+    pub(crate) fn locality_labels(&self) -> impl Iterator<Item = &String> {
+        let pairs = &self.index.locality_labels;
+        // Jumps from label to label, however many services name each.
+        let before = |(label, _): &&(String, ServiceId)| {
+            pairs
+                .range(..(label.clone(), ServiceId::LOWEST))
+                .next_back()
+        };
+        std::iter::successors(pairs.get_max(), before).map(|(label, _)| label)
+    }
+
     /// The services whose ids begin with `prefix`.
     pub fn services_by_prefix<'a>(
         &'a self,

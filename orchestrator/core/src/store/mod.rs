@@ -7,13 +7,17 @@
 
 mod encoding;
 mod index;
+mod kinds;
 mod lookups;
 mod merge;
 mod state;
+mod tables;
 mod tx;
 
 pub use encoding::{DecodeError, decode, encode_entry, encode_state, size};
 pub use index::{Holders, Load, TakenAddresses};
+pub use kinds::{Object, ObjectKey, State};
 pub use merge::merged;
-pub use state::{ApplyError, Change, Changed, Object, ObjectKey, State};
+pub use state::{ApplyError, Change};
+pub use tables::Changed;
 pub use tx::{Entropy, Tx};

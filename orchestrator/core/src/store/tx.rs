@@ -5,7 +5,8 @@ use std::ops::Deref;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
-use super::state::{Change, Object, ObjectKey, State};
+use super::kinds::{Object, ObjectKey, State};
+use super::state::Change;
 use crate::time::Timestamp;
 
 /// Randomness as an input: the same seed gives the same ids and choices.

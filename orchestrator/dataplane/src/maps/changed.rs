@@ -53,6 +53,7 @@ impl ChangedEntries {
             uses_encryption,
             // The caller follows these by itself.
             encrypting: _,
+            zones: _,
             // The maps do not have these.
             swarm_names: _,
             draining: _,

@@ -10,17 +10,6 @@ use super::FlagError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(pub i64);
 
-const UNITS: [(&str, i64); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
-
 impl FromStr for GoDuration {
     type Err = FlagError;
 
@@ -30,23 +19,9 @@ impl FromStr for GoDuration {
                 "\"{text}\" is not a duration such as 300ms, 10s or 1m30s"
             ))
         };
-        let (sign, mut rest) = match text.strip_prefix('-') {
-            Some(rest) => (-1, rest),
-            None => (1, text.strip_prefix('+').unwrap_or(text)),
-        };
-        if rest == "0" {
-            return Ok(Self(0));
-        }
-        if rest.is_empty() {
-            return Err(invalid());
-        }
-        let mut total: i64 = 0;
-        while !rest.is_empty() {
-            let (part, after) = take_part(rest).ok_or_else(invalid)?;
-            total = total.checked_add(part).ok_or_else(invalid)?;
-            rest = after;
-        }
-        Ok(Self(sign * total))
+        orch_units::parse_signed_nanos(text)
+            .map(Self)
+            .ok_or_else(invalid)
     }
 }
 
@@ -57,33 +32,6 @@ pub fn nanos(flag: &str, typed: Option<GoDuration>) -> Result<Option<u64>, FlagE
             .map_err(|_| FlagError::new(format!("{flag} cannot be negative: {typed}")))
     });
     nanos.transpose()
-}
-
-/// Reads one `<decimal><unit>` and returns its nanoseconds and what follows it.
-fn take_part(text: &str) -> Option<(i64, &str)> {
-    let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, rest) = text.split_at(number_end);
-    let unit_end = rest
-        .find(|c: char| c.is_ascii_digit() || c == '.')
-        .unwrap_or(rest.len());
-    let (unit, after) = rest.split_at(unit_end);
-    let scale = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && fraction.is_empty() {
-        return None;
-    }
-    let whole: i64 = if whole.is_empty() {
-        0
-    } else {
-        whole.parse().ok()?
-    };
-    let mut nanos = whole.checked_mul(scale)?;
-    let mut place = scale;
-    for digit in fraction.chars() {
-        place /= 10;
-        nanos = nanos.checked_add(i64::from(digit.to_digit(10)?) * place)?;
-    }
-    Some((nanos, after))
 }
 
 impl fmt::Display for GoDuration {

@@ -16,30 +16,7 @@ impl FromStr for Bytes {
     fn from_str(text: &str) -> Result<Self, FlagError> {
         let invalid =
             || FlagError::new(format!("invalid size: '{text}' (examples: 512k, 64m, 1g)"));
-        let number_end = text
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(text.len());
-        let (number, suffix) = text.split_at(number_end);
-        let number: f64 = number.parse().map_err(|_| invalid())?;
-        let suffix = suffix
-            .strip_prefix(' ')
-            .unwrap_or(suffix)
-            .to_ascii_lowercase();
-        let power = match suffix.as_str() {
-            "" | "b" => 0,
-            "k" | "kb" | "kib" => 1,
-            "m" | "mb" | "mib" => 2,
-            "g" | "gb" | "gib" => 3,
-            "t" | "tb" | "tib" => 4,
-            "p" | "pb" | "pib" => 5,
-            _ => return Err(invalid()),
-        };
-        let bytes = number * 1024f64.powi(power);
-        // 2^63 itself does not fit; every smaller double converts exactly or rounds down.
-        if !(0.0..9_223_372_036_854_775_808.0).contains(&bytes) {
-            return Err(invalid());
-        }
-        Ok(Self(bytes as u64))
+        orch_units::parse_size(text).map(Self).ok_or_else(invalid)
     }
 }
 

@@ -89,12 +89,16 @@ impl CommonNetwork {
             units.extend(change.any().map(|s| Unit::Service(s.id.clone())));
         }
         let networks: Vec<_> = state.changed_networks(before).collect();
-        if units.is_empty() && networks.is_empty() && !has_other_nodes {
+        let has_other_zones = hosts::has_other_zones(before, state);
+        if units.is_empty() && networks.is_empty() && !has_other_nodes && !has_other_zones {
             return None;
         }
         let mut next = DesiredNetwork::clone(&self.desired);
         if has_other_nodes {
             hosts::set(&mut next, state);
+        }
+        if has_other_zones {
+            hosts::set_zones(&mut next, state);
         }
         if !networks.is_empty() {
             replace_networks(&mut next, &networks);

@@ -1,6 +1,6 @@
 //! The entries of all data planes that follow from the nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -30,6 +30,39 @@ pub(super) fn set(out: &mut DesiredNetwork, state: &State) {
     // The address of such a host is down only if both nodes are.
     out.down = &down - &others;
     out.packet_bytes = state.nodes().filter_map(|node| node.packet_bytes()).min();
+}
+
+/// Replaces the zones in `out`. Workers learn only the labels that a service names.
+pub(super) fn set_zones(out: &mut DesiredNetwork, state: &State) {
+    let zones = state.locality_labels().map(|label| {
+        // Of two nodes with one address, the newer one counts.
+        let mut nodes: Vec<_> = state.nodes().collect();
+        nodes.sort_by_key(|node| node.meta.created_at);
+        let mut values = BTreeMap::new();
+        for (address, node) in nodes
+            .iter()
+            .filter_map(|node| Some((node.underlay()?, node)))
+        {
+            match node.spec.labels.get(label) {
+                Some(value) => values.insert(address, value.clone()),
+                None => values.remove(&address),
+            };
+        }
+        (label.clone(), values)
+    });
+    out.zones = zones.collect();
+}
+
+/// Whether the zones may differ between two states.
+pub(super) fn has_other_zones(before: &State, state: &State) -> bool {
+    let is_alike = |a: &Node, b: &Node| {
+        let is_same = |label| a.spec.labels.get(label) == b.spec.labels.get(label);
+        a.underlay() == b.underlay() && state.locality_labels().all(is_same)
+    };
+    !before.locality_labels().eq(state.locality_labels())
+        || state
+            .changed_nodes(before)
+            .any(|change| !change.is_alike(is_alike))
 }
 
 pub(super) fn is_down(node: &Node) -> bool {

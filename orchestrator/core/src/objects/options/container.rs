@@ -68,7 +68,7 @@ impl ContainerOptions {
                         devices.ok_or_else(|| refuse("a list of HOST[:CONTAINER[:rwm]]"))?;
                 }
                 SHM_SIZE => {
-                    let size = parse_size(value).filter(|size| *size > 0);
+                    let size = orch_units::parse_size(value.trim()).filter(|size| *size > 0);
                     options.shm_size = Some(size.ok_or_else(|| refuse("a size such as 64m"))?);
                 }
                 SECURITY_OPT => options.security = list().map(str::to_owned).collect(),
@@ -111,23 +111,6 @@ fn parse_device(text: &str) -> Option<Device> {
         container: container.to_owned(),
         permissions: permissions.to_owned(),
     })
-}
-
-/// `64m`, `1.5g`, `4096`: as `docker run --shm-size` takes it.
-fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let (number, unit) = text.split_at(text.find(|c| !is_number(c)).unwrap_or(text.len()));
-    let unit: u32 = match unit {
-        "" | "b" => 1,
-        "k" | "kb" | "kib" => 1 << 10,
-        "m" | "mb" | "mib" => 1 << 20,
-        "g" | "gb" | "gib" => 1 << 30,
-        _ => return None,
-    };
-    let bytes = number.parse::<f64>().ok()? * f64::from(unit);
-    // The engine stores the size in 63 bits.
-    (bytes < 2f64.powi(63)).then_some(bytes as u64)
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use crate::objects::ServiceSpec;
 use crate::objects::service::ServiceMode;
 use crate::objects::task::RestartCondition;
 use crate::objects::timetable::{Timetable, Zone};
-use crate::time::{self, Timestamp};
+use crate::time::Timestamp;
 
 /// The schedule. The other labels begin with it.
 pub const CRON: &str = "orch.cron";
 const ZONE: &str = "orch.cron.zone";
 const OVERLAP: &str = "orch.cron.overlap";
-const WINDOW: &str = "orch.cron.window";
+pub(super) const WINDOW: &str = "orch.cron.window";
 pub(super) const LABELS: [&str; 4] = [CRON, ZONE, OVERLAP, WINDOW];
 
 const ADD_ON_ENABLE: &str = "swarm.cronjob.enable";
@@ -196,6 +196,6 @@ fn parse_overlap(text: &str) -> Result<Overlap, &'static str> {
 }
 
 fn parse_window(text: &str) -> Result<Duration, &'static str> {
-    let window = time::parse_span(text).filter(|span| WINDOWS.contains(span));
+    let window = orch_units::parse_duration(text).filter(|span| WINDOWS.contains(span));
     window.ok_or("a time from 10s to 744h, such as 10m")
 }

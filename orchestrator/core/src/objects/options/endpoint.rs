@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use super::balancing::{Algorithm, Locality};
 use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
 use super::rebalance::{REBALANCE, is_automatic};
 use super::update::{PROGRESS_DEADLINE, progress_deadline};
@@ -15,6 +16,8 @@ use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
 
 /// What the key of every option begins with.
 pub const OPTION_PREFIX: &str = "orch.endpoint.";
+/// How long a stopping task keeps its connections.
+pub(super) const DRAIN: &str = "orch.endpoint.drain";
 /// For how long the address of an ended task leads to another task.
 pub const RETIRED: &str = "orch.endpoint.retired";
 /// That time with DNS round robin: clients keep an address for longer than DNS allows.
@@ -35,6 +38,10 @@ const DEFAULT_DRAIN: Duration = Duration::from_secs(1);
 pub struct EndpointOptions {
     /// For how many seconds after its last connection a client gets the same task again.
     pub affinity: Option<u32>,
+    /// The load balancing algorithm; `None` for the default of each address.
+    pub balance: Option<Algorithm>,
+    /// Which tasks the clients of a virtual IP prefer.
+    pub prefer: Option<Locality>,
     /// Whether answers go from a task's host directly to the client (direct server return).
     pub direct_return: bool,
     /// How long a task that must stop continues for its connections.
@@ -58,6 +65,8 @@ impl Default for EndpointOptions {
     fn default() -> Self {
         Self {
             affinity: None,
+            balance: None,
+            prefer: None,
             direct_return: false,
             drain: DEFAULT_DRAIN,
             retired: None,
@@ -158,6 +167,8 @@ impl EndpointOptions {
         };
         match label.strip_prefix(OPTION_PREFIX).ok_or_else(unknown)? {
             "affinity" => self.affinity = Some(parse_affinity(value).map_err(refuse)?),
+            "balance" => self.balance = Some(Algorithm::parse(value).map_err(refuse)?),
+            "prefer" => self.prefer = Some(Locality::parse(value).map_err(refuse)?),
             "dsr" => {
                 self.direct_return = value.parse().map_err(|_| refuse("\"true\" or \"false\""))?;
             }
@@ -359,6 +370,9 @@ mod tests {
             ("orch.endpoint.affinity", "client-ip:0", "1 to 86400"),
             ("orch.endpoint.affinity", "client-ip:86401", "1 to 86400"),
             ("orch.endpoint.affinity", "client-ipx", "1 to 86400"),
+            ("orch.endpoint.balance", "random", "least-connections"),
+            ("orch.endpoint.prefer", "zone", "node.labels.zone"),
+            ("orch.endpoint.prefer", "node.labels.", "node.labels.zone"),
             ("orch.endpoint.dsr", "yes", "\"true\" or \"false\""),
             ("orch.endpoint.drain", "30", "such as 500ms"),
             ("orch.endpoint.drain", "", "such as 500ms"),

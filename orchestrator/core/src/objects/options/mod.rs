@@ -7,6 +7,7 @@
 //! one that cannot be read does not affect the others. If it may be a restriction, the strictest
 //! one applies.
 
+pub mod balancing;
 pub mod cluster;
 pub mod container;
 pub mod cron;
@@ -20,15 +21,16 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::Labels;
-use crate::time;
+use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 use container::{DEVICES, ENGINE_SOCKET, PRIVILEGED, SECURITY_OPT, SHM_SIZE};
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
 /// Labels below this belong to orchd.
 const RESERVED: &str = "orch.";
-const KNOWN: &str = "affinity, dsr, drain, retired, publish.PORT/PROTOCOL.address, \
-                     publish.PORT/PROTOCOL.allow, publish.PORT/PROTOCOL.deny";
+const KNOWN: &str = "affinity, balance, dsr, drain, prefer, retired, \
+                     publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
+                     publish.PORT/PROTOCOL.deny";
 
 /// A label that is not an option, or that has an invalid value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -126,7 +128,25 @@ fn options_of(labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
 fn parse_option_time(value: &str) -> Result<Duration, &'static str> {
     const MAX: Duration = Duration::from_secs(86_400);
     const RIGHT: &str = "a time such as 500ms, 30s or 1m30s, 24h at most";
-    time::parse_span(value)
+    orch_units::parse_duration(value)
         .filter(|span| *span <= MAX)
         .ok_or(RIGHT)
+}
+
+/// Whether an option has a duration or size in a form that an orchd below level 4 cannot parse.
+pub(crate) fn has_extended_units(labels: &Labels) -> bool {
+    options_of(labels).any(|(label, value)| match label.as_str() {
+        HOST_LOSS_DELAY
+        | cron::WINDOW
+        | endpoint::DRAIN
+        | endpoint::RETIRED
+        | update::PROGRESS_DEADLINE => {
+            orch_units::parse_duration(value).is_some() && !is_basic_duration(value)
+        }
+        SHM_SIZE => {
+            let size = value.trim();
+            orch_units::parse_size(size).is_some() && size.contains([' ', 't', 'T', 'p', 'P'])
+        }
+        _ => false,
+    })
 }

@@ -1,0 +1,100 @@
+//! The kinds of objects that a cluster stores. Each is declared here, and nowhere else.
+//!
+//! - `key`: the field that identifies an object, and its type.
+//! - `table`, `get`, `changed`: the names of its accessors in [`State`]. The names of the kind and
+//!   of its table are stored, so they never change.
+//! - `index` (optional): keeps derived lookups up to date.
+//! - `same_settings` (optional): whether two versions agree in everything that users set. A user's
+//!   update then does not conflict with what the cluster has written in between.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::index::Index;
+use super::tables::{Changed, changed, stored_kinds};
+use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::objects::{
+    ClaimKey, Cluster, Meta, Network, Node, Service, StoredFile, Task, VolumeClaim,
+};
+
+stored_kinds! {
+    Cluster {
+        same_settings: same_cluster_settings,
+    }
+    /// A node.
+    Node(Node) {
+        key: id as NodeId,
+        table: nodes,
+        get: node,
+        changed: changed_nodes,
+        same_settings: same_node_settings,
+    }
+    /// A service.
+    Service(Service) {
+        key: id as ServiceId,
+        table: services,
+        get: service,
+        changed: changed_services,
+        index: Index::service,
+        same_settings: same_service_settings,
+    }
+    /// A task.
+    Task(Task) {
+        key: id as TaskId,
+        table: tasks,
+        get: task,
+        changed: changed_tasks,
+        index: Index::task,
+    }
+    /// A network.
+    Network(Network) {
+        key: id as NetworkId,
+        table: networks,
+        get: network,
+        changed: changed_networks,
+        index: Index::network,
+    }
+    /// A secret or config.
+    File(StoredFile) {
+        key: id as FileId,
+        #[serde(default)]
+        table: files,
+        get: file,
+        changed: changed_files,
+        index: Index::file,
+        same_settings: same_file_settings,
+    }
+    /// The copies of a volume that a slot has used.
+    Claim(VolumeClaim) {
+        key: key as ClaimKey,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: claims,
+        get: claim,
+        changed: changed_claims,
+    }
+}
+
+fn same_cluster_settings(old: &Cluster, new: &Cluster) -> bool {
+    old.spec == new.spec
+        && old.rotation == new.rotation
+        && old.join_tokens == new.join_tokens
+        && old.unlock_key == new.unlock_key
+}
+
+fn same_node_settings(old: &Node, new: &Node) -> bool {
+    old.spec == new.spec
+}
+
+/// An update with the same spec is a change too: a job runs again, and a rollback leads elsewhere.
+/// A scheduled run is not: it must not make a deployment fail.
+fn same_service_settings(old: &Service, new: &Service) -> bool {
+    old.spec == new.spec
+        && (old.spec_version == new.spec_version || new.runs.is_some())
+        && old.previous_spec == new.previous_spec
+}
+
+fn same_file_settings(old: &StoredFile, new: &StoredFile) -> bool {
+    old.spec == new.spec
+}
