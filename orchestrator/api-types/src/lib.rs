@@ -5,6 +5,8 @@
 //! also shows what only a newer daemon knows. The daemon's `convert` turns them into types that
 //! cannot be wrong.
 //!
+//! [`orch`] has the responses of orchd's own routes.
+//!
 //! [`failure`], [`image`] and [`text`] format the API's strings, alike for orchctl and the web UI.
 
 #![expect(
@@ -20,6 +22,7 @@ pub mod image;
 mod mount;
 mod network;
 mod node;
+pub mod orch;
 mod service;
 mod task;
 pub mod text;

@@ -6,12 +6,12 @@ use axum::extract::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
+use orch_api_types::orch;
 use orchd_cluster::manager;
 use orchd_daemon::backup::Backup;
 use orchd_daemon::{RestoreRequest, WantedAddresses};
 use orchd_trust::seal::UnlockKey;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -33,17 +33,17 @@ struct RestoreBody {
 
 /// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
 /// copy of the key.
-pub async fn make(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+pub async fn make(State(api): State<Api>) -> Result<Json<orch::Backup>, ApiError> {
     let backup = Backup {
         taken_at: manager::now(),
         state: api.manager()?.state(),
     };
     let key = UnlockKey::random();
     let file = backup.seal(&key)?;
-    Ok(Json(json!({
-        "Key": key.to_string(),
-        "Backup": STANDARD.encode(file),
-    })))
+    Ok(Json(orch::Backup {
+        key: key.to_string(),
+        backup: STANDARD.encode(file),
+    }))
 }
 
 /// `POST /orch/swarm/restore`: answers this node's id as a JSON string.
@@ -51,7 +51,7 @@ pub async fn restore(
     State(api): State<Api>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<String>, ApiError> {
     let body = parse(&headers, &read_within(BODY_LIMIT, body).await?)?;
     let body: RestoreBody = serde_json::from_value(body)
         .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?;
@@ -69,5 +69,5 @@ pub async fn restore(
         backup: Backup::open(&file, &key)?,
     };
     let node = api.daemon.restore(request).await?;
-    Ok(Json(json!(node.as_str())))
+    Ok(Json(node.to_string()))
 }

@@ -6,12 +6,12 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use http::{Request, StatusCode};
+use orch_api_types::orch;
 use orch_core::control::{
     Command, Switch, absent_hosts, encryption_warnings, find_network, untested_hosts,
 };
 use orch_core::ids::NetworkId;
 use orchd_cluster::rpc::control::{Control, Freshness};
-use serde_json::{Value, json};
 
 use crate::Api;
 use crate::engine::engine_networks::{engine_network_path, is_engines_own};
@@ -58,7 +58,7 @@ pub async fn switch(
     State(api): State<Api>,
     Path(id): Path,
     request: Request<Body>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::EncryptionSwitched>, ApiError> {
     let manager = api.manager()?;
     let (parts, body) = request.into_parts();
     let body = extract::parse(&parts.headers, &extract::read(body).await?)?;
@@ -85,7 +85,7 @@ pub async fn switch(
     });
     let failed = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
     let warnings = switching.await.map_err(failed)??;
-    Ok(Json(json!({ "Warnings": warnings })))
+    Ok(Json(orch::EncryptionSwitched { warnings }))
 }
 
 /// Lets the hosts test their tunnels first. The leader refuses the switch if one does not work.

@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http::StatusCode;
+use orch_api_types::orch;
 use orch_core::control::{Command, ControlError, find_file};
 use orch_core::objects::{FileKind, StoredFile};
 use serde_json::{Value, json};
@@ -104,7 +105,7 @@ async fn replace(
     Path(id): Path,
     params: Params,
     JsonBody(body): JsonBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::Replaced>, ApiError> {
     let manager = api.manager()?;
     let except = params.text("except").split(',');
     let replace = Command::ReplaceFile {
@@ -114,7 +115,9 @@ async fn replace(
         except: except.map(str::to_owned).collect(),
     };
     let id = manager.run(replace).await?;
-    Ok(Json(json!({ "ID": id.unwrap_or_default() })))
+    Ok(Json(orch::Replaced {
+        id: id.unwrap_or_default(),
+    }))
 }
 
 /// Only labels may change, because services rely on the content.

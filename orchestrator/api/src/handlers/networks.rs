@@ -135,11 +135,11 @@ enum Listed {
 
 /// `GET /orch/networks/warnings`: networks whose addresses a host also uses outside of the cluster.
 /// Empty on a worker, which does not know the hosts.
-pub async fn host_warnings(State(api): State<Api>) -> Json<Value> {
+pub async fn host_warnings(State(api): State<Api>) -> Json<Vec<String>> {
     let known = Known::of(&api);
     let state = known.state.as_ref();
     let warnings = state.map(|state| network_warnings(state, None));
-    Json(json!(warnings.unwrap_or_default()))
+    Json(warnings.unwrap_or_default())
 }
 
 /// `GET /networks/{id}`: an exact name or id in the cluster, then in the engine, then a prefix.

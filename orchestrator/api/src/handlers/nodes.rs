@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
+use orch_api_types::orch;
 use orch_core::control::{Command, find_node};
 use orch_core::level;
 use orch_core::objects::Node;
@@ -101,32 +102,35 @@ pub async fn remove(
 }
 
 /// `GET /orch/versions`: the cluster's level, and each node's version of orchd and problem.
-pub async fn versions(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+pub async fn versions(State(api): State<Api>) -> Result<Json<orch::Versions>, ApiError> {
     let state = api.manager()?.state();
     let behind: BTreeSet<_> = level::behind(&state).map(|node| &node.id).collect();
     let nodes = state.nodes().map(|found| {
         let known = found.description.as_ref();
-        json!({
-            "ID": found.id.as_str(),
-            "Name": found.name(),
-            "Version": known.map(|known| known.orchd_version()).unwrap_or_default(),
-            "Level": found.level(),
-            "Behind": behind.contains(&found.id),
-            "Problem": node::problem(found),
-        })
+        orch::NodeVersion {
+            id: found.id.to_string(),
+            name: found.name().to_owned(),
+            version: known
+                .map(|known| known.orchd_version())
+                .unwrap_or_default()
+                .to_owned(),
+            level: found.level().0,
+            behind: behind.contains(&found.id),
+            problem: node::problem(found).to_owned(),
+        }
     });
-    Ok(Json(json!({
-        "Level": state.level(),
-        "Nodes": nodes.collect::<Vec<_>>(),
-    })))
+    Ok(Json(orch::Versions {
+        level: state.level().0,
+        nodes: nodes.collect(),
+    }))
 }
 
 /// `GET /orch/in-force`: whether the data planes of all ready nodes have what the cluster's state
 /// says.
-pub async fn in_force(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+pub async fn in_force(State(api): State<Api>) -> Result<Json<orch::InForce>, ApiError> {
     let manager = api.manager()?;
     let in_force = manager.is_in_force(manager.state().version()).await?;
-    Ok(Json(json!({ "InForce": in_force })))
+    Ok(Json(orch::InForce { in_force }))
 }
 
 /// A node as Docker shows it. While it is being drained, its status message has the progress.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
+use orch_api_types::orch;
 use orch_core::control::{find_node, find_service, find_task};
 use orch_core::health::is_on_lost_node;
 use orch_core::ids::{NodeId, ServiceId};
@@ -15,7 +16,7 @@ use orch_core::schedule;
 use orch_core::store::State as Store;
 use orch_core::task_state::TaskState;
 use orchd_cluster::manager::now;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::Api;
 use crate::convert::scalar::rfc3339;
@@ -29,7 +30,7 @@ const FAILURES: usize = 5;
 
 /// `GET /orch/why?of=NAME`: what a service's tasks wait for, what failed last, and where another
 /// task could run. With the name of a task, only about that task.
-pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Reasons>, ApiError> {
     let state = api.manager()?.state();
     let of = params.text("of");
     let (service, only) = match find_service(&state, of) {
@@ -52,7 +53,7 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<Value>, 
     Ok(Json(reasons(&state, &service, tasks.collect())))
 }
 
-fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> Value {
+fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons {
     let mut exhausted = exhausted_slots(state, service);
     let asked: BTreeSet<_> = tasks.iter().filter_map(|task| task.slot()).collect();
     exhausted.retain(|slot| asked.contains(slot));
@@ -79,29 +80,31 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> Value {
         .collect();
     let hosts = schedule::explain(state, service, now())
         .into_iter()
-        .map(|host| {
-            json!({
-                "Name": hostname(state, Some(&host.node)),
-                "Tasks": host.tasks,
-                "Obstacles": host.obstacles,
-                "Volumes": host.volumes,
-                "Failing": host.failing,
-            })
+        .map(|host| orch::Suitability {
+            name: hostname(state, Some(&host.node)),
+            tasks: host.tasks,
+            obstacles: host.obstacles,
+            volumes: host.volumes,
+            failing: host.failing,
         });
-    json!({
-        "Service": service.spec.name,
-        "Running": running,
-        "Wanted": slots.len() + exhausted.len(),
-        "Waiting": waiting.map(|task| show(state, task)).collect::<Vec<_>>(),
-        "Failed": failed.into_iter().take(FAILURES).map(|t| show(state, t)).collect::<Vec<_>>(),
-        "Hosts": hosts.collect::<Vec<_>>(),
-        "IsJob": service.runs_once(),
-        "Exhausted": exhausted,
-        "VolumeSwitches": crate::handlers::volumes::switches(state, service),
-    })
+    orch::Reasons {
+        service: service.spec.name.clone(),
+        running: running as u64,
+        wanted: (slots.len() + exhausted.len()) as u64,
+        waiting: waiting.map(|task| show(state, task)).collect(),
+        failed: failed
+            .into_iter()
+            .take(FAILURES)
+            .map(|t| show(state, t))
+            .collect(),
+        hosts: hosts.collect(),
+        is_job: service.runs_once(),
+        exhausted,
+        volume_switches: crate::handlers::volumes::switches(state, service),
+    }
 }
 
-fn show(state: &Store, task: &Task) -> Value {
+fn show(state: &Store, task: &Task) -> orch::Stuck {
     let name = match &task.owner {
         TaskOwner::Service { name, slot, .. } => format!("{name}.{slot}"),
         TaskOwner::Attachment { .. } => String::new(),
@@ -111,13 +114,13 @@ fn show(state: &Store, task: &Task) -> Value {
         true => hindrance(state, task).unwrap_or_else(|| status.message.clone()),
         false => status.error.clone(),
     };
-    json!({
-        "Name": name,
-        "Host": hostname(state, task.node.as_ref()),
-        "State": status.state.as_str(),
-        "Since": rfc3339(status.since),
-        "Why": why,
-    })
+    orch::Stuck {
+        name,
+        host: hostname(state, task.node.as_ref()),
+        state: status.state.as_str().to_owned(),
+        since: rfc3339(status.since),
+        why,
+    }
 }
 
 fn hostname(state: &Store, id: Option<&NodeId>) -> String {
@@ -130,7 +133,7 @@ fn hostname(state: &Store, id: Option<&NodeId>) -> String {
 pub async fn plan(
     State(api): State<Api>,
     JsonBody(mut body): JsonBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<orch::PlannedStep>>, ApiError> {
     let state = api.manager()?.state();
     let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
     let plan = match (text("Drain"), text("Lose"), text("Service")) {
@@ -154,7 +157,7 @@ pub async fn plan(
     let foreseen = tokio::task::spawn_blocking(move || {
         let steps = plan::foresee(&state, now(), plan)?;
         let shown = steps.iter().map(|step| show_step(&state, step));
-        Ok::<_, orch_core::control::ControlError>(json!(shown.collect::<Vec<_>>()))
+        Ok::<_, orch_core::control::ControlError>(shown.collect())
     });
     let failed = |error: tokio::task::JoinError| {
         ApiError::new(http::StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
@@ -162,12 +165,12 @@ pub async fn plan(
     Ok(Json(foreseen.await.map_err(failed)??))
 }
 
-fn show_step(state: &Store, step: &Step) -> Value {
-    json!({
-        "Name": format!("{}.{}", step.service, step.slot),
-        "From": hostname(state, step.from.as_ref()),
-        "To": hostname(state, step.to.as_ref()),
-        "Wanted": step.wanted,
-        "Error": step.error,
-    })
+fn show_step(state: &Store, step: &Step) -> orch::PlannedStep {
+    orch::PlannedStep {
+        name: format!("{}.{}", step.service, step.slot),
+        from: hostname(state, step.from.as_ref()),
+        to: hostname(state, step.to.as_ref()),
+        wanted: step.wanted,
+        error: step.error.clone(),
+    }
 }

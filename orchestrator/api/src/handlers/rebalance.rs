@@ -2,12 +2,13 @@
 
 use axum::Json;
 use axum::extract::State;
+use orch_api_types::orch;
 use orch_core::control::{Command, find_service, task_name};
 use orch_core::ids::{ServiceId, TaskId};
 use orch_core::objects::Service;
 use orch_core::orchestrate::rebalance::why_fixed;
 use orch_core::store::State as Store;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use crate::Api;
 use crate::error::ApiError;
@@ -34,7 +35,7 @@ pub fn services(state: &Store, asked: &Value) -> Result<Vec<ServiceId>, ApiError
 pub async fn begin(
     State(api): State<Api>,
     JsonBody(body): JsonBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::RebalanceStarted>, ApiError> {
     let manager = api.manager()?;
     let state = manager.state();
     let ids = services(&state, &body["Services"])?;
@@ -42,40 +43,41 @@ pub async fn begin(
         true => why_fixed(&service.spec).is_none() && !service.is_updating(),
         false => ids.contains(&service.id),
     });
-    let names: Vec<&String> = asked.map(|service| &service.spec.name).collect();
-    let answer = json!({ "Waiting": names });
+    let names = asked.map(|service| service.spec.name.clone()).collect();
+    let answer = orch::RebalanceStarted { waiting: names };
     manager.run(Command::Rebalance(ids)).await?;
     Ok(Json(answer))
 }
 
 /// `GET /orch/rebalance`: the services that are not done, the move under way, and why the last
 /// rebalancing of a service was given up.
-pub async fn progress(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+pub async fn progress(State(api): State<Api>) -> Result<Json<orch::Rebalancing>, ApiError> {
     let state = api.manager()?.state();
-    let waiting: Vec<&String> = state
+    let waiting = state
         .rebalancing()
-        .map(|service| &service.spec.name)
+        .map(|service| service.spec.name.clone())
         .collect();
     let first = state.rebalancing().next();
     let moving = first.and_then(|service| show_move(&state, service));
     let failed = state.services().filter_map(|service| {
         let why = service.balance.as_ref()?.failure.as_ref()?;
-        Some((service.spec.name.clone(), json!(why)))
+        Some((service.spec.name.clone(), why.clone()))
     });
-    let failed: Map<String, Value> = failed.collect();
-    Ok(Json(
-        json!({ "Waiting": waiting, "Moving": moving, "Failed": failed }),
-    ))
+    Ok(Json(orch::Rebalancing {
+        waiting,
+        moving,
+        failed: failed.collect(),
+    }))
 }
 
-fn show_move(state: &Store, service: &Service) -> Option<Value> {
+fn show_move(state: &Store, service: &Service) -> Option<orch::Move> {
     let moving = service.balance.as_ref()?.moving.as_ref()?;
     let host = |task: &TaskId| Some(state.node(state.task(task)?.node.as_ref()?)?.name());
-    Some(json!({
-        "Service": service.spec.name,
-        "Task": moving.new,
-        "Name": task_name(state, state.task(&moving.new)?),
-        "From": host(&moving.old),
-        "To": host(&moving.new),
-    }))
+    Some(orch::Move {
+        service: service.spec.name.clone(),
+        task: moving.new.to_string(),
+        name: task_name(state, state.task(&moving.new)?),
+        from: host(&moving.old).map(str::to_owned),
+        to: host(&moving.new).map(str::to_owned),
+    })
 }

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use orch_api_types::orch;
 use orch_core::control::{Command, find_service, login_warning, schedule_fault, schedule_warning};
 use orch_core::objects::{Hindrance, Service};
 use orch_core::orchestrate::cron::next_run;
@@ -41,11 +42,16 @@ pub fn status(state: &Store, service: &Service) -> Option<Value> {
 
 /// `POST /orch/services/{id}/run`: begins a run of a job now. The tasks of the run have the
 /// `JobIteration` of the answer.
-pub async fn run(State(api): State<Api>, Path(id): Path) -> Result<Json<Value>, ApiError> {
+pub async fn run(State(api): State<Api>, Path(id): Path) -> Result<Json<orch::Run>, ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
     // The leader names the run: this manager's state may not have it yet, or a later one already.
     let run = manager.run(Command::RunService(id.clone())).await?;
     let run: Option<u64> = run.and_then(|number| number.parse().ok());
-    Ok(Json(json!({ "ID": id, "JobIteration": { "Index": run } })))
+    Ok(Json(orch::Run {
+        id: id.to_string(),
+        job_iteration: orch::Iteration {
+            index: run.unwrap_or_default(),
+        },
+    }))
 }

@@ -185,10 +185,10 @@ fn wants_digest(client: ClientVersion, params: &Params) -> bool {
 pub async fn host_warnings(
     State(api): State<Api>,
     Path(id): Path,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<String>>, ApiError> {
     let state = api.manager()?.state();
     let found = find_service(&state, &id)?;
-    Ok(Json(json!(control::service_warnings(&state, &found))))
+    Ok(Json(control::service_warnings(&state, &found)))
 }
 
 /// `DELETE /services/{id}`.

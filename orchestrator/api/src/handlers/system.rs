@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use orch_api_types::orch;
 use orch_core::control::encryption_warnings;
 use orch_core::objects::node::Role as NodeRole;
 use orch_dataplane::{Check, VXLAN_PORT};
@@ -109,7 +110,10 @@ pub async fn info(State(api): State<Api>, client: ClientVersion) -> Result<Json<
 
 /// `GET /orch/doctor?port=4789`: the results of all checks of this host. A member is checked for
 /// its role, another host for becoming a manager with Docker's defaults.
-pub async fn doctor(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+pub async fn doctor(
+    State(api): State<Api>,
+    params: Params,
+) -> Result<Json<Vec<orch::CheckResult>>, ApiError> {
     let mut role = role(&api).await?;
     if !params.text("port").is_empty() {
         let text = params.text("port");
@@ -142,21 +146,19 @@ pub async fn doctor(State(api): State<Api>, params: Params) -> Result<Json<Value
 }
 
 /// `GET /orch/doctor/firewall`: only the check for firewall rules that tasks bypass.
-pub async fn firewall() -> Result<Json<Value>, ApiError> {
+pub async fn firewall() -> Result<Json<Vec<orch::CheckResult>>, ApiError> {
     let check = tokio::task::spawn_blocking(orch_dataplane::docker_user).await;
     let check = check
         .map_err(|error| ApiError::unavailable(format!("cannot check the firewall: {error}")))?;
     Ok(render_checks(vec![check]))
 }
 
-fn render_checks(checks: Vec<Check>) -> Json<Value> {
-    let shown = checks.into_iter().map(|check| {
-        json!({
-            "name": check.name,
-            "severity": check.severity.word(),
-            "detail": check.detail,
-            "fix": check.fix,
-        })
+fn render_checks(checks: Vec<Check>) -> Json<Vec<orch::CheckResult>> {
+    let shown = checks.into_iter().map(|check| orch::CheckResult {
+        name: check.name,
+        severity: check.severity.word().to_owned(),
+        detail: check.detail,
+        fix: check.fix,
     });
     Json(shown.collect())
 }

@@ -17,6 +17,7 @@ use axum::extract::State;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, Request, StatusCode};
+use orch_api_types::orch;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_trust::durable;
@@ -83,7 +84,7 @@ fn hash(key: &str) -> Vec<u8> {
 pub async fn link(
     State(api): State<Api>,
     JsonBody(body): JsonBody,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::PageLink>, ApiError> {
     let (member, _) = api.managing_member()?;
     let options = api.daemon.options();
     let address = options.page_addr.ok_or_else(|| {
@@ -111,9 +112,10 @@ pub async fn link(
     let scheme = options.tls_files().map_or("http", |_| "https");
     let key = api.logins.add(length, Instant::now());
     let link = format!("{scheme}://{host}/#{key}");
-    Ok(Json(
-        json!({ "Link": link, "Seconds": LINK_LIFE.as_secs() }),
-    ))
+    Ok(Json(orch::PageLink {
+        link,
+        seconds: LINK_LIFE.as_secs(),
+    }))
 }
 
 /// `POST /login` on the page.

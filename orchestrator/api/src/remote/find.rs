@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
+use orch_api_types::orch;
 use orch_core::control::{ControlError, TaskContainer, choose_container, task_name};
 use orchd_daemon::{Member, Membership};
 use orchd_node::engine::labels;
@@ -22,7 +23,7 @@ pub async fn find(
     State(api): State<Api>,
     Path(text): Path,
     params: Params,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::Located>, ApiError> {
     let (task, missing) = match api.daemon.membership() {
         Membership::Member(member) => (
             of_member(&api, &member, &text, params.truth("latest")?).await,
@@ -33,24 +34,21 @@ pub async fn find(
             format!("no such container on this host, which takes no part in a swarm: {text}"),
         ),
     };
-    let is_named = |found: &Value| {
-        let name = found["Name"].as_str().unwrap_or_default();
-        name.split('.').next() == text.split('.').next()
-    };
+    let is_named = |found: &orch::Located| found.name.split('.').next() == text.split('.').next();
     if let Ok(Some(task)) = &task
         && is_named(task)
     {
         return Ok(Json(task.clone()));
     }
     let found = match of_engine(&api, &text).await {
-        Ok(Some(own)) if own["Name"] == text.as_str() => Some(own),
+        Ok(Some(own)) if own.name == text => Some(own),
         own => task?.map_or(own, |task| Ok(Some(task)))?,
     };
     let missing = || ApiError::new(StatusCode::NOT_FOUND, missing);
     found.map(Json).ok_or_else(missing)
 }
 
-async fn of_engine(api: &Api, text: &str) -> Result<Option<Value>, ApiError> {
+async fn of_engine(api: &Api, text: &str) -> Result<Option<orch::Located>, ApiError> {
     let name = utf8_percent_encode(text, NON_ALPHANUMERIC);
     let path = format!("/containers/{name}/json");
     match api.upstream.get_unless_hung(&path, GLANCE).await {
@@ -66,7 +64,7 @@ async fn of_member(
     member: &Member,
     text: &str,
     latest: bool,
-) -> Result<Option<Value>, ApiError> {
+) -> Result<Option<orch::Located>, ApiError> {
     let Some(manager) = &member.manager else {
         let filters = json!({ "label": [format!("{}={}", labels::NODE_ID, member.node_id)] });
         let filters = utf8_percent_encode(&filters.to_string(), NON_ALPHANUMERIC).to_string();
@@ -82,11 +80,11 @@ async fn of_member(
             .ok_or(error)
     };
     match choose_container(&state, text, &member.node_id).or_else(fallback) {
-        Ok(found) => Ok(Some(json!({
-            "Container": found.id,
-            "Name": task_name(&state, found.task),
-            "Host": found.host(&state),
-        }))),
+        Ok(found) => Ok(Some(orch::Located {
+            container: found.id.to_owned(),
+            name: task_name(&state, found.task),
+            host: found.host(&state).to_owned(),
+        })),
         Err(ControlError::NotFound { .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -114,9 +112,13 @@ fn own_task<'a>(listed: &'a Value, text: &str, host: &str) -> Option<&'a Value> 
     named.or_else(|| by_id.next().filter(|_| by_id.next().is_none()))
 }
 
-fn local(id: &Value, name: &Value) -> Value {
+fn local(id: &Value, name: &Value) -> orch::Located {
     let name = name.as_str().unwrap_or_default().trim_start_matches('/');
-    json!({ "Container": id, "Name": name, "Host": host::name() })
+    orch::Located {
+        container: id.as_str().unwrap_or_default().to_owned(),
+        name: name.to_owned(),
+        host: host::name(),
+    }
 }
 
 fn missing(member: &Member, text: &str) -> String {

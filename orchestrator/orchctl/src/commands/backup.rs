@@ -6,16 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use orch_api_types::orch::Backup;
 use serde_json::json;
 
 use super::swarm::manager_address;
-use crate::{
-    args::SwarmRestore,
-    client::Client,
-    input,
-    model::{Backup, Swarm},
-    output, view,
-};
+use crate::{args::SwarmRestore, client::Client, input, model::Swarm, output, view};
 
 /// Writes the backup to a file, and prints the key that opens it.
 pub async fn make(client: &Client, quiet: bool, file: &Path) -> Result<()> {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
+use orch_api_types::orch::CheckResult;
 use orchd_standin::systemd;
 
 use crate::{
     client::{Client, Error},
-    model::CheckResult,
     output, view,
 };
 

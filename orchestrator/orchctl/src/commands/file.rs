@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use jiff::Timestamp;
+use orch_api_types::orch::Replaced;
 use serde_json::{Map, Value, json};
 
 use super::{each, fields, filters, inspect::inspect, warn};
@@ -122,7 +123,7 @@ pub(super) async fn replace(
     let call = client.post_orch(&one(path, known, "replace"));
     let call = call.query("version", &known["Version"]["Index"].to_string());
     let call = call.query("except", except).body(spec)?;
-    Ok(call.json::<Created>().await?.id)
+    Ok(call.json::<Replaced>().await?.id)
 }
 
 /// The path of an action on a secret or config.

@@ -1,11 +1,11 @@
 //! `flows`
 
 use anyhow::Result;
+use orch_api_types::orch::FlowLine;
 
 use crate::{
     args::Flows,
     client::{Client, decode, json_lines},
-    model::Flow,
     output, view,
 };
 
@@ -21,7 +21,7 @@ pub async fn run(client: &Client, args: &Flows) -> Result<()> {
     let format = args.format.as_deref();
     if !args.follow {
         let text = call.text().await?;
-        let flows: Vec<Flow> = text.lines().map(decode).collect::<Result<_, _>>()?;
+        let flows: Vec<FlowLine> = text.lines().map(decode).collect::<Result<_, _>>()?;
         let rows: Vec<_> = flows.iter().map(view::flow_row).collect();
         output::print(&view::FLOWS.render(&rows, format, false)?)?;
         return Ok(());
@@ -31,7 +31,7 @@ pub async fn run(client: &Client, args: &Flows) -> Result<()> {
         output::line(&view::flow_heading(WIDE))?;
     }
     json_lines(body, |line| {
-        let flow: Flow = decode(line)?;
+        let flow: FlowLine = decode(line)?;
         output::print(&match format {
             None | Some("table") => view::flow_line(&flow, WIDE),
             Some(_) => view::FLOWS.render(&[view::flow_row(&flow)], format, false)?,

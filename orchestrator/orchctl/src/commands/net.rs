@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use orch_api_types::orch::{Counters, DropCount, Tables, Trace};
 
 use super::inspect::print_formatted;
 use crate::{
     args::{NetCommand, NetDrops, NetList, NetServices, NetTrace},
     client::{Client, decode},
-    model::{Counters, DropCount, Tables, Trace},
     output, view,
 };
 

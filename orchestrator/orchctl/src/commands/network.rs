@@ -1,6 +1,7 @@
 //! `network ...`
 
 use anyhow::Result;
+use orch_api_types::orch::EncryptionSwitched;
 use serde_json::{Value, json};
 
 use super::{each, fields, filters, inspect::inspect, warn};
@@ -101,7 +102,7 @@ async fn update(client: &Client, args: &NetworkUpdate) -> Result<()> {
     let request = json!({ "Encrypted": args.encrypted });
     each(&args.networks, async |network| {
         let path = format!("/networks/{}/encryption", segment(network));
-        let answer: Created = client.post_orch(&path).body(&request)?.json().await?;
+        let answer: EncryptionSwitched = client.post_orch(&path).body(&request)?.json().await?;
         warn(&answer.warnings);
         Ok(network.to_owned())
     })

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
+use orch_api_types::orch::Versions;
 use serde_json::Value;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
 use crate::{
     args::{ListFlags, NodeCommand, NodeInspect, NodePs, NodeUpdate, TokenRole},
     client::{Client, decode, segment, with_causes},
-    model::{Info, Node, Versions},
+    model::{Info, Node},
     output, spec, view,
 };
 

@@ -1,6 +1,7 @@
 //! `plan ...`
 
 use anyhow::Result;
+use orch_api_types::orch::PlannedStep;
 use serde_json::{Value, json};
 
 use super::{rebalance, service};
@@ -8,7 +9,6 @@ use crate::{
     args::{PlanCommand, PlanService},
     client::Client,
     flags::Assignment,
-    model::PlannedStep,
     output, view,
 };
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use orch_api_types::orch::{RebalanceStarted, Rebalancing};
 use serde_json::{Value, json};
 
 use super::fail_with;
 use crate::args::ServiceRebalance;
 use crate::client::Client;
-use crate::model::Rebalancing;
 use crate::output;
 
 /// Time between two requests to the daemon. A move starts a container and stops one, which takes
@@ -26,7 +26,7 @@ pub fn selection(services: &[String]) -> Value {
 /// `service rebalance`
 pub async fn run(client: &Client, args: &ServiceRebalance) -> Result<()> {
     let body = json!({ "Services": selection(&args.services) });
-    let begun: Rebalancing = client.post_orch("/rebalance").body(&body)?.json().await?;
+    let begun: RebalanceStarted = client.post_orch("/rebalance").body(&body)?.json().await?;
     if args.wait.detach.unwrap_or(false) {
         return Ok(());
     }
@@ -51,7 +51,9 @@ async fn follow(client: &Client, services: &[String], quiet: bool) -> Result<()>
         {
             say(&format!(
                 "{} moves from {} to {}",
-                task.name, task.from, task.to
+                task.name,
+                task.from.as_deref().unwrap_or_default(),
+                task.to.as_deref().unwrap_or_default()
             ))?;
             last = Some(task.task.clone());
         }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use jiff::tz::TimeZone;
+use orch_api_types::orch::Run;
 
 use super::service::wait;
 use crate::args::ServiceRun;
 use crate::client::{Client, segment};
-use crate::model::{Run, Service, Task};
+use crate::model::{Service, Task};
 use crate::progress::{self, Wish};
 use crate::spec::schedule::is_asked;
 use crate::{output, view};

@@ -1,6 +1,7 @@
 //! `swarm ...`
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use orch_api_types::orch::CheckResult;
 use serde_json::{Value, json};
 
 use super::{adopt, backup, swarm_ca};
@@ -11,7 +12,7 @@ use crate::{
     },
     client::{Client, segment},
     input,
-    model::{CheckResult, Info, Network, Node, Swarm},
+    model::{Info, Network, Node, Swarm},
     output, spec, view,
 };
 

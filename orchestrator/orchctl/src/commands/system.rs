@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use jiff::{Timestamp, tz::TimeZone};
+use orch_api_types::orch::{PageLink, Versions};
 use orch_api_types::text::printable;
 
 use super::{
@@ -17,7 +18,7 @@ use crate::{
     client::{Client, decode, json_lines},
     flags::GoDuration,
     format::{Data, Template, render},
-    model::{Info, PageLink, Version, Versions},
+    model::{Info, Version},
     output, top, view,
 };
 

@@ -4,13 +4,14 @@ use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
+use orch_api_types::orch::Located;
 
 use super::system::unix_time;
 use crate::{
     args::Logs,
     client::{Client, DockerConfig, LogStream, environment, segment},
     flags::DetachKeys,
-    model::{Container, Located},
+    model::Container,
     output, shell, view,
 };
 

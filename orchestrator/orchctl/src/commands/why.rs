@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use jiff::Timestamp;
+use orch_api_types::orch::Reasons;
 
 use super::{inspect::print_formatted, schedule};
 use crate::{
     args::Why,
     client::{Client, decode},
-    model::Reasons,
     output, view,
 };
 

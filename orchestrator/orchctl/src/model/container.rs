@@ -4,17 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// The container that a user's text names.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Located {
-    /// The container's id.
-    pub container: String,
-    /// `web.2`
-    pub name: String,
-    pub host: String,
-}
-
 /// A container as inspected.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -1,6 +1,6 @@
-//! The parts of the Engine API's objects that orchctl reads. Specifications of services are in
-//! `orch-api-types`. Words that the daemon chooses (states, modes) stay text, so that a newer
-//! daemon's word is shown, not refused.
+//! The parts of the Engine API's objects that orchctl reads. Specs and the responses of `/orch/`
+//! are in `orch-api-types`. Words that the daemon chooses (states, modes) stay text, so that a
+//! newer daemon's word is shown, not refused.
 
 #![expect(
     missing_docs,
@@ -9,31 +9,20 @@
 
 mod container;
 mod file;
-mod net;
 mod network;
 mod node;
-mod plan;
 mod schedule;
 mod service;
 mod system;
 mod task;
 
-pub use container::{Container, Ended, ExecState, Located, PathStat, Processes, Usage};
+pub use container::{Container, Ended, ExecState, PathStat, Processes, Usage};
 pub use file::{FileSpec, StoredFile};
-pub use net::{
-    Counters, Difference, DropCount, Entry, Flow, Hop, MapSummary, Outcome, ServiceCounters,
-    Tables, Trace,
-};
 pub use network::{ENCRYPTED_OPTION, Network, asks_for_encryption};
-pub use node::{
-    Node, NodeDescription, NodeStatus, NodeVersion, Platform, Resources, TlsInfo, Versions,
-};
-pub use plan::{PlannedStep, Reasons, Stuck, Suitability};
-pub use schedule::{Iteration, Rebalancing, Run, Schedule};
+pub use node::{Node, NodeDescription, NodeStatus, Platform, Resources, TlsInfo};
+pub use schedule::Schedule;
 pub use service::{Service, ServiceStatus, UpdateStatus};
-pub use system::{
-    Backup, CheckResult, Cluster, Info, JoinTokens, PageLink, Peer, Swarm, SwarmInfo, Version,
-};
+pub use system::{Cluster, Info, JoinTokens, Peer, Swarm, SwarmInfo, Version};
 pub use task::{Task, TaskStatus};
 
 use serde::Deserialize;

@@ -93,25 +93,3 @@ pub struct ManagerStatus {
     pub reachability: String,
     pub addr: String,
 }
-
-/// `GET /orch/versions`. Older daemons do not know it.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Versions {
-    pub level: u32,
-    pub nodes: Vec<NodeVersion>,
-}
-
-/// A node's version of orchd.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct NodeVersion {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub name: String,
-    pub version: String,
-    pub level: u32,
-    pub behind: bool,
-    /// Such as `disk full`.
-    pub problem: String,
-}

@@ -1,6 +1,4 @@
-//! The runs of scheduled jobs, and the progress of a rebalancing.
-
-use std::collections::BTreeMap;
+//! The runs of scheduled jobs.
 
 use serde::Deserialize;
 
@@ -25,42 +23,4 @@ pub struct Schedule {
 pub struct LeftOut {
     pub at: String,
     pub why: String,
-}
-
-/// Which run of a job.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Iteration {
-    pub index: u64,
-}
-
-/// A run that was started on request.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Run {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub job_iteration: Iteration,
-}
-
-/// The rebalancing of the whole cluster. Services are named.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Rebalancing {
-    pub waiting: Vec<String>,
-    pub moving: Option<Move>,
-    /// Why the last rebalancing of a service was given up.
-    pub failed: BTreeMap<String, String>,
-}
-
-/// A task on its way to another host.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Move {
-    pub service: String,
-    /// The id of the new task.
-    pub task: String,
-    pub name: String,
-    pub from: String,
-    pub to: String,
 }

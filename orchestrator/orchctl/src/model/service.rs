@@ -1,9 +1,10 @@
 //! Services as listed and as shown by `inspect --pretty`.
 
+use orch_api_types::orch::Iteration;
 use orch_api_types::{EndpointSpec, Port, ServiceSpec};
 use serde::Deserialize;
 
-use super::{Iteration, Schedule};
+use super::Schedule;
 
 /// A service.
 #[derive(Debug, Clone, Default, Deserialize)]

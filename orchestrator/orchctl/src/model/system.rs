@@ -159,14 +159,6 @@ pub struct Swarm {
     pub root_rotation_in_progress: bool,
 }
 
-/// `POST /orch/swarm/backup`: a file in base 64, and the key that opens it.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Backup {
-    pub key: String,
-    pub backup: String,
-}
-
 /// One token per role.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -196,28 +188,4 @@ pub struct Version {
 pub struct Component {
     pub name: String,
     pub version: String,
-}
-
-/// One line of `GET /orch/doctor`.
-#[derive(Debug, Clone, Default, Deserialize)]
-pub struct CheckResult {
-    /// What was checked.
-    pub name: String,
-    /// `ok`, `warning` or `failure`.
-    pub severity: String,
-    /// What was found.
-    #[serde(default)]
-    pub detail: String,
-    /// What to do about it.
-    #[serde(default)]
-    pub fix: String,
-}
-
-/// A link that logs in to the page once.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PageLink {
-    pub link: String,
-    /// The time within which it must be opened.
-    pub seconds: u64,
 }

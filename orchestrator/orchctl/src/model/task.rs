@@ -1,9 +1,8 @@
 //! Tasks as listed.
 
+use orch_api_types::orch::Iteration;
 use orch_api_types::{Port, TaskSpec};
 use serde::Deserialize;
-
-use super::Iteration;
 
 /// A task.
 #[derive(Debug, Clone, Default, Deserialize)]

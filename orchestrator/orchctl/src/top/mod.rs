@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use jiff::Timestamp;
+use orch_api_types::orch::Flow;
 use serde::de::DeserializeOwned;
 use tokio::time::{self, MissedTickBehavior};
 
 use crate::{
     client::{Call, Client, decode, with_causes},
-    model::Flow,
     output,
     view::{self, Answer, Look},
 };

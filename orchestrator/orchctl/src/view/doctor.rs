@@ -1,6 +1,8 @@
 //! `doctor`: one line per check, and how to fix problems.
 
-use crate::{format::align, model::CheckResult};
+use orch_api_types::orch::CheckResult;
+
+use crate::format::align;
 
 /// The table, and below it how to fix each check with a problem.
 pub fn doctor(checks: &[CheckResult]) -> String {

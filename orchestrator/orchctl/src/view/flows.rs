@@ -1,9 +1,8 @@
 //! `flows` and `net services`.
 
-use crate::{
-    format::{Column, Listing, Row, bytes_size, human_duration},
-    model::{Counters, Flow, ServiceCounters},
-};
+use orch_api_types::orch::{Counters, Flow, FlowLine, ServiceCounters};
+
+use crate::format::{Column, Listing, Row, bytes_size, human_duration};
 
 /// The columns of `flows`.
 pub const FLOWS: Listing = Listing {
@@ -28,28 +27,43 @@ pub const FLOWS: Listing = Listing {
 };
 
 /// One row; packets and bytes are those of both directions.
-pub fn flow_row(flow: &Flow) -> Row {
-    let is_flow = flow.kind == "flow";
-    let seconds = |seconds: u64| match is_flow {
+pub fn flow_row(line: &FlowLine) -> Row {
+    let flow = match line.clone() {
+        FlowLine::Flow(flow) => flow,
+        FlowLine::Event(event) => Flow {
+            network: event.network,
+            protocol: event.protocol,
+            source: event.source,
+            destination: event.destination,
+            backend: event.backend,
+            verdict: event.verdict,
+            service: event.service,
+            packets: event.packets,
+            bytes: event.bytes,
+            ..Flow::default()
+        },
+        FlowLine::Lost { events } => Flow {
+            verdict: format!("{events} events lost"),
+            ..Flow::default()
+        },
+        FlowLine::Unknown => Flow::default(),
+    };
+    let seconds = |seconds: u64| match matches!(line, FlowLine::Flow(_)) {
         true => human_duration(i64::try_from(seconds).unwrap_or(i64::MAX)),
         false => String::new(),
     };
-    let verdict = match flow.kind.as_str() {
-        "lost" => format!("{} events lost", flow.events),
-        _ => flow.verdict.clone(),
-    };
     vec![
-        flow.protocol.clone(),
-        flow.source.clone(),
-        flow.destination.clone(),
-        flow.backend.clone().unwrap_or_default(),
-        verdict,
+        flow.protocol,
+        flow.source,
+        flow.destination,
+        flow.backend.unwrap_or_default(),
+        flow.verdict,
         (flow.packets + flow.answer_packets).to_string(),
         size(flow.bytes + flow.answer_bytes),
         seconds(flow.age),
         seconds(flow.idle),
-        flow.exit.clone(),
-        flow.service.clone().unwrap_or_default(),
+        flow.exit,
+        flow.service.unwrap_or_default(),
         flow.network.map_or_else(String::new, |vni| vni.to_string()),
     ]
 }
@@ -64,7 +78,7 @@ pub fn flow_heading(wide: usize) -> String {
 }
 
 /// A line of a table that grows.
-pub fn flow_line(flow: &Flow, wide: usize) -> String {
+pub fn flow_line(flow: &FlowLine, wide: usize) -> String {
     cells(flow_row(flow).into_iter(), wide) + "\n"
 }
 
@@ -132,13 +146,13 @@ mod tests {
 
     #[test]
     fn flow_shows_the_sum_of_both_directions_and_an_event_its_verdict() {
-        let flow: Flow = decode(
+        let flow: FlowLine = decode(
             r#"{"kind": "flow", "protocol": "tcp", "source": "10.0.0.7:4000",
                 "destination": "10.0.0.2:80", "backend": "10.0.0.8:80", "verdict": "established",
                 "packets": 7, "bytes": 700, "answer_packets": 5, "answer_bytes": 1348, "age": 10}"#,
         )
         .unwrap();
-        let event: Flow = decode(
+        let event: FlowLine = decode(
             r#"{"kind": "event", "protocol": "udp", "source": "10.0.0.7:1", "backend": null,
                 "destination": "10.0.0.2:53", "verdict": "refused", "packets": 1, "bytes": 60}"#,
         )

@@ -1,9 +1,11 @@
 //! `info` and `version`.
 
+use orch_api_types::orch::Versions;
+
 use crate::{
     flags::GoDuration,
     format::{bytes_size, human_duration},
-    model::{Cluster, Info, SwarmInfo, Version, Versions},
+    model::{Cluster, Info, SwarmInfo, Version},
 };
 
 /// The server's basics and its swarm, in docker's order and words.

@@ -1,9 +1,8 @@
 //! `net drops` and `net ls`.
 
-use crate::{
-    format::{Column, Listing, Row},
-    model::{Difference, DropCount, Entry, MapSummary},
-};
+use orch_api_types::orch::{Difference, DropCount, Entry, MapSummary};
+
+use crate::format::{Column, Listing, Row};
 
 /// The columns of `net drops`.
 pub const DROPS: Listing = Listing {

@@ -1,9 +1,11 @@
 //! `node ls`.
 
+use orch_api_types::orch::{NodeVersion, Versions};
+
 use super::{capitalize, natural_order};
 use crate::{
     format::{Column, Listing, Row},
-    model::{Node, NodeVersion, TlsInfo, Versions},
+    model::{Node, TlsInfo},
 };
 
 /// The columns of `node ls`.

@@ -1,12 +1,10 @@
 //! `why` and `plan`: tables for people.
 
 use jiff::Timestamp;
+use orch_api_types::orch::{PlannedStep, Reasons, Stuck};
 
 use super::{failure::in_short, natural_order, time::seconds_since, waiting::WAITS_FOR_ITS_TURN};
-use crate::{
-    format::{align, human_duration},
-    model::{PlannedStep, Reasons, Stuck},
-};
+use crate::format::{align, human_duration};
 
 /// The longest reason in a table, in characters.
 const MAX_REASON: usize = 300;
@@ -116,7 +114,7 @@ pub fn steps(steps: &[PlannedStep]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Suitability;
+    use orch_api_types::orch::Suitability;
 
     #[test]
     fn host_that_has_the_volumes_is_shown_as_preferred() {

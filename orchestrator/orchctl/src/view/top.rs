@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use orch_api_types::ResourceAmounts;
+use orch_api_types::orch::Flow;
 
 use super::{
     capitalize,
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     format::{Tone, bytes_size, human_duration},
-    model::{Flow, Info, Node, Service, Task},
+    model::{Info, Node, Service, Task},
 };
 
 /// Seconds for which a failure is still shown after its successor runs.

@@ -1,6 +1,6 @@
 //! `net trace`: a paragraph per host.
 
-use crate::model::{Hop, Trace};
+use orch_api_types::orch::{Hop, Trace};
 
 /// The whole trace.
 pub fn trace(trace: &Trace) -> String {
@@ -51,7 +51,7 @@ mod tests {
             "tcp a -> b:80\n(first packet)\n\nn1 (192.0.2.1) in task_ingress: tcp a -> b:80\n  \
              - b is a task\n  => there\n"
         );
-        let text = |text: &str| crate::model::Outcome {
+        let text = |text: &str| orch_api_types::orch::Outcome {
             text: text.to_owned(),
             ..Default::default()
         };

@@ -13,12 +13,13 @@ use axum::response::Response;
 use futures_util::{Stream, StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
+use orch_api_types::orch;
 use orch_core::network::Vni;
 use orch_dataplane::{
     FlowDecision, FlowEntry, FlowEvent, FlowExit, FlowOrigin, FlowState, FlowTables,
 };
 use orchd_node::netplane::NetPlane;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
@@ -52,7 +53,8 @@ pub async fn flows(
     let now = read(&plane, move |entries| {
         let all = conversations(&entries);
         let wanted = all.filter(|(forward, _)| of.is_none() || forward.service == of);
-        let lines = wanted.map(|(forward, back)| line(&show_flow(forward, back)));
+        let lines =
+            wanted.map(|(forward, back)| line(&orch::FlowLine::Flow(show_flow(forward, back))));
         lines.collect::<Vec<_>>()
     });
     let now = sent(now.await?, turn);
@@ -65,7 +67,10 @@ pub async fn flows(
 }
 
 /// `GET /orch/net/services`: the traffic of each service on this host, and when it was read.
-pub async fn services(State(api): State<Api>, turns: Turns) -> Result<Json<Value>, ApiError> {
+pub async fn services(
+    State(api): State<Api>,
+    turns: Turns,
+) -> Result<Json<orch::Counters>, ApiError> {
     let plane = api.plane()?;
     let _turn = turns.table().await?;
     let counters = plane.look(|plane| plane.service_counters()).await?;
@@ -80,18 +85,21 @@ pub async fn services(State(api): State<Api>, turns: Turns) -> Result<Json<Value
         live
     });
     let live = live.await?;
-    let services = counters.into_iter().map(|(name, counted)| {
-        json!({
-            "service": name,
-            "live": live.get(&name).copied().unwrap_or_default(),
-            "flows": counted.flows,
-            "packets": counted.packets,
-            "bytes": counted.bytes,
-            "refused": counted.refused,
-        })
-    });
+    let services = counters
+        .into_iter()
+        .map(|(name, counted)| orch::ServiceCounters {
+            service: name.clone(),
+            live: live.get(&name).copied().unwrap_or_default(),
+            flows: counted.flows,
+            packets: counted.packets,
+            bytes: counted.bytes,
+            refused: counted.refused,
+        });
     let services: Vec<_> = services.collect();
-    Ok(Json(json!({ "time": nanos(time), "services": services })))
+    Ok(Json(orch::Counters {
+        time: nanos(time),
+        services,
+    }))
 }
 
 /// Reads the connection tables, and returns what `digest` makes of them. Both may take a second, so
@@ -149,7 +157,7 @@ fn conversations(entries: &[FlowEntry]) -> impl Iterator<Item = (&FlowEntry, Opt
     })
 }
 
-fn show_flow(forward: &FlowEntry, back: Option<&FlowEntry>) -> Value {
+fn show_flow(forward: &FlowEntry, back: Option<&FlowEntry>) -> orch::Flow {
     let exit = match forward.exit {
         FlowExit::Task => "task".to_owned(),
         FlowExit::Node(node) => format!("tunnel to {node}"),
@@ -168,24 +176,23 @@ fn show_flow(forward: &FlowEntry, back: Option<&FlowEntry>) -> Value {
         FlowOrigin::Direct => "direct",
         FlowOrigin::Ingress => "ingress",
     };
-    json!({
-        "kind": "flow",
-        "network": forward.vni.map(|vni| vni.0),
-        "protocol": orch_dataplane::protocol_name(forward.protocol),
-        "source": forward.source.to_string(),
-        "destination": forward.destination.to_string(),
-        "backend": forward.new_destination.to_string(),
-        "verdict": state,
-        "origin": origin,
-        "exit": exit,
-        "service": forward.service,
-        "packets": forward.packets,
-        "bytes": forward.bytes,
-        "answer_packets": back.map_or(0, |back| back.packets),
-        "answer_bytes": back.map_or(0, |back| back.bytes),
-        "age": forward.age.as_secs(),
-        "idle": forward.idle.as_secs(),
-    })
+    orch::Flow {
+        network: forward.vni.map(|vni| vni.0),
+        protocol: orch_dataplane::protocol_name(forward.protocol),
+        source: forward.source.to_string(),
+        destination: forward.destination.to_string(),
+        backend: Some(forward.new_destination.to_string()),
+        verdict: state.to_owned(),
+        origin: origin.to_owned(),
+        exit,
+        service: forward.service.clone(),
+        packets: forward.packets,
+        bytes: forward.bytes,
+        answer_packets: back.map_or(0, |back| back.packets),
+        answer_bytes: back.map_or(0, |back| back.bytes),
+        age: forward.age.as_secs(),
+        idle: forward.idle.as_secs(),
+    }
 }
 
 /// The events for one service or for all, as lines. Ends when the data plane stops.
@@ -194,11 +201,12 @@ fn follow(events: Receiver<FlowEvent>, service: Option<String>) -> impl Stream<I
         loop {
             match events.recv().await {
                 Ok(event) if service.is_none() || event.service == service => {
-                    return Some((line(&show_event(&event)), (events, service)));
+                    let event = orch::FlowLine::Event(show_event(&event));
+                    return Some((line(&event), (events, service)));
                 }
                 Ok(_) => {}
                 Err(RecvError::Lagged(count)) => {
-                    let lost = json!({ "kind": "lost", "events": count });
+                    let lost = orch::FlowLine::Lost { events: count };
                     return Some((line(&lost), (events, service)));
                 }
                 Err(RecvError::Closed) => return None,
@@ -207,25 +215,24 @@ fn follow(events: Receiver<FlowEvent>, service: Option<String>) -> impl Stream<I
     })
 }
 
-fn show_event(event: &FlowEvent) -> Value {
+fn show_event(event: &FlowEvent) -> orch::FlowEvent {
     let verdict = match event.decision {
         FlowDecision::Opened => "opened".to_owned(),
         FlowDecision::Refused => "refused".to_owned(),
         FlowDecision::Dropped(reason) => format!("dropped: {}", reason.name()),
     };
-    json!({
-        "kind": "event",
-        "time": nanos(event.time),
-        "network": event.vni.map(|vni| vni.0),
-        "protocol": orch_dataplane::protocol_name(event.protocol),
-        "source": event.source.to_string(),
-        "destination": event.destination.to_string(),
-        "backend": event.backend.map(|backend| backend.to_string()),
-        "verdict": verdict,
-        "service": event.service,
-        "packets": 1,
-        "bytes": event.len,
-    })
+    orch::FlowEvent {
+        time: nanos(event.time),
+        network: event.vni.map(|vni| vni.0),
+        protocol: orch_dataplane::protocol_name(event.protocol),
+        source: event.source.to_string(),
+        destination: event.destination.to_string(),
+        backend: event.backend.map(|backend| backend.to_string()),
+        verdict,
+        service: event.service.clone(),
+        packets: 1,
+        bytes: event.len.into(),
+    }
 }
 
 /// Nanoseconds since 1970.
@@ -234,8 +241,8 @@ fn nanos(time: SystemTime) -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn line(value: &Value) -> Bytes {
-    Bytes::from(format!("{value}\n"))
+fn line(value: &orch::FlowLine) -> Bytes {
+    Bytes::from(format!("{}\n", json!(value)))
 }
 
 #[cfg(test)]
@@ -273,7 +280,7 @@ mod tests {
             entry(FlowOrigin::Vip, [client, vip, client, backend], 7),
         ];
         let shown: Vec<_> = conversations(&entries)
-            .map(|(forward, back)| show_flow(forward, back))
+            .map(|(forward, back)| json!(show_flow(forward, back)))
             .collect();
         assert_eq!(shown.len(), 1);
         for (field, value) in [

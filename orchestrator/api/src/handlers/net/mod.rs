@@ -10,11 +10,11 @@ pub mod traffic;
 
 use axum::Json;
 use axum::extract::State;
+use orch_api_types::orch;
 use orch_dataplane::{Difference, Inspection, MapContent};
 use orchd_daemon::Membership;
 use orchd_node::netplane::{self, NetPlane};
 use orchd_trust::seal::SealError;
-use serde_json::{Value, json};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -47,29 +47,34 @@ impl Api {
 }
 
 /// `GET /orch/net/drops`: how many packets were dropped here since the maps were made, by reason.
-pub async fn drops(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+pub async fn drops(State(api): State<Api>) -> Result<Json<Vec<orch::DropCount>>, ApiError> {
     let drops = api.plane()?.look(|plane| plane.drops()).await?;
-    let shown = drops.into_iter().map(|(reason, packets)| {
-        json!({ "reason": reason.name(), "packets": packets, "meaning": reason.meaning() })
+    let shown = drops.into_iter().map(|(reason, packets)| orch::DropCount {
+        reason: reason.name().to_owned(),
+        packets,
+        meaning: reason.meaning().to_owned(),
     });
     Ok(Json(shown.collect()))
 }
 
 /// `GET /orch/net/tables?map=NAME`: compares the maps with what orchd wrote into them. With a map's
 /// name, also returns its entries.
-pub async fn tables(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+pub async fn tables(
+    State(api): State<Api>,
+    params: Params,
+) -> Result<Json<orch::Tables>, ApiError> {
     let inspection = api.plane()?.look(|plane| plane.inspect(false)).await?;
     show(&inspection, params.text("map"), false)
 }
 
 /// `POST /orch/net/tables?map=NAME`: the same, and restores entries that differ.
-pub async fn heal(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+pub async fn heal(State(api): State<Api>, params: Params) -> Result<Json<orch::Tables>, ApiError> {
     let inspection = api.plane()?.look(|plane| plane.inspect(true)).await?;
     netplane::log_healed(&inspection);
     show(&inspection, params.text("map"), true)
 }
 
-fn show(inspection: &Inspection, map: &str, healed: bool) -> Result<Json<Value>, ApiError> {
+fn show(inspection: &Inspection, map: &str, healed: bool) -> Result<Json<orch::Tables>, ApiError> {
     let known: Vec<_> = inspection.maps.iter().map(|found| found.map).collect();
     let wanted = |found: &&MapContent| found.map.eq_ignore_ascii_case(map);
     let entries = match (map, inspection.maps.iter().find(wanted)) {
@@ -87,41 +92,46 @@ fn show(inspection: &Inspection, map: &str, healed: bool) -> Result<Json<Value>,
         .iter()
         .map(|found| {
             let of_map = inspection.differences.iter().filter(|d| d.map == found.map);
-            json!({
-                "map": found.map,
-                "wanted": found.wanted,
-                "found": found.entries.len(),
-                "differences": of_map.count(),
-            })
+            orch::MapSummary {
+                map: found.map.to_owned(),
+                wanted: found.wanted,
+                found: found.entries.len(),
+                differences: of_map.count(),
+            }
         })
         .collect();
-    Ok(Json(json!({
-        "maps": maps,
-        "differences": differences,
-        "healed": healed,
-        "entries": entries,
-    })))
+    Ok(Json(orch::Tables {
+        maps,
+        differences,
+        healed,
+        entries,
+    }))
 }
 
-fn show_entries(found: &MapContent) -> Vec<Value> {
+fn show_entries(found: &MapContent) -> Vec<orch::Entry> {
     let entries = found.entries.iter();
     entries
-        .map(|(key, value)| json!({ "key": key, "value": value }))
+        .map(|(key, value)| orch::Entry {
+            key: key.clone(),
+            value: value.clone(),
+        })
         .collect()
 }
 
-fn show_difference(difference: &Difference) -> Value {
-    json!({
-        "map": difference.map,
-        "kind": difference.kind(),
-        "key": difference.key,
-        "found": difference.found,
-        "wanted": difference.wanted,
-    })
+fn show_difference(difference: &Difference) -> orch::Difference {
+    orch::Difference {
+        map: difference.map.to_owned(),
+        kind: difference.kind().to_owned(),
+        key: difference.key.clone(),
+        found: difference.found.clone(),
+        wanted: difference.wanted.clone(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn inspection() -> Inspection {
@@ -142,7 +152,7 @@ mod tests {
 
     #[test]
     fn inspected_bpf_map_is_shown_with_its_entry_counts_and_differences() {
-        let Json(shown) = show(&inspection(), "", true).unwrap();
+        let shown = json!(show(&inspection(), "", true).unwrap().0);
         assert_eq!(
             shown["maps"][0],
             json!({ "map": "PEERS", "wanted": 2, "found": 1, "differences": 1 })
@@ -157,7 +167,7 @@ mod tests {
     #[test]
     fn bpf_map_entries_are_shown_for_a_named_map_and_unknown_names_are_refused() {
         let Json(shown) = show(&inspection(), "peers", false).unwrap();
-        assert_eq!(shown["entries"][0]["key"], "192.0.2.1");
+        assert_eq!(shown.entries.unwrap()[0].key, "192.0.2.1");
         assert!(show(&inspection(), "PEARS", false).is_err());
     }
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use orch_api_types::orch;
 use orch_core::control::{find_network, find_node, find_task};
 use orch_core::network::{self, DesiredNetwork, Vni};
 use orch_core::store::State as Store;
 use orch_dataplane::trace::{self, Cluster, Hop, Host, Packet, Sender};
 use orchd_daemon::Membership;
-use serde_json::{Value, json};
 
 use super::target::Target;
 use crate::Api;
@@ -27,7 +27,7 @@ pub async fn trace(
     State(api): State<Api>,
     turns: Turns,
     params: Params,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<orch::Trace>, ApiError> {
     let local = api.plane()?.look(|plane| Ok(plane.traced())).await?;
     let store = match api.daemon.membership() {
         Membership::Member(member) => member.manager.map(|manager| manager.state()),
@@ -45,25 +45,28 @@ pub async fn trace(
         question.sender,
         question.packet,
     );
-    Ok(Json(json!({
-        "packet": question.packet.to_string(),
-        "notes": question.notes,
-        "hops": hops.iter().map(|hop| show(&known.cluster, hop)).collect::<Vec<_>>(),
-    })))
+    Ok(Json(orch::Trace {
+        packet: question.packet.to_string(),
+        notes: question.notes,
+        hops: hops.iter().map(|hop| show(&known.cluster, hop)).collect(),
+    }))
 }
 
-fn show(cluster: &Cluster, hop: &Hop) -> Value {
+fn show(cluster: &Cluster, hop: &Hop) -> orch::Hop {
     let outcomes = hop.outcomes.iter();
     let outcomes: Vec<_> = outcomes
-        .map(|outcome| json!({ "verdict": outcome.verdict(), "text": cluster.words(outcome) }))
+        .map(|outcome| orch::Outcome {
+            verdict: outcome.verdict().to_owned(),
+            text: cluster.words(outcome),
+        })
         .collect();
-    json!({
-        "host": cluster.host_name(hop.node),
-        "program": hop.program,
-        "packet": hop.packet.to_string(),
-        "steps": hop.steps,
-        "outcomes": outcomes,
-    })
+    orch::Hop {
+        host: cluster.host_name(hop.node),
+        program: hop.program.to_owned(),
+        packet: hop.packet.to_string(),
+        steps: hop.steps.clone(),
+        outcomes,
+    }
 }
 
 /// A packet, and the host where it is first seen.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use orch_api_types::orch::InForce;
 use orch_api_types::{Port, ServiceSpec, edit};
 use serde_json::{Value, json};
 
@@ -112,7 +113,12 @@ async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -
 
 /// Waits until all hosts of orchd's cluster do what it says, such as to serve a port.
 async fn in_force(orchd: &Client) -> Result<()> {
-    while orchd.get("/orch/in-force").json::<Value>().await?["InForce"] != true {
+    while !orchd
+        .get("/orch/in-force")
+        .json::<InForce>()
+        .await?
+        .in_force
+    {
         tokio::time::sleep(POLL).await;
     }
     Ok(())

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use orch_api_types::ServiceSpec;
+use orch_api_types::orch::{Reasons, Suitability};
 use serde_json::{Value, json};
 
 use super::remade::{self, mode};
@@ -16,7 +17,7 @@ use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
 use crate::commands::{fail_with, file, schedule::announce, warn};
-use crate::model::{self, Created, Reasons, Suitability, Task};
+use crate::model::{self, Created, Task};
 use crate::progress::{self, Followed, Outcome, Wish};
 use crate::spec::schedule;
 use crate::stack::{self, Condition, IMAGE, Network, Project, Service, Stack, StoredFile};

@@ -1,8 +1,9 @@
 //! Why tasks wait, and what a planned change would do to them.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Default, Deserialize)]
+/// `GET /orch/why`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Reasons {
     pub service: String,
@@ -10,13 +11,14 @@ pub struct Reasons {
     pub wanted: u64,
     pub waiting: Vec<Stuck>,
     pub failed: Vec<Stuck>,
+    pub hosts: Vec<Suitability>,
     pub is_job: bool,
     pub exhausted: Vec<String>,
     pub volume_switches: Vec<String>,
-    pub hosts: Vec<Suitability>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+/// A task that waits or has failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Stuck {
     pub name: String,
@@ -26,7 +28,8 @@ pub struct Stuck {
     pub why: String,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+/// Whether a node could run another task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Suitability {
     pub name: String,
@@ -36,7 +39,8 @@ pub struct Suitability {
     pub failing: bool,
 }
 
-#[derive(Debug, Default, Deserialize)]
+/// An element of the response to `POST /orch/plan`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlannedStep {
     pub name: String,

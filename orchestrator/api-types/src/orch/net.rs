@@ -1,9 +1,9 @@
-//! Answers of `/orch/net/...`.
+//! Responses of `/orch/net/...`.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Packets dropped for one reason.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropCount {
     pub reason: String,
     pub packets: u64,
@@ -11,7 +11,7 @@ pub struct DropCount {
 }
 
 /// The maps of a host, compared with what orchd wrote into them.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
     pub maps: Vec<MapSummary>,
     pub differences: Vec<Difference>,
@@ -21,7 +21,7 @@ pub struct Tables {
     pub entries: Option<Vec<Entry>>,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapSummary {
     pub map: String,
     /// Number of entries that it must have.
@@ -32,14 +32,14 @@ pub struct MapSummary {
     pub differences: usize,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub key: String,
     pub value: String,
 }
 
 /// An entry that differs from what orchd wrote.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     pub map: String,
     /// `missing`, `unexpected` or `altered`.
@@ -52,7 +52,7 @@ pub struct Difference {
 }
 
 /// What would happen to a packet.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
     pub packet: String,
     /// Assumptions of the trace.
@@ -62,7 +62,7 @@ pub struct Trace {
 }
 
 /// What one host does with a packet.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hop {
     pub host: String,
     /// The BPF program that sees the packet.
@@ -76,7 +76,7 @@ pub struct Hop {
 }
 
 /// What may happen to a packet on a host.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// One word, for programs.
     pub verdict: String,
@@ -84,12 +84,43 @@ pub struct Outcome {
     pub text: String,
 }
 
-/// A connection, or the first packet of one. Fields that do not apply are empty.
-#[derive(Debug, Clone, Default, Deserialize)]
+/// A line of `GET /orch/net/flows`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub enum FlowLine {
+    Flow(Flow),
+    Event(FlowEvent),
+    /// Events came faster than the client read them.
+    Lost {
+        events: u64,
+    },
+    /// A kind that only a newer daemon knows.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The first packet of a connection. The fields are those of [`Flow`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FlowEvent {
+    /// Nanoseconds since 1970.
+    pub time: u64,
+    pub network: Option<u32>,
+    pub protocol: String,
+    pub source: String,
+    pub destination: String,
+    pub backend: Option<String>,
+    /// `opened`, `refused` or `dropped: REASON`.
+    pub verdict: String,
+    pub service: Option<String>,
+    pub packets: u64,
+    pub bytes: u64,
+}
+
+/// A connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Flow {
-    /// `flow`, `event`, or `lost` for events that came too fast.
-    pub kind: String,
     /// VNI of the network; `None` outside of all networks.
     pub network: Option<u32>,
     pub protocol: String,
@@ -99,8 +130,10 @@ pub struct Flow {
     pub destination: String,
     /// The backend that it was sent to.
     pub backend: Option<String>,
-    /// State of the connection, or what happened to the packet.
+    /// `opening`, `established` or `closing`.
     pub verdict: String,
+    /// `vip`, `published`, `ingress` or `direct`.
+    pub origin: String,
     /// How its packets leave this host.
     pub exit: String,
     /// The service it is counted for.
@@ -115,12 +148,10 @@ pub struct Flow {
     pub age: u64,
     /// Seconds since the last packet.
     pub idle: u64,
-    /// Number of events that were lost.
-    pub events: u64,
 }
 
 /// The traffic of a host's services.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     /// When it was read, in nanoseconds since 1970.
     pub time: u64,
@@ -128,7 +159,7 @@ pub struct Counters {
 }
 
 /// The traffic of a service, both directions.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceCounters {
     pub service: String,
     /// Current connections.

@@ -1,0 +1,21 @@
+//! Responses of orchd's own routes, below `/orch/`.
+//!
+//! Scripts read this JSON, so released fields keep their names, their order and their `null`s. A
+//! new field goes last and needs a default, because orchctl also talks to older daemons.
+
+mod cluster;
+mod net;
+mod plan;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use cluster::{
+    Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
+};
+pub use net::{
+    Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,
+    ServiceCounters, Tables, Trace,
+};
+pub use plan::{PlannedStep, Reasons, Stuck, Suitability};
+pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
