@@ -6,10 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{self, Daemon};
-use orch_lab::story::stage::{self, SOON, contains};
+use orch_lab::story::stage::{self, SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::{in_swarm, in_unwatched_lab};
+use crate::harness::{in_shared_swarm, in_swarm, in_unwatched_lab};
 
 #[test]
 fn service_logs_has_all_60000_lines_for_a_reader_that_begins_late() -> Result<()> {
@@ -60,60 +60,63 @@ fn first_list_after_a_restart_of_the_only_manager_has_its_last_change() -> Resul
 }
 
 #[test]
-fn engine_label_that_is_added_while_orchd_runs_reaches_the_cluster() -> Result<()> {
-    in_swarm(1, |stage| {
-        let n1 = stage.host(1)?;
-        fs::create_dir_all(n1.path("/etc/docker")?)?;
-        let settings = r#"{"labels": ["disk=ssd"]}"#;
-        fs::write(n1.path("/etc/docker/daemon.json")?, settings)?;
-        n1.signal(Daemon::Engine, "HUP")?;
-        let info = || Ok(lab::docker(n1, Daemon::Engine).words("info --format {{.Labels}}"));
-        stage.until("n1", "the engine has the label", info, |output| {
-            contains(&output.stdout, &["disk=ssd"])
-        })?;
-        let labels = "node inspect --format {{.Description.Engine.Labels}} n1";
-        let has_it = |output: &str| contains(output, &["ssd"]);
-        stage.orchctl_until(n1, labels, "the cluster knows the label", has_it)?;
-        Ok(())
-    })
+fn long_lists_and_late_engine_labels_arrive_completely() -> Result<()> {
+    in_shared_swarm(
+        1,
+        &[
+            past_events_of_the_engine_and_the_cluster_are_listed_by_time,
+            tasks_can_be_filtered_by_2200_ids,
+            engine_label_that_is_added_while_orchd_runs_reaches_the_cluster,
+        ],
+    )
 }
 
-#[test]
-fn tasks_can_be_filtered_by_2200_ids() -> Result<()> {
-    in_swarm(1, |stage| {
-        let n1 = stage.host(1)?;
-        let create = "service create --detach --name web busybox:1.35 sleep 1000000";
-        stage.orchctl(n1, create)?;
-        let own = stage.running("web", 1)?.remove(0).id;
-        let others = (1..2200).map(|number| format!("%22{number:025}%22%3Atrue%2C"));
-        let others: String = others.collect();
-        let path = format!("/tasks?filters=%7B%22id%22%3A%7B{others}%22{own}%22%3Atrue%7D%7D");
-        let (status, tasks) = n1.api(Daemon::Orchd).get(&path).context("no answer")?;
-        ensure!(status == 200, "status {status}: {tasks}");
-        ensure!(tasks[0]["ID"] == own, "{tasks}");
-        Ok(())
-    })
+fn engine_label_that_is_added_while_orchd_runs_reaches_the_cluster(stage: &Stage) -> Result<()> {
+    let n1 = stage.host(1)?;
+    fs::create_dir_all(n1.path("/etc/docker")?)?;
+    let settings = r#"{"labels": ["disk=ssd"]}"#;
+    fs::write(n1.path("/etc/docker/daemon.json")?, settings)?;
+    n1.signal(Daemon::Engine, "HUP")?;
+    let info = || Ok(lab::docker(n1, Daemon::Engine).words("info --format {{.Labels}}"));
+    stage.until("n1", "the engine has the label", info, |output| {
+        contains(&output.stdout, &["disk=ssd"])
+    })?;
+    let labels = "node inspect --format {{.Description.Engine.Labels}} n1";
+    let has_it = |output: &str| contains(output, &["ssd"]);
+    stage.orchctl_until(n1, labels, "the cluster knows the label", has_it)?;
+    Ok(())
 }
 
-#[test]
-fn past_events_of_the_engine_and_the_cluster_are_listed_by_time() -> Result<()> {
-    in_swarm(1, |stage| {
-        let n1 = stage.host(1)?;
-        let changes = "set -e
+fn tasks_can_be_filtered_by_2200_ids(stage: &Stage) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let create = "service create --detach --name web busybox:1.35 sleep 1000000";
+    stage.orchctl(n1, create)?;
+    let own = stage.running("web", 1)?.remove(0).id;
+    let others = (1..2200).map(|number| format!("%22{number:025}%22%3Atrue%2C"));
+    let others: String = others.collect();
+    let path = format!("/tasks?filters=%7B%22id%22%3A%7B{others}%22{own}%22%3Atrue%7D%7D");
+    let (status, tasks) = n1.api(Daemon::Orchd).get(&path).context("no answer")?;
+    ensure!(status == 200, "status {status}: {tasks}");
+    ensure!(tasks[0]["ID"] == own, "{tasks}");
+    Ok(())
+}
+
+fn past_events_of_the_engine_and_the_cluster_are_listed_by_time(stage: &Stage) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let changes = "set -e
             docker volume create first
             echo text | orchctl config create second -
             sleep 1
             docker volume create third";
-        lab::shell(n1, changes).ok()?;
-        let until = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 1;
-        let words = format!(
-            "events --since 5m --until {until} --filter type=volume --filter type=config \
+    lab::shell(n1, changes).ok()?;
+    let until = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 1;
+    let words = format!(
+        "events --since 5m --until {until} --filter type=volume --filter type=config \
              --format {{{{.Type}}}}"
-        );
-        let kinds = lab::docker(n1, Daemon::Orchd).words(&words).ok()?;
-        let in_order = kinds.lines().eq(["volume", "config", "volume"]);
-        stage::ensure(in_order, format!("{kinds:?}"))
-    })
+    );
+    let kinds = lab::docker(n1, Daemon::Orchd).words(&words).ok()?;
+    let in_order = kinds.lines().eq(["volume", "config", "volume"]);
+    stage::ensure(in_order, format!("{kinds:?}"))
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use std::fs;
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
-use orch_lab::story::stage::Stage;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
+use crate::group;
 use crate::watch::Watch;
 
 /// There can be only one lab at a time. So scenarios that run in the same process wait for this
@@ -22,6 +24,29 @@ pub fn on_hosts(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()
 /// Like [`in_lab`], in a swarm of `count` hosts with one manager.
 pub fn in_swarm(count: u8, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     in_lab(Options::swarm(count), play)
+}
+
+/// A part of a scenario that shares its swarm with others.
+pub type Check = fn(&Stage) -> Result<()>;
+
+/// Runs several checks in one swarm, because starting it takes longer than most of them. Each check
+/// begins without services.
+pub fn in_shared_swarm(count: u8, checks: &[Check]) -> Result<()> {
+    in_swarm(count, |stage| {
+        let n1 = stage.host(1)?;
+        for (number, check) in (1..).zip(checks) {
+            for service in group::services(n1)? {
+                stage.orchctl(n1, &format!("service rm {service}"))?;
+            }
+            wait::until("the previous check's tasks to be gone", SOON, || {
+                let tasks = n1.api(Daemon::Orchd).want("/tasks")?;
+                ensure!(tasks.as_array().is_some_and(Vec::is_empty), "{tasks}");
+                Ok(())
+            })?;
+            check(stage).with_context(|| format!("check {number} of {}", checks.len()))?;
+        }
+        Ok(())
+    })
 }
 
 /// Starts a lab with these options, runs the scenario `play` in it, and removes the lab. Also fails

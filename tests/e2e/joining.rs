@@ -8,7 +8,7 @@ use orch_lab::story::stage::Stage;
 use xtask_base::cmd::Cmd;
 
 use crate::group::await_managers;
-use crate::harness::{in_swarm, in_watched_lab, on_hosts, refused};
+use crate::harness::{in_watched_lab, on_hosts, refused};
 
 fn worker_token(stage: &Stage, manager: Host) -> Result<String> {
     Ok(stage
@@ -29,7 +29,7 @@ fn in_no_swarm(host: Host) -> Result<()> {
 }
 
 #[test]
-fn damaged_and_foreign_join_tokens_are_refused() -> Result<()> {
+fn invalid_tokens_a_second_join_and_the_last_managers_leave_are_refused() -> Result<()> {
     on_hosts(3, |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         for host in [n1, n3] {
@@ -48,37 +48,24 @@ fn damaged_and_foreign_join_tokens_are_refused() -> Result<()> {
         let foreign = worker_token(stage, n3)?;
         refused(stage, n2, &join(&foreign, n1), &["CA"])?;
 
-        in_no_swarm(n2)
-    })
-}
+        in_no_swarm(n2)?;
+        let message = stage.refused(n2, "service ls")?;
+        ensure!(message.contains("not a swarm manager"), message);
 
-#[test]
-fn member_of_a_swarm_refuses_swarm_join_and_swarm_init() -> Result<()> {
-    in_swarm(2, |stage| {
-        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        let token = worker_token(stage, n1)?;
+        stage.orchctl(n2, &join(&token, n1))?;
+        stage.orchctl_until(n1, "node ls", "both nodes are ready", |list| {
+            ensure!(list.matches("Ready").count() == 2, "{list}");
+            Ok(())
+        })?;
         refused(stage, n2, &join(&token, n1), &["already part of a swarm"])?;
         let init = format!("swarm init --advertise-addr {}", n1.address());
-        refused(stage, n1, &init, &["already part of a swarm"])
-    })
-}
+        refused(stage, n1, &init, &["already part of a swarm"])?;
 
-#[test]
-fn the_last_manager_leaves_only_when_forced() -> Result<()> {
-    in_swarm(1, |stage| {
-        let n1 = stage.host(1)?;
-        refused(stage, n1, "swarm leave", &["--force"])?;
-        stage.orchctl(n1, "swarm leave --force")?;
-        in_no_swarm(n1)
-    })
-}
-
-#[test]
-fn host_outside_a_swarm_refuses_commands_for_managers() -> Result<()> {
-    on_hosts(1, |stage| {
-        let message = stage.refused(stage.host(1)?, "service ls")?;
-        ensure!(message.contains("not a swarm manager"), message);
-        Ok(())
+        // n3 is the last manager of its swarm.
+        refused(stage, n3, "swarm leave", &["--force"])?;
+        stage.orchctl(n3, "node ls")?;
+        stage.orchctl(n3, "swarm leave --force")?;
+        in_no_swarm(n3)
     })
 }
 

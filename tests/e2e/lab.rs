@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, CLIENT, Daemon, Options, host};
+use orch_lab::story::stage::Stage;
 use xtask_base::wait;
 
 use crate::harness::in_lab;
@@ -16,44 +17,48 @@ fn engines(nodes: u8) -> Options {
 }
 
 #[test]
-fn lab_engine_and_its_container_can_be_started_again_after_a_kill() -> Result<()> {
-    in_lab(engines(1), |stage| {
-        let n1 = stage.host(1)?;
-        let run = ["run", "-d", "--name", "redis", "-p", "6379:6379", "redis:7"];
-        ensure!(stage.engine(n1, &run)?.success());
-        let ping = || {
-            wait::until("redis to answer", Duration::from_secs(20), || {
-                let words = format!("redis-cli -h {} ping", n1.address());
-                let answer = stage.on(CLIENT, &words)?;
-                ensure!(answer.stdout.trim() == "PONG", answer.shown());
-                Ok(())
-            })
-        };
-        ping()?;
-        n1.kill(Daemon::Engine)?;
-        ensure!(
-            !stage.engine(n1, &["ps"])?.success(),
-            "a dead engine answers"
-        );
-        lab::start(n1, Daemon::Engine)?;
-        ensure!(stage.engine(n1, &["start", "redis"])?.success());
-        ping()
+fn lab_hosts_are_separate_machines_that_can_fail() -> Result<()> {
+    in_lab(engines(2), |stage| {
+        lab_hosts_have_their_own_processes_and_their_own_run_and_etc_folders(stage)?;
+        pull_in_the_lab_fails_because_dns_look_ups_are_refused(stage)?;
+        lab_engine_and_its_container_can_be_started_again_after_a_kill(stage)?;
+        lab_host_is_unreachable_while_its_link_is_down(stage)
     })
 }
 
-#[test]
-fn lab_host_is_unreachable_while_its_link_is_down() -> Result<()> {
-    in_lab(engines(2), |stage| {
-        let n2 = stage.host(2)?;
-        let ping = format!("ping -c 1 -W 1 {}", n2.address());
-        ensure!(stage.on("n1", &ping)?.success(), "n1 should reach n2");
-        host::set_link(n2, false)?;
-        ensure!(!stage.on("n1", &ping)?.success(), "n1 should not reach n2");
-        host::set_link(n2, true)?;
-        wait::until("n1 to reach n2", Duration::from_secs(10), || {
-            ensure!(stage.on("n1", &ping)?.success(), "no answer");
+fn lab_engine_and_its_container_can_be_started_again_after_a_kill(stage: &Stage) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let run = ["run", "-d", "--name", "redis", "-p", "6379:6379", "redis:7"];
+    ensure!(stage.engine(n1, &run)?.success());
+    let ping = || {
+        wait::until("redis to answer", Duration::from_secs(20), || {
+            let words = format!("redis-cli -h {} ping", n1.address());
+            let answer = stage.on(CLIENT, &words)?;
+            ensure!(answer.stdout.trim() == "PONG", answer.shown());
             Ok(())
         })
+    };
+    ping()?;
+    n1.kill(Daemon::Engine)?;
+    ensure!(
+        !stage.engine(n1, &["ps"])?.success(),
+        "a dead engine answers"
+    );
+    lab::start(n1, Daemon::Engine)?;
+    ensure!(stage.engine(n1, &["start", "redis"])?.success());
+    ping()
+}
+
+fn lab_host_is_unreachable_while_its_link_is_down(stage: &Stage) -> Result<()> {
+    let n2 = stage.host(2)?;
+    let ping = format!("ping -c 1 -W 1 {}", n2.address());
+    ensure!(stage.on("n1", &ping)?.success(), "n1 should reach n2");
+    host::set_link(n2, false)?;
+    ensure!(!stage.on("n1", &ping)?.success(), "n1 should not reach n2");
+    host::set_link(n2, true)?;
+    wait::until("n1 to reach n2", Duration::from_secs(10), || {
+        ensure!(stage.on("n1", &ping)?.success(), "no answer");
+        Ok(())
     })
 }
 
@@ -78,35 +83,31 @@ fn lab_network_carries_packets_of_its_mtu_over_ipv4_and_ipv6() -> Result<()> {
     })
 }
 
-#[test]
-fn lab_hosts_have_their_own_processes_and_their_own_run_and_etc_folders() -> Result<()> {
-    in_lab(engines(2), |stage| {
-        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        ensure!(n1.cmd("hostname")?.ok()?.trim() == "n1");
-        for host in [n1, n2] {
-            let list = host.cmd("ps")?.words("-e -o comm=").ok()?;
-            let engines = list.lines().filter(|name| *name == "dockerd").count();
-            ensure!(engines == 1, "{} sees {engines} engines", host.name());
-        }
-        n1.cmd("touch")?.words("/run/mark /etc/mark").ok()?;
-        for file in ["/run/mark", "/etc/mark"] {
-            ensure!(n1.path(file)?.exists(), "n1 has no {file}");
-            ensure!(!n2.path(file)?.exists(), "n2 has n1's {file}");
-            ensure!(
-                !std::path::Path::new(file).exists(),
-                "the machine has n1's {file}"
-            );
-        }
-        Ok(())
-    })
+fn lab_hosts_have_their_own_processes_and_their_own_run_and_etc_folders(
+    stage: &Stage,
+) -> Result<()> {
+    let (n1, n2) = (stage.host(1)?, stage.host(2)?);
+    ensure!(n1.cmd("hostname")?.ok()?.trim() == "n1");
+    for host in [n1, n2] {
+        let list = host.cmd("ps")?.words("-e -o comm=").ok()?;
+        let engines = list.lines().filter(|name| *name == "dockerd").count();
+        ensure!(engines == 1, "{} sees {engines} engines", host.name());
+    }
+    n1.cmd("touch")?.words("/run/mark /etc/mark").ok()?;
+    for file in ["/run/mark", "/etc/mark"] {
+        ensure!(n1.path(file)?.exists(), "n1 has no {file}");
+        ensure!(!n2.path(file)?.exists(), "n2 has n1's {file}");
+        ensure!(
+            !std::path::Path::new(file).exists(),
+            "the machine has n1's {file}"
+        );
+    }
+    Ok(())
 }
 
-#[test]
-fn pull_in_the_lab_fails_because_dns_look_ups_are_refused() -> Result<()> {
-    in_lab(engines(1), |stage| {
-        let pull = stage.engine(stage.host(1)?, &["pull", "nosuch:1"])?;
-        let is_refused = !pull.success() && pull.stderr.contains("refused");
-        ensure!(is_refused, pull.shown());
-        Ok(())
-    })
+fn pull_in_the_lab_fails_because_dns_look_ups_are_refused(stage: &Stage) -> Result<()> {
+    let pull = stage.engine(stage.host(1)?, &["pull", "nosuch:1"])?;
+    let is_refused = !pull.success() && pull.stderr.contains("refused");
+    ensure!(is_refused, pull.shown());
+    Ok(())
 }

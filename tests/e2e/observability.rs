@@ -10,7 +10,7 @@ use orch_lab::story::stage::Stage;
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::{in_swarm, on_hosts};
+use crate::harness::{in_shared_swarm, in_swarm, on_hosts};
 use crate::survival::{clock, set_clock};
 
 /// Creates a published service `web` and a service `client`, each with one task, on the same
@@ -225,70 +225,75 @@ fn doctor_names_a_taken_tunnel_port_and_a_small_mtu_before_the_host_joins() -> R
 }
 
 #[test]
-fn doctor_on_a_member_tests_tunnels_and_compares_clocks() -> Result<()> {
-    in_swarm(2, |stage| {
-        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        // The doctor can compare the clocks only after the first heartbeat, so the command is
-        // repeated.
-        stage.orchctl_until(
-            n2,
-            "doctor",
-            "the doctor on n2 reaches n1 by the tunnel",
-            |report| {
-                let tunnel = format!("tunnel to {}", n1.address());
-                for words in [
-                    &tunnel,
-                    "packets of up to 1450 bytes come back",
-                    "of the manager's",
-                ] {
-                    ensure!(report.contains(words), "{words:?} is not in {report}");
-                }
-                Ok(())
-            },
-        )?;
-        // The host's own firewall rules do not apply to tunnel packets of tasks. So they must not
-        // block the packets by which the doctor tests the tunnel.
-        let rule = "OUTPUT -p udp --dport 4789 -j DROP";
-        stage.on("n2", &format!("iptables -A {rule}"))?;
-        let report = stage.orchctl(n2, "doctor")?;
-        ensure!(report.contains("bytes come back"), report);
-        stage.on("n2", &format!("iptables -D {rule}"))?;
-
-        host::set_link(n1, false)?;
-        let report = stage.refused(n2, "doctor")?;
-        host::set_link(n1, true)?;
-        for words in ["no answer", "UDP port 4789 pass"] {
-            ensure!(report.contains(words), "{words:?} is not in {report}");
-        }
-        stage
-            .orchctl_until(
-                n2,
-                "doctor",
-                "the doctor reaches n1 again when the cable is back",
-                |report| {
-                    ensure!(report.contains("bytes come back"), "{report}");
-                    Ok(())
-                },
-            )
-            .map(drop)
-    })
+fn doctor_on_a_member_checks_tunnels_and_clocks() -> Result<()> {
+    in_shared_swarm(
+        2,
+        &[
+            doctor_on_a_member_tests_tunnels_and_compares_clocks,
+            doctor_names_a_clock_that_was_wrong_when_orchd_started,
+        ],
+    )
 }
 
-#[test]
-fn doctor_names_a_clock_that_was_wrong_when_orchd_started() -> Result<()> {
-    in_swarm(2, |stage| {
-        let n2 = stage.host(2)?;
-        // The offsets of n2's clock are in seconds. With the second offset, the clock is three
-        // years slow, so the host's certificate is not valid yet.
-        for (offset, wanted) in [("+1000", "s behind"), ("-100000000", "not valid")] {
-            n2.kill(Daemon::Orchd)?;
-            set_clock(n2, offset)?;
-            lab::start_by_clock(n2, &clock(n2))?;
-            let report = stage.refused(n2, "doctor")?;
-            ensure!(report.contains(wanted), "{wanted:?} is not in {report}");
-        }
-        Ok(())
-    })
+fn doctor_on_a_member_tests_tunnels_and_compares_clocks(stage: &Stage) -> Result<()> {
+    let (n1, n2) = (stage.host(1)?, stage.host(2)?);
+    // The doctor can compare the clocks only after the first heartbeat, so the command is
+    // repeated.
+    stage.orchctl_until(
+        n2,
+        "doctor",
+        "the doctor on n2 reaches n1 by the tunnel",
+        |report| {
+            let tunnel = format!("tunnel to {}", n1.address());
+            for words in [
+                &tunnel,
+                "packets of up to 1450 bytes come back",
+                "of the manager's",
+            ] {
+                ensure!(report.contains(words), "{words:?} is not in {report}");
+            }
+            Ok(())
+        },
+    )?;
+    // The host's own firewall rules do not apply to tunnel packets of tasks. So they must not
+    // block the packets by which the doctor tests the tunnel.
+    let rule = "OUTPUT -p udp --dport 4789 -j DROP";
+    stage.on("n2", &format!("iptables -A {rule}"))?;
+    let report = stage.orchctl(n2, "doctor")?;
+    ensure!(report.contains("bytes come back"), report);
+    stage.on("n2", &format!("iptables -D {rule}"))?;
+
+    host::set_link(n1, false)?;
+    let report = stage.refused(n2, "doctor")?;
+    host::set_link(n1, true)?;
+    for words in ["no answer", "UDP port 4789 pass"] {
+        ensure!(report.contains(words), "{words:?} is not in {report}");
+    }
+    stage
+        .orchctl_until(
+            n2,
+            "doctor",
+            "the doctor reaches n1 again when the cable is back",
+            |report| {
+                ensure!(report.contains("bytes come back"), "{report}");
+                Ok(())
+            },
+        )
+        .map(drop)
+}
+
+fn doctor_names_a_clock_that_was_wrong_when_orchd_started(stage: &Stage) -> Result<()> {
+    let n2 = stage.host(2)?;
+    // The offsets of n2's clock are in seconds. With the second offset, the clock is three
+    // years slow, so the host's certificate is not valid yet.
+    for (offset, wanted) in [("+1000", "s behind"), ("-100000000", "not valid")] {
+        n2.kill(Daemon::Orchd)?;
+        set_clock(n2, offset)?;
+        lab::start_by_clock(n2, &clock(n2))?;
+        let report = stage.refused(n2, "doctor")?;
+        ensure!(report.contains(wanted), "{wanted:?} is not in {report}");
+    }
+    Ok(())
 }
 
 #[test]

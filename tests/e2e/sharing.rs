@@ -16,7 +16,7 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::names;
 use orch_lab::story::stage::Stage;
 
-use crate::harness::in_swarm;
+use crate::harness::{in_swarm, in_watched_lab};
 use crate::names::Resolver;
 
 /// The address of the DNS resolver, as each container sees it.
@@ -203,7 +203,8 @@ fn finds_names_of_the_ninth_network(stage: &Stage, host: Host) -> Result<()> {
 fn udp_client_on_the_host_reaches_a_port_that_is_published_later() -> Result<()> {
     const SEND: &str = "exec 3<>/dev/udp/127.0.0.1/8125
         while :; do echo hello >&3; sleep 0.1; done 2>/dev/null";
-    in_swarm(1, |stage| {
+    in_watched_lab(orch_lab::lab::Options::swarm(1), |stage, mut watch| {
+        watch.expect_limited_refusals();
         let n1 = stage.host(1)?;
         let _client = n1.cmd("bash")?.args(["-c", SEND]).background()?;
         stage.orchctl(
@@ -220,6 +221,6 @@ fn udp_client_on_the_host_reaches_a_port_that_is_published_later() -> Result<()>
         let claim = "datagrams of a socket that was connected earlier arrive";
         let length = stage.holds(claim, received)?;
         ensure!(buffer[..length] == *b"hello\n", "{:?}", &buffer[..length]);
-        Ok(())
+        watch.end()
     })
 }

@@ -33,10 +33,6 @@ const EXPECTED: &[(DropReason, &str)] = &[
         DropReason::EndpointNotAttached,
         "last packets of connections whose container has ended",
     ),
-    (
-        DropReason::TooManyRefusals,
-        "a client that retries quickly until a service has a task is not refused each time",
-    ),
 ];
 
 /// The drop counters before the scenario, and the connections that must stay open.
@@ -44,7 +40,8 @@ pub struct Watch {
     hosts: Vec<Host>,
     drops: Vec<Vec<u64>>,
     held: Vec<Held>,
-    kills_tasks: bool,
+    /// Reasons for drops that this scenario causes, besides [`EXPECTED`].
+    excused: Vec<DropReason>,
 }
 
 impl Watch {
@@ -52,7 +49,13 @@ impl Watch {
     /// was killed. Until then, they still send new clients to it, and these clients have to try
     /// again.
     pub fn expect_killed_tasks(&mut self) {
-        self.kills_tasks = true;
+        self.excused.push(DropReason::UnknownEndpoint);
+    }
+
+    /// Allows that refusals are rate-limited, for a client that retries quickly until a service has
+    /// a task.
+    pub fn expect_limited_refusals(&mut self) {
+        self.excused.push(DropReason::TooManyRefusals);
     }
 
     /// Begins to watch hosts. Opens connections between all hosts, and from the client outside the
@@ -79,7 +82,7 @@ impl Watch {
                 .map(|&host| drops(host))
                 .collect::<Result<_>>()?,
             held,
-            kills_tasks: false,
+            excused: Vec::new(),
         })
     }
 
@@ -97,7 +100,7 @@ impl Watch {
             wrong.extend(held.end().err().map(|error| format!("{error:#}")));
         }
         for (&host, before) in self.hosts.iter().zip(&self.drops) {
-            wrong.extend(unexpected(host, before, self.kills_tasks)?);
+            wrong.extend(unexpected(host, before, &self.excused)?);
             wrong.extend(complaints(host)?);
         }
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -122,10 +125,9 @@ fn drops(host: Host) -> Result<Vec<u64>> {
         .collect()
 }
 
-fn unexpected(host: Host, before: &[u64], kills_tasks: bool) -> Result<Vec<String>> {
+fn unexpected(host: Host, before: &[u64], excused: &[DropReason]) -> Result<Vec<String>> {
     let is_expected = |reason: DropReason| {
-        EXPECTED.iter().any(|(expected, _)| *expected == reason)
-            || (kills_tasks && reason == DropReason::UnknownEndpoint)
+        EXPECTED.iter().any(|(expected, _)| *expected == reason) || excused.contains(&reason)
     };
     let counted = DropReason::ALL.iter().zip(before).zip(drops(host)?);
     let moved = counted.filter(|((_, before), now)| now > before);

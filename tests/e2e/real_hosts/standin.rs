@@ -13,14 +13,14 @@ use xtask_base::wait::{self, secs};
 
 use crate::harness::in_unwatched_lab;
 
-/// Time limit for a restart of an engine with its containers, or of a whole host. It is long,
-/// because several labs may run on the machine. An engine that waits for orchd's driver does not
-/// start at all.
+/// Time limit for a restart of an engine with its containers, or of a whole host. An engine that
+/// waits for orchd's driver does not start at all.
 const RESTART: Duration = secs(60);
-/// Time limit for a `docker` command that does not need orchd's driver. If the engine waited for
-/// the driver, its pauses of 1, 2, 4 and 8 s alone would reach this limit. While other labs run,
-/// `docker run` can take 11 s without any such pause.
-const COMMAND: Duration = secs(15);
+/// Time limit for a `docker` command that does not need orchd's driver. An engine that waits for
+/// the driver pauses for 1, 2, 4 and 8 s. The scenario runs alone, so the limit can be far lower.
+const COMMAND: Duration = secs(5);
+/// Time limit for systemd to show why orchd failed.
+const REPORTED: Duration = secs(15);
 /// Starts six containers. `box0` to `box3` are on cluster networks, and two of them publish a port
 /// of the host. `stopped` is on a cluster network too, and is stopped at once. `alone` is on no
 /// cluster network. Their stop signal is KILL, so that the engine need not wait until they end.
@@ -196,7 +196,7 @@ fn passes(
     for (command, cause) in REPORTS.into_iter().zip(trouble.cause) {
         // Repeats the command until it shows the cause. While systemd is just starting orchd again,
         // it does not show why the last start failed.
-        let named = wait::until("it", COMMAND, || {
+        let named = wait::until("it", REPORTED, || {
             let report = host.cmd("sh")?.args(["-c", command]).limit(secs(60));
             contains(&report.output()?.stdout, &[cause])
         });
