@@ -15,6 +15,9 @@ use orch_tests::sim::{self, Options, Report, Violation};
 
 /// Number of seeds of an ordinary run.
 const SEEDS: u64 = 300;
+/// A plain `cargo test` runs fewer seeds, because its build is not optimised. Only the build of
+/// `cargo xtask` has the feature `planted`.
+const DEFAULT_SEEDS: u64 = if cfg!(feature = "planted") { SEEDS } else { 10 };
 /// The number of voters that the largest raft group must have if at least [`SEEDS`] seeds are run.
 /// With any other number the test fails, so that large groups are sure to be tested.
 const MOST_VOTERS: usize = 7;
@@ -87,7 +90,7 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
 #[test]
 fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ended() {
     let first = number("ORCH_SIM_SEED");
-    let count = number("ORCH_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let count = number("ORCH_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { DEFAULT_SEEDS });
     let time = number("ORCH_SIM_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
     let tally = run_all(first.unwrap_or(1), count, time);
     let Tally {

@@ -6,6 +6,7 @@ use orch_lab::lab::{self, Kind, Lab, Options};
 use orch_lab::story::{self, STEPS};
 use xtask_base::ebpf;
 use xtask_base::engines::Engine;
+use xtask_base::phase::timed;
 use xtask_base::setup;
 use xtask_base::workspace;
 
@@ -13,7 +14,7 @@ use xtask_base::workspace;
 /// or if anything of the lab is left behind. With `keep`, leaves out the last step, which dissolves
 /// the swarm, and keeps the lab for the user to look around, even after a failed step.
 pub fn run(keep: bool) -> Result<()> {
-    setup::lab()?;
+    timed("set-up", setup::lab)?;
     println!("demo: building");
     ebpf::object()?;
     // Full hosts are preferred, because they are like users' machines. But they can run only the
@@ -22,17 +23,18 @@ pub fn run(keep: bool) -> Result<()> {
         true => Kind::Full,
         false => Kind::Thin,
     };
-    match kind {
-        Kind::Full => lab::debian::prepare_beside(workspace::build)?,
-        Kind::Thin => workspace::build()?,
-    }
+    timed("build", || match kind {
+        Kind::Full => lab::debian::prepare_beside(workspace::build),
+        Kind::Thin => workspace::build(),
+    })?;
     println!("demo: booting three hosts with Docker Engine and orchd");
-    let lab = Lab::up(Options {
+    let options = Options {
         kind,
         ..Options::daemons(3)
-    })?;
+    };
+    let lab = timed("boot", || Lab::up(options))?;
     let count = if keep { STEPS.len() - 1 } else { STEPS.len() };
-    let played = story::play(lab.hosts(), 0..count);
+    let played = timed("steps", || story::play(lab.hosts(), 0..count));
     if keep {
         lab.keep()?;
         println!("\nThe lab is up. Look around, for example:");

@@ -1,13 +1,16 @@
-//! `cargo xtask lint`: checks formatting, clippy's warnings, the prebuilt BPF programs, and the
-//! house rules in [`tidy`] and [`circles`].
+//! `cargo xtask lint`: checks formatting, the warnings of clippy and rustdoc, the prebuilt BPF
+//! programs, and the house rules in [`tidy`] and [`circles`].
 
 mod circles;
 mod tidy;
 
 use anyhow::{Result, bail};
 use xtask_base::ebpf;
+use xtask_base::phase::timed;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
+
+use crate::test::PRIVILEGED;
 
 /// Runs the checks one after the other, and stops at the first one that fails.
 pub fn run() -> Result<()> {
@@ -33,13 +36,38 @@ pub fn run() -> Result<()> {
     println!("lint: prebuilt BPF programs");
     ebpf::check()?;
     println!("lint: clippy for the BPF programs");
-    ebpf::lint()?;
+    timed("clippy for the BPF programs", ebpf::lint)?;
     println!("lint: clippy");
     // The workspace embeds the object file with the BPF programs. So this file must exist before
     // clippy runs.
     ebpf::object()?;
+    timed("clippy", clippy)?;
+    println!("lint: rustdoc");
+    timed("rustdoc", rustdoc)
+}
+
+fn clippy() -> Result<()> {
+    let privileged = format!("--test {}", PRIVILEGED.concat().join(" --test "));
+    for targets in ["--all-targets", &privileged] {
+        let clippy = workspace::cargo()
+            .words("clippy --quiet --workspace")
+            .words(targets);
+        clippy
+            .words("-- -D warnings")
+            .limit(secs(1800))
+            .through_ok()?;
+    }
+    Ok(())
+}
+
+/// The crates are internal, so their documentation includes private items and may link to them.
+fn rustdoc() -> Result<()> {
     workspace::cargo()
-        .words("clippy --quiet --workspace --all-targets -- -D warnings")
+        .words("doc --quiet --workspace --no-deps --document-private-items --keep-going")
+        .env(
+            "RUSTDOCFLAGS",
+            "-D warnings -A rustdoc::private-intra-doc-links",
+        )
         .limit(secs(1800))
         .through_ok()
 }

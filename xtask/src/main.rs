@@ -8,6 +8,8 @@
 
 mod demo;
 mod lint;
+mod privileges;
+mod release;
 mod sim;
 mod test;
 
@@ -20,7 +22,7 @@ use orch_lab::lab::environment::Environment;
 use orch_lab::lab::{self, Daemon, Kind, Lab, Options, host, power};
 use xtask_base::cmd::quote;
 use xtask_base::engines::{self, Engine};
-use xtask_base::{ebpf, interrupt, package, setup, wait, workspace};
+use xtask_base::{ebpf, interrupt, package, phase, setup, wait, workspace};
 
 use test::Part;
 
@@ -45,7 +47,9 @@ enum Task {
     },
     /// Build what users install: a package for Debian and Ubuntu, and a tarball
     Package(package::Options),
-    /// Check formatting, clippy and the house rules
+    /// Run every test suite, then build the packages of both architectures; needs root
+    Release(release::Options),
+    /// Check formatting, clippy, rustdoc and the house rules
     Lint,
     /// Play the user's story on three hosts and check each step; needs root
     Demo {
@@ -56,9 +60,9 @@ enum Task {
         #[arg(long)]
         engine: Option<Engine>,
     },
-    /// Run all tests, or one part of them
+    /// Run the main tests, or one part of the test suite
     Test {
-        /// Part to run [default: all except vm, upgrade and proxies]
+        /// Part to run [default: unit, sim, bpf and smoke]
         part: Option<Part>,
         /// Run only tests whose name contains this text
         filter: Option<String>,
@@ -172,7 +176,9 @@ enum LabTask {
 }
 
 fn main() -> ExitCode {
-    match interrupt::install().and_then(|()| run(Args::parse().task)) {
+    let result = interrupt::install().and_then(|()| run(Args::parse().task));
+    phase::print_summary();
+    match result {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -190,9 +196,11 @@ fn run(task: Task) -> Result<u8> {
             println!("{}", object?.display());
         }
         Task::Package(options) => package::run(&options)?,
+        Task::Release(options) => release::run(&options)?,
         Task::Lint => lint::run()?,
         Task::Demo { keep, engine } => {
             engines::choose(engine);
+            privileges::require("demo")?;
             demo::run(keep)?;
         }
         Task::Test {
@@ -230,6 +238,7 @@ fn run_lab(task: LabTask) -> Result<u8> {
             release,
             environment,
         } => {
+            privileges::require("lab up")?;
             engines::choose(engine);
             setup::lab()?;
             if !engines_only {

@@ -7,6 +7,7 @@
 mod outcome;
 mod programs;
 mod scenarios;
+mod tiers;
 
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -19,12 +20,15 @@ use orch_lab::releases::{self, Release};
 use orch_lab::vm;
 use xtask_base::cmd::Cmd;
 use xtask_base::ebpf;
+use xtask_base::phase::{self, timed};
 use xtask_base::setup;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
+use crate::privileges;
 use outcome::Outcome;
 use programs::Program;
+use tiers::Tier;
 
 /// A part of the test suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -35,8 +39,14 @@ pub enum Part {
     Sim,
     /// BPF programs in the kernel, with single packets and between namespaces; needs root
     Bpf,
-    /// Scenarios in the lab: several hosts with Docker Engines; needs root
+    /// The main scenario of each feature, on hosts with Docker Engines; needs root
+    Smoke,
+    /// The other scenarios that CI runs; needs root
+    Slow,
+    /// The scenarios of smoke and slow together; needs root
     E2e,
+    /// Scenarios with gigabyte transfers and kill matrices; needs root
+    Heavy,
     /// BPF programs on Linux 6.1, and clusters of machines with Debian 13 and their own kernel;
     /// emulated, needs root
     Vm,
@@ -64,42 +74,41 @@ const VM: &[&str] = &["vm"];
 const UPGRADE: &[&str] = &["upgrade"];
 const PROXIES: &[&str] = &["proxies"];
 const PARITY: &[&str] = &["parity"];
+/// The integration tests that need root. Their manifests hide them from a plain `cargo test`, and
+/// thereby from `--all-targets`.
+pub const PRIVILEGED: [&[&str]; 6] = [BPF, E2E, VM, UPGRADE, PROXIES, PARITY];
+/// Not a test: tells users of a plain `cargo test` how to run the rest.
+const HINT: &[&str] = &["hint"];
 
-/// Runs one part of the test suite. If `part` is `None`, runs all parts except for `vm`,
-/// `upgrade`, `proxies` and `parity`. Fails if a test fails, or if no test ran.
+/// Runs one part of the test suite. If `part` is `None`, runs `unit`, `sim`, `bpf` and `smoke`.
+/// Fails if a test fails, or if no test ran.
 pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
     let parts: &[Part] = match &part {
         Some(part) => std::slice::from_ref(part),
-        // The parts `vm` and `upgrade` are left out, because they take longer than all others. They
-        // emulate machines and build earlier releases. The part `proxies` needs micromamba, and
-        // `parity` waits through real outages.
-        None => &[Part::Unit, Part::Sim, Part::Bpf, Part::E2e],
+        None => &[Part::Unit, Part::Sim, Part::Bpf, Part::Smoke],
     };
     let needs_lab = parts
         .iter()
         .any(|part| !matches!(part, Part::Unit | Part::Sim | Part::Bpf));
-    if (needs_lab || parts.contains(&Part::Bpf)) && !nix::unistd::geteuid().is_root() {
-        bail!("all parts except unit and sim load BPF programs or run engines: run them as root");
+    let is_privileged = needs_lab || parts.contains(&Part::Bpf);
+    if is_privileged {
+        privileges::require("test")?;
     }
-    if needs_lab {
-        setup::run()?;
-    } else {
-        setup::build()?;
-    }
+    timed("set-up", if needs_lab { setup::run } else { setup::build })?;
     ebpf::object()?;
-    let programs = if needs_lab {
-        lab::debian::prepare_beside(|| {
-            workspace::build()?;
-            build_tests(parts)
-        })?
-    } else {
-        if parts.contains(&Part::Bpf) {
-            workspace::build()?;
+    let build = || {
+        if is_privileged {
+            timed("build the programs", workspace::build)?;
         }
-        build_tests(parts)?
+        build_tests(parts)
+    };
+    let programs = match needs_lab {
+        true => lab::debian::prepare_beside(build)?,
+        false => build()?,
     };
     let mut outcome = Outcome::default();
     let broken = run_parts(parts, &programs, filter, &mut outcome)?;
+    phase::print_summary();
     print!("{outcome}");
     if !broken.is_empty() {
         bail!("failed: {broken:?}");
@@ -117,11 +126,12 @@ fn build_tests(parts: &[Part]) -> Result<Vec<Program>> {
         .map(|&part| targets(part))
         .collect::<Result<Vec<_>>>()?
         .concat();
-    let mut programs = programs::build(&words)?;
+    let mut programs = timed("build the tests", || programs::build(&words))?;
     if parts.contains(&Part::Sim) {
         let targets = SIM.iter().map(|name| format!("--test {name}"));
         let words = [SIMULATOR.to_owned()].into_iter().chain(targets);
-        programs.extend(programs::build(&words.collect::<Vec<_>>())?);
+        let words: Vec<String> = words.collect();
+        programs.extend(timed("build the simulator", || programs::build(&words))?);
     }
     Ok(programs)
 }
@@ -151,12 +161,14 @@ fn run_parts(
         let simulator = parts.iter().any(is_beside).then(|| scope.spawn(simulate));
         let mut broken = Vec::new();
         for &part in parts.iter().filter(|part| !is_beside(part)) {
-            if !run_part(part, programs, filter, &mut show)? {
+            let name = format!("{part:?}").to_lowercase();
+            if !timed(&name, || run_part(part, programs, filter, &mut show))? {
                 broken.push(part);
             }
         }
         if let Some(simulator) = simulator {
-            let (held, lines) = simulator.join().unwrap_or_else(|why| resume_unwind(why))?;
+            let ended = timed("the rest of sim", || simulator.join());
+            let (held, lines) = ended.unwrap_or_else(|why| resume_unwind(why))?;
             lines.iter().for_each(|line| show(line));
             broken.extend((!held).then_some(Part::Sim));
         }
@@ -191,12 +203,14 @@ fn run_part(
                 held &= vm::run(&files(programs), vm::LOADS, &mut on_line)?;
             }
         }
-        Part::E2e | Part::Upgrade | Part::Parity => {
+        Part::Smoke | Part::Slow | Part::E2e | Part::Heavy | Part::Upgrade | Part::Parity => {
             if part == Part::Upgrade {
                 releases::ALL.iter().try_for_each(Release::prepare)?;
             }
             for program in programs {
-                held &= scenarios::play(program, filter, &mut on_line)?;
+                let mut names = program.tests(filter)?;
+                names.retain(|name| part.selects(name));
+                held &= scenarios::play(program, names, &mut on_line)?;
             }
         }
         Part::Proxies => {
@@ -243,14 +257,21 @@ impl Part {
         match self {
             Self::Sim => is(SIM),
             Self::Bpf => is(BPF),
-            Self::E2e => is(E2E),
+            Self::Smoke | Self::Slow | Self::E2e | Self::Heavy => is(E2E),
             Self::Vm => is(BPF) || is(VM),
             Self::Upgrade => is(UPGRADE),
             Self::Proxies => is(PROXIES),
             Self::Parity => is(PARITY),
-            Self::Unit => ![SIM, BPF, E2E, VM, UPGRADE, PROXIES, PARITY]
-                .into_iter()
-                .any(is),
+            Self::Unit => !is(SIM) && !PRIVILEGED.into_iter().any(is),
+        }
+    }
+
+    /// Whether this part runs a scenario of its test programs.
+    fn selects(self, scenario: &str) -> bool {
+        match Tier::of(scenario) {
+            Tier::Smoke => !matches!(self, Self::Slow | Self::Heavy),
+            Tier::Slow => !matches!(self, Self::Smoke | Self::Heavy),
+            Tier::Heavy => self == Self::Heavy,
         }
     }
 }
@@ -264,13 +285,13 @@ fn targets(part: Part) -> Result<Vec<String>> {
         // bugs that are built into it on purpose get into no other program.
         Part::Sim => Vec::new(),
         Part::Bpf => chosen(BPF),
-        Part::E2e => chosen(E2E),
+        Part::Smoke | Part::Slow | Part::E2e | Part::Heavy => chosen(E2E),
         Part::Vm => chosen(&[BPF, VM].concat()),
         Part::Upgrade => chosen(UPGRADE),
         Part::Proxies => chosen(PROXIES),
         Part::Parity => chosen(PARITY),
         Part::Unit => {
-            let own = [SIM, BPF, E2E, VM, UPGRADE, PROXIES, PARITY].concat();
+            let own = [SIM, HINT, &PRIVILEGED.concat()].concat();
             let all = programs::integration_tests()?;
             let others = all.iter().filter(|name| !own.contains(&name.as_str()));
             let units = ["--lib", "--bins"].map(str::to_owned);

@@ -219,7 +219,7 @@ fn cargo(verb: &str) -> Cmd {
             .env("RUSTC", rustc)
             .env("RUSTC_BOOTSTRAP", "1"),
         None => Cmd::new("rustup")
-            .args(["run", "nightly", "cargo", verb])
+            .args(["run", &setup::nightly(), "cargo", verb])
             .args(["-Z", "build-std=core"])
             .env_remove("RUSTUP_TOOLCHAIN")
             .env_remove("CARGO"),

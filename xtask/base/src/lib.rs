@@ -9,6 +9,7 @@ pub mod ebpf;
 pub mod engines;
 pub mod interrupt;
 pub mod package;
+pub mod phase;
 pub mod setup;
 pub mod suite;
 pub mod wait;

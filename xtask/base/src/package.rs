@@ -1,8 +1,9 @@
 //! `cargo xtask package`: builds what users install, as a package for Debian and Ubuntu and as a
 //! tarball.
 //!
-//! Files that are not built come from the folder `packaging`; only `LICENSE` comes from the
-//! workspace's root. In `packaging`, `files` has files at the places where they are installed,
+//! Files that are not built come from the folder `packaging`; only `LICENSE` and `CHANGELOG.md`
+//! come from the workspace's root.
+//! In `packaging`, `files` has files at the places where they are installed,
 //! `systemd` has the units, and `debian` has the scripts and documents that Debian asks for.
 //! [`contents`] collects the files for both the package and the tarball.
 
@@ -19,6 +20,7 @@ use clap::Args;
 
 use crate::arch::Arch;
 use crate::cmd::Cmd;
+use crate::phase::{self, timed};
 use crate::wait::secs;
 use crate::{ebpf, setup, workspace};
 
@@ -104,10 +106,12 @@ pub fn run(options: &Options) -> Result<()> {
         println!("{}", file.display());
         return Ok(());
     }
-    let programs = Programs::for_users(options.arch)?;
+    let programs = timed("build", || Programs::for_users(options.arch))?;
     let files = [programs.file("deb"), programs.file("tar.gz")];
-    deb(&programs, Size::Small, &files[0])?;
-    tarball(&programs, &files[1])?;
+    timed("package", || deb(&programs, Size::Small, &files[0]))?;
+    timed("tarball", || tarball(&programs, &files[1]))?;
+    // The paths stay the last lines, for scripts.
+    phase::print_summary();
     println!("{}\n{}", files[0].display(), files[1].display());
     Ok(())
 }

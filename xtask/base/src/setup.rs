@@ -14,7 +14,7 @@ use crate::arch::Arch;
 use crate::engines::Engine;
 use crate::suite;
 
-pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find};
+pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find, nightly};
 
 /// A program or file that must exist on this machine, and the Debian packages that contain it.
 struct Need {

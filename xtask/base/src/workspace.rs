@@ -77,12 +77,19 @@ pub fn build() -> Result<()> {
         .context("the workspace does not build")
 }
 
+/// The command that builds the optimised programs. The package and the lab share it, because
+/// another selection gives dependencies other features, and cargo would build them again.
+pub fn release_build() -> Cmd {
+    cargo()
+        .words("build --release --workspace --bin orchd --bin orchctl --bin orchd-standin")
+        .words("--bin orchd-wireguard --bin probe")
+        .limit(secs(3600))
+}
+
 /// Builds the workspace's programs with optimisation, as users would. The lab runs these builds
 /// from then on.
 pub fn build_released() -> Result<()> {
-    cargo()
-        .words("build --quiet --release --workspace --bins")
-        .limit(secs(2400))
+    release_build()
         .through_ok()
         .context("the workspace does not build")?;
     use_released();

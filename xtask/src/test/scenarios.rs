@@ -18,6 +18,7 @@ use xtask_base::interrupt;
 use xtask_base::wait::secs;
 
 use super::programs::Program;
+use super::tiers::Tier;
 
 /// Number of scenarios that run at the same time, each with its own lab. Three keep two processors
 /// busy. More would only slow each other down, until Docker's own time limits are exceeded.
@@ -28,7 +29,6 @@ const AT_ONCE: usize = 3;
 const LONG: &[&str] = &[
     "command_lines::swarm::docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded",
     "survival::managers_keep_their_leader_while_clients_read_long_lists",
-    "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
     "engines::demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases",
     "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
@@ -41,12 +41,14 @@ const LONG: &[&str] = &[
 ];
 
 /// Scenarios that measure times or need the whole machine. They run one at a time, after all
-/// others.
+/// others. So do the heavy ones.
 const ALONE: &[&str] = &[
     // This scenario runs alone because its clients count every failed look-up, and it has two
     // clusters on the same hosts. If a host gets too little processor time, its cluster counts it
     // as lost, and the names of its tasks no longer resolve.
     "adopting::sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_move_back",
+    // This one must tell a command that waits for a plugin from one on a busy machine.
+    "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
     "survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
     "updates::updates_of_services_with_a_health_check_lose_no_short_request",
     // The scenarios that upgrade hosts under load run alone, because their clients count every
@@ -69,15 +71,14 @@ struct Played {
     lines: Vec<String>,
 }
 
-/// Runs the scenarios whose names contain the filter, or all without a filter. When a scenario has
+/// Runs the scenarios with these names. When a scenario has
 /// ended, passes its output to `on_line`, line by line; of a passed scenario, only the line with
 /// its name and time, and its [`REPORT`]. Returns whether all scenarios passed.
 pub fn play(
     program: &Program,
-    filter: Option<&str>,
+    mut names: Vec<String>,
     mut on_line: impl FnMut(&str),
 ) -> Result<bool> {
-    let mut names = program.tests(filter)?;
     names.sort_by_key(|name| {
         LONG.iter()
             .position(|long| long == name)
@@ -94,7 +95,7 @@ pub fn play(
     }
     let (alone, together) = names
         .into_iter()
-        .partition(|name| ALONE.contains(&name.as_str()));
+        .partition(|name| ALONE.contains(&name.as_str()) || matches!(Tier::of(name), Tier::Heavy));
     let mut sums = [0, 0];
     for (names, at_once) in [(together, AT_ONCE), (alone, 1)] {
         let [passed, failed] = play_at_once(program, names, at_once, &mut on_line)?;
@@ -258,6 +259,18 @@ mod tests {
         for name in LONG.iter().chain(ALONE).chain([&vm::LOADS]) {
             let function = name.rsplit("::").next().unwrap_or_default();
             assert!(tests.contains(&format!("fn {function}(")), "{name}");
+        }
+        for prefix in super::super::tiers::SMOKE {
+            let (modules, function) = prefix.rsplit_once("::").unwrap();
+            let path = workspace::root()
+                .join("tests/e2e")
+                .join(modules.replace("::", "/"));
+            let text =
+                fs::read_to_string(path.with_extension("rs")).unwrap_or_else(|_| sources(&path));
+            assert!(
+                text.contains(&format!("#[test]\nfn {function}")),
+                "{prefix}"
+            );
         }
     }
 }

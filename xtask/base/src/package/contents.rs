@@ -36,6 +36,7 @@ pub fn install(programs: &Programs, root: &Path) -> Result<()> {
     for (from, name) in [
         ("packaging/debian/copyright", "copyright"),
         ("LICENSE", "LICENSE"),
+        ("CHANGELOG.md", "NEWS"),
     ] {
         copy_file(&workspace::root().join(from), &documents.join(name))?;
     }
@@ -48,6 +49,7 @@ pub fn install(programs: &Programs, root: &Path) -> Result<()> {
     let pages = Cmd::new(&programs.orchctl).arg("man");
     pages.arg(manual.join("man1")).ok()?;
     compress(&libraries)?;
+    compress(&documents.join("NEWS"))?;
     compress(&documents.join("changelog"))?;
     compress(&manual)
 }

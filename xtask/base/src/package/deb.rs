@@ -122,5 +122,8 @@ mod tests {
         let changelog = include_str!("../../../../packaging/debian/changelog");
         let first = format!("orchd ({VERSION}) ");
         assert!(changelog.starts_with(&first), "{changelog}");
+        let news = include_str!("../../../../CHANGELOG.md");
+        let latest = news.lines().find_map(|line| line.strip_prefix("## "));
+        assert_eq!(latest, Some(crate::package::VERSION));
     }
 }

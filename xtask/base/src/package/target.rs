@@ -10,9 +10,7 @@ use crate::{setup, workspace};
 
 /// Builds the programs that users install. Returns the folder that contains them.
 pub(super) fn build(arch: Arch) -> Result<PathBuf> {
-    let cargo = workspace::cargo()
-        .words("build --release --package orchd --package orchctl --package orchd-standin")
-        .words("--package orchd-wireguard");
+    let cargo = workspace::release_build();
     let (cargo, folder) = match arch.is_foreign() {
         false => (cargo, workspace::target()),
         true => {
@@ -25,7 +23,7 @@ pub(super) fn build(arch: Arch) -> Result<PathBuf> {
             (cargo, workspace::target().join(triple))
         }
     };
-    let built = cargo.limit(secs(3600)).through_ok();
+    let built = cargo.through_ok();
     built.context("the programs do not build")?;
     Ok(folder.join("release"))
 }

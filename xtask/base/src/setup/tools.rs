@@ -62,11 +62,17 @@ pub fn bpf_linker() -> Result<()> {
         .context("cannot build bpf-linker, which links the BPF programs; it needs LLVM 22 (package llvm-22-dev) or 23")
 }
 
+/// The nightly toolchain for the BPF programs. `ORCH_NIGHTLY` pins it.
+pub fn nightly() -> String {
+    std::env::var("ORCH_NIGHTLY").unwrap_or_else(|_| "nightly".to_owned())
+}
+
 /// Installs nightly Rust with its source code, unless it is installed already. From this source,
 /// cargo builds the `core` library for the BPF target.
 pub fn nightly_with_source() -> Result<()> {
+    let nightly = nightly();
     let sysroot = Cmd::new("rustc")
-        .args(["+nightly", "--print", "sysroot"])
+        .args([&format!("+{nightly}"), "--print", "sysroot"])
         .output();
     let present = sysroot.is_ok_and(|output| {
         output.success()
@@ -77,9 +83,10 @@ pub fn nightly_with_source() -> Result<()> {
     if present {
         return Ok(());
     }
-    println!("setup: rustup toolchain install nightly --component rust-src,clippy");
+    println!("setup: rustup toolchain install {nightly} --component rust-src,clippy");
     Cmd::new("rustup")
-        .words("toolchain install nightly --profile minimal --component rust-src,clippy")
+        .args(["toolchain", "install", &nightly])
+        .words("--profile minimal --component rust-src,clippy")
         .limit(secs(1800))
         .through_ok()
         .context("building BPF programs here needs nightly Rust with rust-src")

@@ -1,0 +1,73 @@
+//! Measures the phases of a task, so that every run shows where its time goes.
+
+use std::fs;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+/// `/proc/stat` counts in hundredths of a second on all supported architectures (`USER_HZ`).
+const TICKS_PER_SECOND: u64 = 100;
+
+/// One line for each finished phase.
+static FINISHED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Runs `work` and records its time for [`print_summary`].
+pub fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    let (start, before) = (Instant::now(), CpuTime::now());
+    let result = work();
+    let (elapsed, after) = (start.elapsed().as_secs(), CpuTime::now());
+    let user = after.user.saturating_sub(before.user) / TICKS_PER_SECOND;
+    let kernel = after.kernel.saturating_sub(before.kernel) / TICKS_PER_SECOND;
+    let mut finished = FINISHED.lock().unwrap_or_else(PoisonError::into_inner);
+    finished.push(format!("{elapsed:7} {user:7} {kernel:7}  {name}"));
+    result
+}
+
+/// Prints the times of the phases since the last summary, if there were any.
+pub fn print_summary() {
+    let mut finished = FINISHED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !finished.is_empty() {
+        println!("== phases, in seconds; CPU time is that of the whole machine:");
+        println!("elapsed    user  kernel");
+        finished.drain(..).for_each(|line| println!("{line}"));
+    }
+}
+
+/// Ticks of the whole machine. `getrusage` would miss the lab's daemons, which nothing waits for.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct CpuTime {
+    user: u64,
+    kernel: u64,
+}
+
+impl CpuTime {
+    fn now() -> Self {
+        Self::parse(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        let fields = stat.split_whitespace().skip(1);
+        let ticks: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();
+        let [user, nice, system, _idle, _iowait, irq, softirq] = ticks.first_chunk()?;
+        Some(Self {
+            user: user + nice,
+            kernel: system + irq + softirq,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupts_count_as_kernel_time_and_idle_time_does_not_count() {
+        let time = CpuTime::parse("cpu  1 2 4 8 16 32 64 128 0 0\ncpu0 1 1");
+        assert_eq!(
+            time,
+            Some(CpuTime {
+                user: 3,
+                kernel: 100
+            })
+        );
+    }
+}
