@@ -205,7 +205,7 @@ fn what_does_not_run_goes_back(terminal: &Terminal<'_>) -> Result<()> {
     };
     set("pause")?;
     let failed = "! orchctl swarm adopt --wait-timeout 2s --all 2>&1";
-    let why = ["goes back to the Swarm", "nothing has moved"];
+    let why = ["Rolling back to the Swarm", "nothing has moved"];
     terminal.says(
         "services that do not start in orchd go back to the Swarm",
         failed,
@@ -221,7 +221,7 @@ fn no_service_gets_another_secret(terminal: &Terminal<'_>) -> Result<()> {
     let doubt = ["only if key has the same content there"];
     terminal.says("the plan warns that the secret may differ", plan, &doubt)?;
     let refused = "! orchctl swarm adopt shop_db 2>&1";
-    let why = ["the secret key", "has other content"];
+    let why = ["the secret key", "has different content"];
     terminal.says(
         "a service is not moved to a secret with other content",
         refused,

@@ -31,7 +31,7 @@ fn try_what_is_refused(stage: &Stage, outside: Host, files: &Path, key: &Path) -
     stage.says(
         "a running swarm cannot be restored elsewhere",
         &refused,
-        &["is not gone"],
+        &["is still running"],
     )?;
 
     let other = files.join("other-key");
@@ -39,16 +39,16 @@ fn try_what_is_refused(stage: &Stage, outside: Host, files: &Path, key: &Path) -
     fs::write(&other, stage.orchctl(manager, &words)?)?;
     let refused = stage.refused(outside, &restore(&file, &other))?;
     stage.says(
-        "a backup does not open with another backup's key",
+        "a backup does not decrypt with another backup's key",
         &refused,
-        &["does not open"],
+        &["does not decrypt"],
     )?;
 
     let cut = files.join("cut");
     let whole = fs::read(&file)?;
     fs::write(&cut, &whole[..whole.len() - 1])?;
     let refused = stage.refused(outside, &restore(&cut, key))?;
-    stage.says("a truncated file is refused", &refused, &["not complete"])?;
+    stage.says("a truncated file is refused", &refused, &["incomplete"])?;
     let refused = stage.refused(outside, &restore(key, key))?;
     stage.says(
         "a file that is no backup is refused",

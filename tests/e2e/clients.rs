@@ -22,7 +22,7 @@ const ONE_STAYS: u64 = 8;
 /// same value.
 const VALUES: u64 = 1_000_000;
 /// Parts of managers' messages which mean that a write has certainly changed nothing.
-const NOTHING_CHANGED: [&str; 2] = ["does not have a leader", "the swarm takes no changes"];
+const NOTHING_CHANGED: [&str; 2] = ["does not have a leader", "low disk space"];
 
 /// The state that a scenario shares with its clients: when they began, whether they must stop, and
 /// how many of their writes each host has acknowledged.

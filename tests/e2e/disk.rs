@@ -35,7 +35,7 @@ fn single_manager_refuses_changes_while_its_disk_is_nearly_full() -> Result<()> 
         on_host(format!("fallocate -l {FILLER}M {state}/filler"))?;
         let refusal = stage.refused(n1, &create("while-full"))?;
         ensure!(
-            refusal.contains("MiB left") && refusal.contains("state folder"),
+            refusal.contains("MiB free") && refusal.contains("state directory"),
             "{refusal}"
         );
         let listed = stage.orchctl(n1, "service ls")?;
@@ -144,14 +144,11 @@ fn host_that_cannot_save_its_tasks_rejects_new_ones_with_the_reason() -> Result<
         let claim = "the task shows why its host has rejected it";
         let errors = "service ps --no-trunc --format {{.Error}} web";
         stage.orchctl_until(n1, errors, claim, |output| {
-            ensure!(
-                output.contains("cannot save what it has to run"),
-                "{output}"
-            );
+            ensure!(output.contains("cannot save its assignment"), "{output}");
             Ok(())
         })?;
         let log = std::fs::read_to_string(n1.log(Daemon::Orchd))?;
-        let errors = log.matches("this host rejects new tasks").count();
+        let errors = log.matches("this node rejects new tasks").count();
         ensure!(errors == 1, "{errors} errors in the log");
         Ok(())
     })

@@ -41,7 +41,7 @@ fn targets(address: &str, port: u16) -> Vec<String> {
 fn times_away(host: Host) -> Result<usize> {
     let log = host.log(Daemon::Orchd);
     let text = fs::read_to_string(&log).with_context(|| format!("{}", log.display()))?;
-    Ok(text.matches("the container engine is away").count())
+    Ok(text.matches("the container engine is unavailable").count())
 }
 
 /// Ends the engine with this signal, waits until orchd has noticed that, and starts the engine

@@ -34,7 +34,7 @@ fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes() -> Res
         let wanted = [
             "0 of 1 tasks run",
             "picky.1",
-            "it is not node.labels.disk==ssd",
+            "constraint not met: node.labels.disk==ssd",
         ];
         stage.orchctl_until(
             n1,

@@ -62,7 +62,7 @@ fn engine_gets_its_port(stage: &Stage, host: Host) -> Result<()> {
     fs::write(host.path("/etc/docker/daemon.json")?, settings)?;
     wait::until("orchd to release the port", SOON, || {
         let log = fs::read_to_string(host.log(Daemon::Orchd))?;
-        contains(&log, &["daemon.json gives this address to Docker Engine"])
+        contains(&log, &["daemon.json assigns this address to Docker Engine"])
     })?;
     stage.holds("the engine starts", lab::start(host, Daemon::Engine))
 }

@@ -301,7 +301,7 @@ fn doctor_on_a_member_names_the_fix_for_a_firewall_rule_that_blocks_orchd() -> R
     in_swarm(1, |stage| {
         let n1 = stage.host(1)?;
         let report = stage.orchctl(n1, "doctor")?;
-        for words in ["127.0.0.11 answers", "127.0.0.1 and ::1 lead to them"] {
+        for words in ["127.0.0.11 answers", "reachable at 127.0.0.1 and ::1"] {
             ensure!(report.contains(words), "{words:?} is not in {report}");
         }
         // Adds a firewall rule that drops all packets from orchd's device to the host, replies

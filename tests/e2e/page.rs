@@ -70,7 +70,7 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
 
 /// Starts orchd with the page.
 fn serve(page: Server) -> Result<()> {
-    lab::start_with(page.host, &[format!("--page-addr={}", page.address())])
+    lab::start_with(page.host, &[format!("--ui-addr={}", page.address())])
 }
 
 /// Creates `web` on n1, `cache` without tasks, and on n2 `shop`, which calls both, and `pay`, which
@@ -106,13 +106,17 @@ impl Visit<'_> {
         self.answers("a view without a login", &view, 401)?;
         let address = format!("http://{}/", self.page.address());
         self.browser.open(&address)?;
-        self.shows("how to log in", ".door", &["orchctl page"])?;
+        self.shows("how to log in", ".door", &["orchctl ui"])?;
         // Discards the expected status 401 from the browser's console.
         self.browser.complaints()?;
 
-        let link = self.link("page --days 30")?;
+        let link = self.link("ui --days 30")?;
         self.browser.open(&link)?;
-        self.shows("that all is well", ".summary.good h1", &["services run"])?;
+        self.shows(
+            "that all is well",
+            ".summary.good h1",
+            &["services are running"],
+        )?;
         let shown = self.browser.value("location.href")?;
         let clean = stage::ensure(shown == address.as_str(), shown.to_string());
         self.stage.holds("the key has left the address", clean)?;
@@ -218,7 +222,7 @@ impl Visit<'_> {
 
     fn outlasts_a_restart(&self) -> Result<()> {
         self.page.host.end(Daemon::Orchd, "TERM")?;
-        self.shows("that it is old", ".stale", &["This view is old"])?;
+        self.shows("that it is old", ".stale", &["This view is stale"])?;
         serve(self.page)?;
         self.hides("that it is old", ".stale")?;
         self.shows("the cluster with the same login", ".summary", &["pay"])

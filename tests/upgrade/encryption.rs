@@ -82,7 +82,7 @@ fn play(stage: &Stage) -> Result<()> {
 /// Waits until the old orchd on `host` logs that the manager has refused it a session, because this
 /// orchd would send an encrypted network's packets in plain text.
 fn gets_no_session(stage: &Stage, host: Host) -> Result<()> {
-    let refusal = format!("the orchd of n2 would send the encrypted network {NETWORK}");
+    let refusal = format!("orchd on n2 would send the encrypted network {NETWORK}");
     let logged = wait::until("the refusal", SOON, || {
         contains(&fs::read_to_string(host.log(Daemon::Orchd))?, &[&refusal])
     });

@@ -24,7 +24,7 @@ pub fn in_short(error: &str, image: &str, length: usize) -> String {
         return format!("command not found: {command}");
     }
     if let Some((_, folder)) = line.split_once("bind source path does not exist: ") {
-        return format!("no such folder on the host: {folder}");
+        return format!("no such directory on the host: {folder}");
     }
     if let Some(registry) = unreached_registry(line) {
         return format!("registry cannot be reached: {registry}");
@@ -97,7 +97,7 @@ mod tests {
             (
                 "invalid mount config for type \"bind\": bind source path does not exist: /srv/a"
                     .to_owned(),
-                "no such folder on the host: /srv/a",
+                "no such directory on the host: /srv/a",
             ),
             (
                 "Get \"https://registry.example:5000/v2/\": dial tcp: lookup registry.example on \

@@ -135,7 +135,7 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);
     if let Some(Err(_)) = shutdown.run_until_cancelled(known).await {
-        tracing::warn!("this host has not found its swarm again yet; answering the API anyway");
+        tracing::warn!("this node has not rejoined its swarm yet; serving the API anyway");
     }
     listening.run(shutdown).await;
     api.execs.abort_inputs().await;

@@ -60,17 +60,18 @@ impl EnvFiles {
         let filled = interpolation.fill_text(&entry.value, &entry.place, 0);
         *room = interpolation.room;
         let is_complete = interpolation.unset.is_empty();
-        const HINT: &str = "write \"$$\" for the character, or put the value in single quotes";
+        const HINT: &str =
+            "write \"$$\" for a literal dollar sign, or put the value in single quotes";
         let say = |what: &str| {
             let words = format!("a \"$\" in the value of {} {what}: {HINT}", entry.name);
             Node::null(entry.place.clone()).fault(words)
         };
         if !is_complete {
-            let warning = say("begins a variable that has no value, and is left empty");
+            let warning = say("refers to an unset variable, which defaults to an empty string");
             self.warnings.push(warning);
         }
         // The original error contains the value.
-        filled.map_err(|_| say("begins no variable, or one that has to have a value"))
+        filled.map_err(|_| say("starts an invalid variable, or a required one that is not set"))
     }
 }
 
@@ -140,7 +141,7 @@ impl<'a> Reader<'a> {
                 }
                 // A name alone means the variable of the environment, which is available anyway.
                 None | Some('\n' | '#') => self.rest_of_line(),
-                Some(_) => return Err(self.fault("this is neither NAME=VALUE nor a # comment")),
+                Some(_) => return Err(self.fault("expected NAME=VALUE or a # comment")),
             };
         }
     }
@@ -169,13 +170,13 @@ impl<'a> Reader<'a> {
             is_escaped = c == '\\' && !is_escaped;
             is_end
         });
-        let end = end.ok_or_else(|| self.fault("the quote that begins here is not closed"))?;
+        let end = end.ok_or_else(|| self.fault("unterminated quoted value"))?;
         let inside = self.take(end);
         self.take(1);
         self.take_while(is_blank);
         match self.rest.starts_with(['\n', '#']) || self.rest.is_empty() {
             true => Ok(inside),
-            false => Err(self.fault("there is more after the quote that ends the value")),
+            false => Err(self.fault("unexpected text after the closing quote")),
         }
     }
 }
@@ -250,13 +251,13 @@ mod tests {
     #[test]
     fn env_file_errors_have_the_place_but_not_the_value() {
         for (line, fault) in [
-            ("hunter2!", "2:1: this is neither NAME=VALUE nor"),
-            ("P W=hunter2", "2:1: this is neither NAME=VALUE nor"),
-            ("=hunter2", "2:1: this is neither NAME=VALUE nor"),
-            ("X='hunter2\nY=1", "2:1: the quote that begins here is not"),
-            ("X=\"\nhunter2\"hunter2", "3:1: there is more after the"),
-            ("X=hunter2$", "2:1: a \"$\" in the value of X begins no"),
-            ("X=${A?hunter2}", "2:1: a \"$\" in the value of X begins no"),
+            ("hunter2!", "2:1: expected NAME=VALUE or"),
+            ("P W=hunter2", "2:1: expected NAME=VALUE or"),
+            ("=hunter2", "2:1: expected NAME=VALUE or"),
+            ("X='hunter2\nY=1", "2:1: unterminated quoted value"),
+            ("X=\"\nhunter2\"hunter2", "3:1: unexpected text after the"),
+            ("X=hunter2$", "2:1: a \"$\" in the value of X starts an"),
+            ("X=${A?hunter2}", "2:1: a \"$\" in the value of X starts an"),
         ] {
             let error = read(&format!("A_1=1\n{line}\n")).unwrap_err();
             assert!(
@@ -268,7 +269,9 @@ mod tests {
         let files = read("X=a$hunter2").unwrap();
         assert_eq!(files.values["X"], "a");
         let warning = files.warnings[0].to_string();
-        assert!(warning.starts_with(".env:1:1: a \"$\" in the value of X begins a variable"));
+        assert!(
+            warning.starts_with(".env:1:1: a \"$\" in the value of X refers to an unset variable")
+        );
         assert!(!warning.contains("hunter2"), "{warning}");
     }
 

@@ -26,7 +26,7 @@ impl<'a> Fields<'a> {
             Value::Map(map) => map,
             Value::Null => &NOTHING,
             Value::Text { .. } | Value::List(_) => {
-                return Err(node.fault(format!("{path} has to be a map (KEY: VALUE)")));
+                return Err(node.fault(format!("{path} must be a mapping (KEY: VALUE)")));
             }
         };
         Ok(Self {
@@ -86,7 +86,7 @@ impl<'a> Fields<'a> {
             return Ok(None);
         };
         let text = node.as_text();
-        let text = text.ok_or_else(|| self.fault_in(key, "has to be a text"))?;
+        let text = text.ok_or_else(|| self.fault_in(key, "must be a string"))?;
         Ok(Some(text))
     }
 
@@ -98,7 +98,7 @@ impl<'a> Fields<'a> {
     /// A text that is required.
     pub fn needed(&mut self, key: &'static str) -> Result<&'a str, Diagnostic> {
         let text = self.text(key)?;
-        text.ok_or_else(|| self.fault(format!("has no \"{key}\"")))
+        text.ok_or_else(|| self.fault(format!("is missing \"{key}\"")))
     }
 
     /// A text that must be one of `known`, in any case, unless it is [empty](Self::filled).
@@ -112,7 +112,7 @@ impl<'a> Fields<'a> {
         };
         let same = known.iter().find(|word| word.eq_ignore_ascii_case(text));
         let unknown = || {
-            let words = format!("is \"{text}\", which is none of {}", known.join(", "));
+            let words = format!("is \"{text}\", but must be one of {}", known.join(", "));
             self.fault_in(key, words)
         };
         same.copied().map(Some).ok_or_else(unknown)
@@ -139,7 +139,7 @@ impl<'a> Fields<'a> {
         match text.as_deref() {
             Some("true" | "yes" | "y" | "on") => Ok(Some(true)),
             Some("false" | "no" | "n" | "off") => Ok(Some(false)),
-            _ => Err(self.fault_in(key, "has to be true or false")),
+            _ => Err(self.fault_in(key, "must be true or false")),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Fields<'a> {
             None => Ok(&[]),
             Some(Value::List(items)) => Ok(items),
             Some(Value::Null | Value::Text { .. } | Value::Map(_)) => {
-                Err(self.fault_in(key, "has to be a list (- VALUE)"))
+                Err(self.fault_in(key, "must be a list (- VALUE)"))
             }
         }
     }
@@ -158,7 +158,7 @@ impl<'a> Fields<'a> {
     pub fn texts(&mut self, key: &'static str) -> Result<Vec<&'a str>, Diagnostic> {
         let items = self.list(key)?.iter().enumerate();
         let texts = items.map(|(index, item)| {
-            let wrong = || item.fault(format!("{}[{index}] has to be a text", self.path_of(key)));
+            let wrong = || item.fault(format!("{}[{index}] must be a string", self.path_of(key)));
             item.as_text().ok_or_else(wrong)
         });
         texts.collect()
@@ -175,7 +175,7 @@ impl<'a> Fields<'a> {
         let pairs = fields.entries().map(|(name, node)| match &node.value {
             Value::Null => Ok((name, None)),
             Value::Text { text, .. } => Ok((name, Some(text.as_str()))),
-            Value::List(_) | Value::Map(_) => Err(fields.fault_in(name, "has to be a text")),
+            Value::List(_) | Value::Map(_) => Err(fields.fault_in(name, "must be a string")),
         });
         pairs.collect()
     }
@@ -234,7 +234,7 @@ impl<'a> Fields<'a> {
         let nearest = self.asked.iter().filter(alike).min_by_key(distance);
         let nearest = nearest.filter(|known| distance(known) <= 2);
         let hint = nearest.map(|known| format!(" (did you mean \"{known}\"?)"));
-        let words = format!("is not known{}", hint.unwrap_or_default());
+        let words = format!("is not a known key{}", hint.unwrap_or_default());
         Err(self.fault_in(key, words))
     }
 }

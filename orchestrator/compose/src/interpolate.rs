@@ -53,7 +53,7 @@ impl<'a> Interpolation<'a> {
         depth: usize,
     ) -> Result<String, String> {
         if depth > MAX_DEPTH {
-            return Err("too many variables in each other".to_owned());
+            return Err("variables are nested too deeply".to_owned());
         }
         let mut filled = String::new();
         let mut rest = text;
@@ -72,7 +72,7 @@ impl<'a> Interpolation<'a> {
                 let (name, after) = split_name(after);
                 if name.is_empty() {
                     let words =
-                        "\"$\" begins the name of a variable: write \"$$\" for the character";
+                        "\"$\" starts a variable name: write \"$$\" for a literal dollar sign";
                     return Err(words.to_owned());
                 }
                 filled += &self.value_or_nothing(name, place)?;
@@ -86,7 +86,7 @@ impl<'a> Interpolation<'a> {
     fn fill_braced(&mut self, inside: &str, place: &Place, depth: usize) -> Result<String, String> {
         let (name, rest) = split_name(inside);
         if name.is_empty() {
-            return Err(format!("\"${{{inside}}}\" has no name of a variable"));
+            return Err(format!("\"${{{inside}}}\" has no variable name"));
         }
         if rest.is_empty() {
             return self.value_or_nothing(name, place);
@@ -113,11 +113,11 @@ impl<'a> Interpolation<'a> {
                 let words = fill(chars.as_str())?;
                 let colon = if words.is_empty() { "" } else { ": " };
                 Err(format!(
-                    "the variable {name} has to have a value{colon}{words}"
+                    "required variable {name} is missing a value{colon}{words}"
                 ))
             }
             _ => Err(format!(
-                "\"${{{inside}}}\": after the name of a variable come :-, -, :?, ?, :+ or +"
+                "\"${{{inside}}}\": a variable name can only be followed by :-, -, :?, ?, :+ or +"
             )),
         }
     }
@@ -126,7 +126,7 @@ impl<'a> Interpolation<'a> {
         let value = (self.variables)(name);
         let length = value.as_ref().map_or(0, String::len);
         let room = self.room.checked_sub(length);
-        self.room = room.ok_or("the values of variables are too long")?;
+        self.room = room.ok_or("the interpolated values are too long")?;
         Ok(value)
     }
 

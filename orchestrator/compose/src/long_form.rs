@@ -89,7 +89,7 @@ fn to_pairs(node: &mut Node) -> Result<(), Diagnostic> {
         let mut map = Map::new();
         for item in items {
             let text = item.as_text();
-            let text = text.ok_or_else(|| item.fault("this has to be a text: KEY=VALUE"))?;
+            let text = text.ok_or_else(|| item.fault("expected a string: KEY=VALUE"))?;
             let (key, value) = match text.split_once('=') {
                 Some((key, value)) => (key, Node::text(&item.place, value)),
                 None => (text, Node::null(item.place.clone())),
@@ -116,7 +116,7 @@ fn to_names(node: &mut Node, value: impl Fn(&Node) -> Node) -> Result<(), Diagno
     let mut map = Map::new();
     for item in items {
         let name = item.as_text();
-        let name = name.ok_or_else(|| item.fault("this has to be a name"))?;
+        let name = name.ok_or_else(|| item.fault("expected a name"))?;
         item.check_key(name)?;
         map.insert(name.to_owned(), value(item));
     }
@@ -137,7 +137,7 @@ fn to_hosts(node: &mut Node) -> Result<(), Diagnostic> {
         };
         for address in addresses {
             let text = address.as_text();
-            let text = text.ok_or_else(|| address.fault("this has to be an address"))?;
+            let text = text.ok_or_else(|| address.fault("expected an address"))?;
             hosts.push(Node::text(&address.place, format!("{name}:{text}")));
         }
     }

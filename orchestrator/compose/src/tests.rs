@@ -63,12 +63,12 @@ fn variables_are_replaced_with_all_operators_of_compose() {
     for (text, words) in [
         (
             "a: ${NONE:?say it}",
-            "the variable NONE has to have a value: say it",
+            "required variable NONE is missing a value: say it",
         ),
         ("a: ${TAG", "is not closed"),
         ("a: 5$", "write \"$$\""),
-        ("a: ${}", "no name"),
-        ("a: ${TAG!}", "come :-, -, :?"),
+        ("a: ${}", "no variable name"),
+        ("a: ${TAG!}", "followed by :-, -, :?"),
     ] {
         let error = error(text);
         assert!(
@@ -242,30 +242,30 @@ secrets: {key: {file: key}}
 #[test]
 fn errors_name_the_line_and_column() {
     for (file, fault) in [
-        ("a: 1\na: 2\n", "2:1: \"a\" is there already, in line 1"),
-        ("a: 1\r\na: 2\r\n", "2:1: \"a\" is there already, in line 1"),
+        ("a: 1\na: 2\n", "2:1: \"a\" is already defined at line 1"),
+        (
+            "a: 1\r\na: 2\r\n",
+            "2:1: \"a\" is already defined at line 1",
+        ),
         (
             "a: {b: 1,\n    b: 2}",
-            "2:5: \"b\" is there already, in line 1",
+            "2:5: \"b\" is already defined at line 1",
         ),
         ("a:\n\tb: 1\n", "2:"),
-        ("a: [1, 2\n", "2:1: this is no YAML"),
-        ("a: 'b\n", "this is no YAML"),
-        ("a: *b\n", "1:4: this is no YAML"),
-        ("a: &a [*a]\n", "1:8: this is a part of itself"),
-        ("[a]: 1\n", "a key has to be a text"),
-        (
-            "a: \"b\\0\"\n",
-            "1:4: no program takes the character U+0000",
-        ),
+        ("a: [1, 2\n", "2:1: invalid YAML"),
+        ("a: 'b\n", "invalid YAML"),
+        ("a: *b\n", "1:4: invalid YAML"),
+        ("a: &a [*a]\n", "1:8: this alias refers to itself"),
+        ("[a]: 1\n", "a key must be a string"),
+        ("a: \"b\\0\"\n", "1:4: the character U+0000 is not allowed"),
         (
             "\"a\\n\": 1\n",
-            "1:1: this is too long for a key, or has lines",
+            "1:1: invalid key: too long, or contains line",
         ),
-        ("a:\n  <<: 5\n", "2:7: only maps can be taken over"),
+        ("a:\n  <<: 5\n", "2:7: only mappings can be merged"),
         (
             "a: \"b\u{0}\"\n",
-            "1:6: a file of YAML has no character U+0000",
+            "1:6: character U+0000 is not allowed in YAML",
         ),
         (
             "services:\n  w:\n    volumes:\n      - a:b:c:d\n",
@@ -273,15 +273,12 @@ fn errors_name_the_line_and_column() {
         ),
         (
             "services: {w: {environment: [{a: 1}]}}",
-            "1:30: this has to be a text: KEY=VALUE",
+            "1:30: expected a string: KEY=VALUE",
         ),
-        (
-            "services: {w: {networks: [[]]}}",
-            "1:27: this has to be a name",
-        ),
+        ("services: {w: {networks: [[]]}}", "1:27: expected a name"),
         (
             "services: {w: {extra_hosts: {a: {}}}}",
-            "1:30: this has to be an address",
+            "1:30: expected an address",
         ),
     ] {
         let error = error(file);
@@ -329,7 +326,7 @@ fn encrypted_option_of_a_network_is_kept_unless_a_later_file_resets_it() {
 
 #[test]
 fn no_break_space_is_an_error_in_yaml_syntax_but_not_within_a_text() {
-    let words = "there is a no-break space (U+00A0): use ordinary spaces";
+    let words = "found a no-break space (U+00A0): use ordinary spaces";
     for (text, place) in [
         ("services:\n\u{a0}\u{a0}web:\n    image: x\n", "2:1"),
         ("services:\n  web:\u{a0}\n    image: x\n", "2:7"),
@@ -368,15 +365,15 @@ fn files_in_utf_16_are_read_and_other_encodings_are_refused() {
     for (bytes, fault) in [
         (
             &utf16[..5],
-            "web.yml:1:2: this is no text in UTF-16: save the file as UTF-8",
+            "web.yml:1:2: invalid UTF-16: save the file as UTF-8",
         ),
         (
             &utf16[2..],
-            "web.yml:1:1: this is no text in UTF-8 (UTF-16?): save the file as UTF-8",
+            "web.yml:1:1: invalid UTF-8 (UTF-16?): save the file as UTF-8",
         ),
         (
             b"a: 1\nb: \xe9t\xe9\n",
-            "web.yml:2:4: this is no text in UTF-8: save the file as UTF-8",
+            "web.yml:2:4: invalid UTF-8: save the file as UTF-8",
         ),
     ] {
         let error = read_bytes(&[bytes], true).unwrap_err();
@@ -421,10 +418,10 @@ fn files_that_expand_beyond_the_memory_limit_are_refused() {
             text
         };
         let error = error(&text);
-        assert!(error.contains("stands for too much"), "{error}");
+        assert!(error.contains("expands to too much"), "{error}");
     }
     let large = "#".repeat(MAX_BYTES + 1);
-    assert_eq!(error(&large), "web.yml:1:1: the file has more than 2 MiB");
+    assert_eq!(error(&large), "web.yml:1:1: the file is larger than 2 MiB");
     let variables = format!("a: \"{}\"", "$BIG".repeat(100));
     let options = Options {
         folder: Path::new("/"),
@@ -443,13 +440,13 @@ fn files_that_expand_beyond_the_memory_limit_are_refused() {
 fn deeply_nested_files_are_refused() {
     let (open, close) = ("[".repeat(40), "]".repeat(40));
     let by_alias = format!("a: &a {open}{close}\nb: {open}*a{close}");
-    assert!(error(&by_alias).contains("in each other"));
+    assert!(error(&by_alias).contains("nested too deeply"));
     for (open, close) in [("[", "]"), ("{a: ", "}"), ("- ", ""), ("!!seq [", "]")] {
         for depth in [200, 100_000] {
             let text = format!("{}{}", open.repeat(depth), close.repeat(depth));
             let error = error(&text);
             assert!(
-                error.contains("in each other") || error.contains("no YAML"),
+                error.contains("nested too deeply") || error.contains("invalid YAML"),
                 "{error}"
             );
         }
@@ -470,13 +467,13 @@ fn fields_are_converted_to_their_types_or_refused_with_their_place() {
     );
     let error = fields.list("word").unwrap_err().to_string();
     assert!(
-        error.contains("services.web.word has to be a list"),
+        error.contains("services.web.word must be a list"),
         "{error}"
     );
     assert_eq!(fields.text("image").unwrap(), None);
     let error = fields.end().unwrap_err().to_string();
     assert_eq!(
         error,
-        "web.yml:5:3: services.web.imagee is not known (did you mean \"image\"?)"
+        "web.yml:5:3: services.web.imagee is not a known key (did you mean \"image\"?)"
     );
 }

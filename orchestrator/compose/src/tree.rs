@@ -87,12 +87,9 @@ pub(crate) fn is_odd_space(c: char) -> bool {
 pub(crate) fn odd_space(c: char) -> String {
     let kind = match c {
         '\u{a0}' => "a no-break space",
-        _ => "a space of another kind",
+        _ => "a non-ASCII space",
     };
-    format!(
-        "there is {kind} (U+{:04X}): use ordinary spaces",
-        u32::from(c)
-    )
+    format!("found {kind} (U+{:04X}): use ordinary spaces", u32::from(c))
 }
 
 impl Node {
@@ -173,7 +170,8 @@ impl Node {
         }
         match key.len() > MAX_KEY || key.contains(char::is_control) {
             true => {
-                Err(self.fault("this is too long for a key, or has lines or other signs in it"))
+                Err(self
+                    .fault("invalid key: too long, or contains line breaks or special characters"))
             }
             false => Ok(()),
         }

@@ -24,8 +24,8 @@ const MAX_MEMORY: usize = 32 << 20;
 /// How deep lists and maps may be nested.
 const MAX_DEPTH: usize = 64;
 
-const TOO_DEEP: &str = "too many lists and maps in each other";
-const NO_UTF16: &str = "this is no text in UTF-16: save the file as UTF-8";
+const TOO_DEEP: &str = "lists and mappings are nested too deeply";
+const NO_UTF16: &str = "invalid UTF-16: save the file as UTF-8";
 
 /// The first document of a file, and warnings about parts that are ignored.
 type Loaded = (Node, Vec<Diagnostic>);
@@ -58,7 +58,7 @@ fn check_characters(file: &Arc<str>, text: &str) -> Result<(), Diagnostic> {
     match text.char_indices().find(|(_, c)| is_wrong(*c)) {
         None => Ok(()),
         Some((index, c)) => {
-            let words = format!("a file of YAML has no character U+{:04X}", u32::from(c));
+            let words = format!("character U+{:04X} is not allowed in YAML", u32::from(c));
             Err(fault_after(file, &text.as_bytes()[..index], &words))
         }
     }
@@ -76,21 +76,21 @@ pub(crate) fn text<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>,
 /// UTF-16 must begin with a byte-order mark, which PowerShell writes.
 fn decode<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
     if bytes.len() > MAX_BYTES {
-        let words = format!("the file has more than {} MiB", MAX_BYTES >> 20);
+        let words = format!("the file is larger than {} MiB", MAX_BYTES >> 20);
         return Err(fault_after(file, &[], &words));
     }
     match bytes {
         [0xff, 0xfe, rest @ ..] => return utf16(file, rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => return utf16(file, rest, u16::from_be_bytes),
         [0, _, ..] | [_, 0, ..] => {
-            let words = "this is no text in UTF-8 (UTF-16?): save the file as UTF-8";
+            let words = "invalid UTF-8 (UTF-16?): save the file as UTF-8";
             return Err(fault_after(file, &[], words));
         }
         _ => {}
     }
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        let words = "this is no text in UTF-8: save the file as UTF-8";
+        let words = "invalid UTF-8: save the file as UTF-8";
         fault_after(file, &bytes[..error.valid_up_to()], words)
     });
     text.map(Cow::Borrowed)
@@ -225,7 +225,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
                     Some('\t') => {
                         self.fault(span, "tabs cannot be used for indentation: use spaces")
                     }
-                    _ => self.fault(span, format!("this is no YAML: {}", error.info())),
+                    _ => self.fault(span, format!("invalid YAML: {}", error.info())),
                 };
                 Err(self.odd_space(fault.place.line).unwrap_or(fault))
             }
@@ -281,7 +281,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
         let (value, anchor, tag) = match begun {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor);
-                let known = known.ok_or_else(|| self.fault(span, "this is a part of itself"))?;
+                let known = known.ok_or_else(|| self.fault(span, "this alias refers to itself"))?;
                 if depth + height(known) > MAX_DEPTH {
                     return Err(self.fault(span, TOO_DEEP));
                 }
@@ -294,7 +294,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
                 let decoded = matches!(tag, Tagged::Binary).then(|| from_base64(&text));
                 let text = decoded.flatten().map_or(text, Cow::Owned);
                 if text.contains('\0') {
-                    return Err(self.fault(span, "no program takes the character U+0000"));
+                    return Err(self.fault(span, "the character U+0000 is not allowed"));
                 }
                 let is_plain =
                     style == ScalarStyle::Plain && !matches!(tag, Tagged::Text | Tagged::Binary);
@@ -356,7 +356,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
     fn count(&mut self, more: usize, span: Span) -> Result<(), Diagnostic> {
         self.memory = self.memory.saturating_add(more);
         if self.memory > MAX_MEMORY {
-            let words = "the file stands for too much: do its aliases repeat each other?";
+            let words = "the file expands to too much data: check for nested aliases";
             return Err(self.fault(span, words));
         }
         Ok(())
@@ -386,7 +386,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
         {
             return Ok(key.to_owned());
         }
-        Err(self.fault(span, "a key has to be a text"))
+        Err(self.fault(span, "a key must be a string"))
     }
 
     fn map(&mut self, depth: usize) -> Result<Map, Diagnostic> {
@@ -412,7 +412,7 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
             node.place = self.place(key_span);
             node.check_key(&key)?;
             if let Some(first) = map.get(&key) {
-                let words = format!("\"{key}\" is there already, in line {}", first.place.line);
+                let words = format!("\"{key}\" is already defined at line {}", first.place.line);
                 return Err(node.fault(words));
             }
             map.insert(key, node);
@@ -462,7 +462,7 @@ fn memory(node: &Node) -> usize {
 
 /// `<<`: adds the entries of other maps that this one does not have itself.
 fn take_over(map: &mut Map, node: Node) -> Result<(), Diagnostic> {
-    let wrong = node.fault("only maps can be taken over with \"<<\"");
+    let wrong = node.fault("only mappings can be merged with \"<<\"");
     match node.value {
         Value::Map(other) => {
             for (key, node) in other {

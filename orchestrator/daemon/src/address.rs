@@ -173,14 +173,14 @@ pub(super) fn data_path(
     }
     if !is_own("", ip, interfaces) {
         return Err(bad(format!(
-            "{ip} is not an address of this host, so tunnels cannot use it; name one of its own \
-             with --data-path-addr or --advertise-addr"
+            "{ip} is not an address of this host, so tunnels cannot use it; specify a local \
+             address with --data-path-addr or --advertise-addr"
         )));
     }
     if matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) {
         return Err(bad(format!(
-            "{ip} is valid on one link only, so tunnels cannot use it; name another address of \
-             this host with --data-path-addr or --advertise-addr"
+            "{ip} is link-local, so tunnels cannot use it; specify another address of this host \
+             with --data-path-addr or --advertise-addr"
         )));
     }
     Ok(ip)
@@ -405,7 +405,7 @@ mod tests {
         for (text, advertised, expected) in [
             ("", foreign, "192.0.2.9 is not an address of this host"),
             ("192.0.2.9", own, "192.0.2.9 is not an address of this host"),
-            ("fe80::1", own, "fe80::1 is valid on one link only"),
+            ("fe80::1", own, "fe80::1 is link-local"),
             ("0.0.0.0", own, BAD_DATA_PATH),
             ("eth7", own, BAD_DATA_PATH),
         ] {

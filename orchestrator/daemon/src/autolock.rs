@@ -41,7 +41,7 @@ fn handle(state: &State, seal: &Seal) -> anyhow::Result<()> {
     let key = cluster.unlock_key.as_deref();
     let key = key.map(str::parse::<UnlockKey>).transpose()?;
     if seal.lock(key.as_ref())? {
-        tracing::info!(locked = key.is_some(), "encrypted the keys again");
+        tracing::info!(locked = key.is_some(), "re-encrypted the keys");
     }
     Ok(())
 }

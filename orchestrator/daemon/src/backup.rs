@@ -32,7 +32,7 @@ pub struct Backup {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not a backup.
-    #[error("this is not a backup that \"swarm backup\" made")]
+    #[error("this is not a backup created by \"swarm backup\"")]
     Foreign,
     /// A newer orchd wrote it.
     #[error(
@@ -41,10 +41,10 @@ pub enum BackupError {
     )]
     Newer(u32),
     /// The file has changed since it was written, or is not complete.
-    #[error("this backup is damaged or not complete (its checksum is wrong): use another copy")]
+    #[error("this backup is damaged or incomplete (checksum mismatch): use another copy")]
     Damaged,
     /// The file is whole, but sealed with another key.
-    #[error("this key does not open this backup: use the one that was printed when it was made")]
+    #[error("this key does not decrypt this backup: use the one that was printed when it was made")]
     WrongKey,
     /// The backup cannot be encoded or sealed.
     #[error("the backup cannot be written: {0}")]

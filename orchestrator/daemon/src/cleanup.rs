@@ -33,8 +33,8 @@ pub async fn clean_up(options: &Options) -> anyhow::Result<()> {
     cleaned?;
     if member.is_some() {
         tracing::info!(
-            "this host is still a member of its swarm: to end that, take it off the list of nodes \
-             on a manager (orchctl node rm --force)"
+            "this host is still a member of its swarm: remove the node on a manager (orchctl node \
+             rm --force)"
         );
     }
     Ok(())

@@ -170,7 +170,8 @@ pub enum LifecycleError {
     NotMember,
     /// The host is no manager.
     #[error(
-        "This node is not a swarm manager: run this on a manager of the swarm that is to go on"
+        "This node is not a swarm manager: run this on a manager of the swarm that you want to \
+         recover"
     )]
     NotManager,
     /// There is nothing to unlock.
@@ -184,16 +185,16 @@ pub enum LifecycleError {
     LeavesLocked,
     /// A manager of the cluster in the backup still answers.
     #[error(
-        "the swarm of this backup is not gone: its manager at {0} answers. Restore it only when \
-         no manager is left: leave the swarm on each of them first (\"swarm leave --force\")"
+        "the swarm of this backup is still running: its manager at {0} responds. Restore it only \
+         when no manager is left: leave the swarm on each of them first (\"swarm leave --force\")"
     )]
     StillAlive(SocketAddr),
     /// Another host with the same state folder runs.
     #[error(
-        "two hosts have the identity of node {node}: the one at {address} takes part in the \
-         swarm, and this one does not. If this host is the right one, stop orchd on the other and \
-         restart it here. If not, make it a node of its own: run here \"orchctl swarm leave \
-         --force\", then \"orchctl swarm join\""
+        "two hosts have the identity of node {node}: the one at {address} is active in the swarm, \
+         and this one is not. If this host is the right one, stop orchd on the other and restart \
+         it here. If not, rejoin it as a new node: run \"orchctl swarm leave --force\", then \
+         \"orchctl swarm join\""
     )]
     Copy {
         /// The node.

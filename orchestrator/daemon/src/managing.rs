@@ -75,7 +75,7 @@ impl Managing {
                 known.save(&dir.certs(), dir.seal()?)?;
             }
             dir.enroll(place.raft_id)
-                .map_err(|e| failed("cannot make the log of a manager", format!("{e:#}")))?;
+                .map_err(|e| failed("cannot create the Raft log", format!("{e:#}")))?;
         }
         let (mut managing, inbox) = Self::start(
             context,
@@ -99,11 +99,11 @@ impl Managing {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let failures = context.failures.clone();
         let storage = Storage::open(&dir.raft(), dir.seal()?)
-            .map_err(|e| failed("cannot open raft's log", e))?;
+            .map_err(|e| failed("cannot open the Raft log", e))?;
         let myself = LocalManager {
             id: storage
                 .member()
-                .map_err(|e| failed("cannot read raft's log", e))?,
+                .map_err(|e| failed("cannot read the Raft log", e))?,
             address,
             credentials: credentials.clone(),
         };
@@ -199,7 +199,7 @@ fn through(plane: watch::Receiver<Option<NetPlane>>) -> AskHosts {
             match plane.silent(hosts, patience).await {
                 Ok(silent) => silent,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot ask other hosts whether they answer");
+                    tracing::warn!(%error, "cannot probe other nodes");
                     BTreeSet::new()
                 }
             }

@@ -83,13 +83,13 @@ async fn engine(options: &Options) -> Check {
     let socket = &options.engine_socket;
     let engine = Engine::new(socket);
     let answer = tokio::time::timeout(agent::probe_timeout(options), engine.version()).await;
-    match answer.unwrap_or_else(|_| Err(engine.unreachable("it does not answer in time"))) {
+    match answer.unwrap_or_else(|_| Err(engine.unreachable("the request timed out"))) {
         Ok((version, api)) => engine_version(&version, &api),
         Err(error) => Check::new(
             ENGINE,
             Err(error.to_string()),
             &format!(
-                "start Docker Engine, or name its socket with --engine (now unix://{})",
+                "start Docker Engine, or specify its socket with --engine (currently unix://{})",
                 socket.display()
             ),
         ),
@@ -113,11 +113,11 @@ fn engine_version(version: &str, api: &str) -> Check {
 /// Whether orchd and the engine can write to their disks.
 async fn disk(options: &Options) -> Check {
     let found = match agent::disk_fault(options).await {
-        None => Ok("orchd and the engine have room".to_owned()),
+        None => Ok("enough free space for orchd and the engine".to_owned()),
         Some(shortage) => Err(shortage),
     };
     let fix = "if it is full, remove files that are not needed, such as old logs and backups, or \
-               make it larger; otherwise see `dmesg`. orchd then continues by itself";
+         make it larger; otherwise see `dmesg`. orchd then recovers automatically";
     Check::new("disk", found, fix)
 }
 
@@ -132,7 +132,7 @@ pub fn membership(membership: &Membership) -> Option<Check> {
             None => Ok(format!("node {}", member.node_id)),
         },
     };
-    let fix = "do what the message says; `journalctl -u orchd` has more";
+    let fix = "follow the message; see `journalctl -u orchd` for details";
     Some(Check::new("swarm", found, fix))
 }
 
@@ -167,7 +167,7 @@ pub async fn tunnels(prober: Prober, port: u16) -> Result<Vec<Check>, LifecycleE
 }
 
 fn untried(error: NetPlaneError) -> LifecycleError {
-    LifecycleError::Failed(format!("the tunnels cannot be tried: {error}"))
+    LifecycleError::Failed(format!("cannot test the tunnels: {error}"))
 }
 
 /// Whether this host encrypts, and whether that reaches the other hosts. No checks while no network
@@ -183,8 +183,8 @@ pub async fn encrypted_tunnels(plane: &NetPlane, port: u16) -> Result<Vec<Check>
         (None, Some(implementation)) => Ok(format!("by {implementation}, on UDP port {port}")),
         (None, None) => return Ok(Vec::new()),
     };
-    let fix = "remove the cause: orchd then continues by itself. A kernel with WireGuard needs \
-               neither /dev/net/tun nor the program orchd-wireguard";
+    let fix = "fix the cause: orchd then recovers automatically. A kernel with WireGuard needs \
+         neither /dev/net/tun nor the program orchd-wireguard";
     let mut checks = vec![Check::new("encryption", found, fix)];
     let prober = plane.look(|plane| Ok(plane.encrypted_prober(None))).await;
     let Some(prober) = prober.map_err(untried)?.filter(|_| state.fault.is_none()) else {
@@ -211,7 +211,7 @@ pub async fn encrypted_tunnels(plane: &NetPlane, port: u16) -> Result<Vec<Check>
 fn closed_port(name: String, other: SocketAddr) -> Check {
     let port = other.port();
     let fix = format!(
-        "see whether that host runs, and open the port there; with a firewall like this host's: {}",
+        "check that the host is up, and open the port there; with a firewall like this host's: {}",
         Firewall::of_host().allow_udp(port, other.ip())
     );
     Check::new(name, Err(format!("its UDP port {port} is closed")), &fix)
@@ -232,7 +232,7 @@ fn open_ports(own: u16, other: SocketAddr) -> String {
             rule(other)
         ),
     };
-    format!("see whether orchd runs there, and let UDP {advice}")
+    format!("check that orchd is running there, and let UDP {advice}")
 }
 
 fn tunnel(name: String, reached: Reached, port: u16, other: SocketAddr) -> Check {
@@ -245,22 +245,22 @@ fn tunnel(name: String, reached: Reached, port: u16, other: SocketAddr) -> Check
             Err(format!(
                 "small packets come back, those of {size} bytes do not"
             )),
-            "something between the hosts takes smaller packets than this host's device says: set \
-             the device's MTU to what the path takes, on all hosts"
+            "the path MTU between the hosts is smaller than the interface MTU: set the interface \
+             MTU to the path MTU on all hosts"
                 .to_owned(),
         ),
         Reached::Damaged => (
-            Err("what comes back is damaged".to_owned()),
-            "a device fills in checksums wrongly inside of tunnels: switch that off on both \
-             hosts, with `ethtool -K DEVICE tx-checksum-ip-generic off`"
+            Err("replies are corrupted".to_owned()),
+            "a device computes wrong checksums for tunneled packets: disable checksum offload on \
+             both hosts, with `ethtool -K DEVICE tx-checksum-ip-generic off`"
                 .to_owned(),
         ),
         Reached::NoAddress(own) => (
             Err(format!(
-                "this host does not have {own}, its address for tunnels"
+                "this host does not have {own}, its data path address"
             )),
-            "give the address back to the host's device, or another one to this member: `orchctl \
-             swarm set-address --advertise-addr DEVICE`"
+            "restore the address on the interface, or change the node's address: `orchctl swarm \
+             set-address --advertise-addr DEVICE`"
                 .to_owned(),
         ),
         Reached::Silent => (Err("no answer".to_owned()), open_ports(port, other)),
@@ -278,9 +278,8 @@ fn clock(offset: ClockOffset) -> Check {
         return Check::new(name, Ok(found), "");
     }
     let found = format!("the manager's is {:.1} s {way}", distance.as_secs_f64());
-    let fix = "let both hosts follow the same time, for instance with chrony or \
-               systemd-timesyncd: certificates are good only at their time, and times of tasks \
-               are compared";
+    let fix = "synchronize both clocks, for example with chrony or systemd-timesyncd: certificate \
+         validation and task timestamps depend on them";
     let check = Check::new(name, Err(found), fix);
     if distance > FAR {
         check

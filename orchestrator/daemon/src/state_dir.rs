@@ -43,8 +43,8 @@ const RAFT_UNFINISHED: &str = "raft.unfinished";
 pub(super) const IN_ORDER_OF_REMOVAL: [&str; 5] = [MEMBERSHIP, CERTS, RAFT, RAFT_UNFINISHED, SEAL];
 
 /// What a user can do about a damaged membership. On a manager, leaving would erase the swarm.
-const WHEN_DAMAGED: &str = "Bring back a copy of this file, and keep those beside it: on a manager \
-                            they have the swarm's state";
+const WHEN_DAMAGED: &str = "Restore this file from a copy, and keep the files next to it: on a \
+     manager they hold the swarm's state";
 
 /// Time that a killed process may take to release its files: it first finishes writing to the disk.
 const LETS_GO: Duration = Duration::from_secs(10);
@@ -161,7 +161,7 @@ impl StateDir {
     /// Opens the folder, makes it when needed, and locks it for as long as the value lives.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
-        durable::create_dir(path).with_context(|| format!("cannot make the folder {shown}"))?;
+        durable::create_dir(path).with_context(|| format!("cannot create directory {shown}"))?;
         let lock_path = path.join(LOCK);
         let file = OpenOptions::new()
             .read(true)
@@ -175,12 +175,12 @@ impl StateDir {
             Err((_, Errno::EWOULDBLOCK)) => {
                 let holder = fs::read_to_string(&lock_path).unwrap_or_default();
                 bail!(
-                    "another orchd (process {}) uses the state folder {shown}: stop it, or give \
-                     this one another folder with --state-dir",
+                    "another orchd (process {}) uses the state directory {shown}: stop it, or \
+                     give this one another directory with --state-dir",
                     holder.trim()
                 );
             }
-            Err((_, errno)) => bail!("cannot lock the state folder {shown}: {errno}"),
+            Err((_, errno)) => bail!("cannot lock the state directory {shown}: {errno}"),
         };
         // A full disk has no room for a longer file, but orchd has to say so.
         if let Err(error) = name_holder(&mut lock) {

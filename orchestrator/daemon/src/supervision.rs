@@ -61,7 +61,7 @@ pub(super) async fn end(tasks: &TaskTracker) {
         .await
         .is_err()
     {
-        tracing::error!("cannot end some tasks of the daemon in time");
+        tracing::error!("some daemon tasks did not stop in time");
     }
 }
 

@@ -78,7 +78,7 @@ impl Attachment {
             return refuse("its id must be 11 or more hexadecimal digits in lower case");
         }
         if self.sandbox_id.is_empty() || self.sandbox_id.contains(char::is_whitespace) {
-            return refuse("its sandbox's id must be there and have no blanks");
+            return refuse("its sandbox ID is required and must not contain spaces");
         }
         if self.addresses().next().is_none() {
             return refuse("it has no address");

@@ -57,7 +57,7 @@ pub(crate) fn lead(change: Change) {
             let count = connect_again(&inodes);
             tracing::info!(
                 count,
-                "connected UDP sockets of this host again: the published ports have changed"
+                "reconnected this host's UDP sockets because the published ports changed"
             );
         }
         Err(error) => tracing::warn!(%error, "cannot look for connected UDP sockets"),
@@ -122,8 +122,7 @@ fn connect_again(inodes: &BTreeSet<u64>) -> usize {
                 Err(error) => tracing::warn!(
                     %error,
                     pid,
-                    "cannot connect a UDP socket of this process again; if it cannot send, \
-                     restart it"
+                    "cannot reconnect a UDP socket of this process; if it cannot send, restart it"
                 ),
             }
         }

@@ -30,7 +30,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The BPF object could not be loaded.
-    #[error("cannot load the BPF programs: {0}; `orchctl doctor` checks what this host lacks")]
+    #[error("cannot load the BPF programs: {0}; `orchctl doctor` checks this host's requirements")]
     Load(#[from] EbpfError),
     /// The embedded BPF object does not fit this crate.
     #[error("the BPF object has no {0}: build it again with `cargo xtask build-ebpf`")]
@@ -84,7 +84,7 @@ pub enum Error {
     )]
     RealTime(String),
     /// The node's address is not an address of this host.
-    #[error("no device of this host has the node's address {0}: join with one that it has")]
+    #[error("no interface on this host has the node's address {0}: join with a local address")]
     NoNodeAddress(IpAddr),
     /// An action that failed a moment ago was not tried again; this is the message of its error.
     #[error("{0}")]

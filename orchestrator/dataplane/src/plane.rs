@@ -385,7 +385,7 @@ impl DataPlane {
 fn log_repairs(again: &[String]) {
     if !again.is_empty() {
         let restored = again.join(", ");
-        tracing::warn!(restored, "put back what another program changed");
+        tracing::warn!(restored, "restored settings that another program changed");
     }
 }
 

@@ -68,7 +68,7 @@ pub enum RpcError {
     #[error("no manager of the swarm can be reached from this node at the moment")]
     NoManager,
     /// The manager does not lead.
-    #[error("the manager that was asked does not lead the swarm")]
+    #[error("the contacted manager is not the leader")]
     NotLeader {
         /// The leader's address, if the manager knows it.
         leader: Option<SocketAddr>,
@@ -85,7 +85,7 @@ pub enum RpcError {
     #[error("the manager did not answer within {0} s")]
     TimedOut(u64),
     /// The answer cannot be decoded, or is invalid.
-    #[error("the manager's answer cannot be read: {0}")]
+    #[error("the manager's response cannot be read: {0}")]
     BadAnswer(String),
     /// A key or certificate is invalid or missing.
     #[error(transparent)]

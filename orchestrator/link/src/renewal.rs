@@ -48,8 +48,9 @@ pub enum RenewalError {
     Starting,
     /// The external authority does not sign a manager's own.
     #[error(
-        "{0}. The managers' own certificates have ended, so the external CA refuses them. Let the \
-         external CA accept requests without a client certificate until the managers have new ones"
+        "{0}. The managers' own certificates have expired, so the external CA refuses them. Let \
+         the external CA accept requests without a client certificate until the managers have new \
+         ones"
     )]
     Outside(PkiError),
     /// The certificate cannot be made or saved.
@@ -117,7 +118,7 @@ impl Renewer {
         if step == Step::Trust {
             if let Err(error) = self.trust_assigned_roots().await {
                 // Such as a full disk.
-                tracing::warn!(%error, "cannot trust another authority yet; will retry");
+                tracing::warn!(%error, "cannot trust the new CA yet; will retry");
                 tokio::time::sleep(RETRY).await;
             }
             return Ok(false);
@@ -188,7 +189,7 @@ impl Renewer {
         let roots = roots.collect::<Result<_, _>>()?;
         let trusting = self.credentials.borrow().trusting(roots)?;
         self.use_from_now_on(trusting)?;
-        tracing::info!("this node trusts another authority now");
+        tracing::info!("this node now trusts a new CA");
         self.report().await;
         Ok(())
     }
@@ -222,7 +223,10 @@ impl Renewer {
                 .map_err(RenewalError::from)
         };
         let fault = replaced.await.err().map(|error| {
-            format!("{ended}. This node gets no other certificate yet, and keeps trying: {error}")
+            format!(
+                "{ended}. This node has not received a new certificate yet, and keeps trying: \
+                 {error}"
+            )
         });
         let failed = fault.is_some();
         let is_new = self.fault.send_if_modified(|known| {
@@ -233,7 +237,7 @@ impl Renewer {
         match fault {
             Some(reason) if is_new => tracing::warn!(reason, "no valid certificate"),
             Some(_) => {}
-            None => tracing::info!("a certificate that was not valid any more was replaced"),
+            None => tracing::info!("replaced a certificate that was no longer valid"),
         }
         if failed {
             tokio::time::sleep(REPLACE_RETRY).await;

@@ -168,7 +168,7 @@ where
                 Ok(()) => "the manager ended it".to_owned(),
                 Err(RpcError::NotLeader { leader }) => {
                     search.refer(leader);
-                    "it does not lead".to_owned()
+                    "it is not the leader".to_owned()
                 }
                 Err(error) if standing::is_copy(&error) => {
                     self.connection.send_replace(None);

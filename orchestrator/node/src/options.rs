@@ -10,58 +10,57 @@ use orch_dataplane::TableSizes;
 use orch_units::parse_duration;
 use orchd_standin::protocol;
 
-/// Turns this host into a node of a cluster whose service traffic is carried by eBPF.
+/// Container orchestrator daemon with a Docker Swarm compatible API and an eBPF data plane.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "orchd", version, about)]
-#[command(group(ArgGroup::new("tcp").args(["host", "metrics_addr", "page_addr"]).multiple(true)))]
+#[command(group(ArgGroup::new("tcp").args(["host", "metrics_addr", "ui_addr"]).multiple(true)))]
 #[command(group(ArgGroup::new("clients").args(["tlscacert", "read_token_file"]).multiple(true)))]
 pub struct Options {
-    /// Folder of everything that must survive a restart
+    /// Directory for persistent state
     #[arg(long, value_name = "DIR", default_value = "/var/lib/orchd")]
     pub state_dir: PathBuf,
-    /// Folder of the API socket
+    /// Directory for the API socket
     #[arg(long, value_name = "DIR", default_value = "/run/orchd")]
     pub run_dir: PathBuf,
-    /// Serve the API at this address too, tcp://ADDRESS[:PORT], to clients with a certificate.
-    /// Every such client controls this host
+    /// Also serve the API at tcp://ADDRESS[:PORT], with mutual TLS. A client certificate grants
+    /// full control of this host
     #[arg(short = 'H', long, value_name = "URL", value_parser = parse_tcp_url,
         requires_all = ["clients", "tlscert", "tlskey"])]
     pub host: Option<String>,
-    /// Certificates of the authorities that must have signed the certificates of clients at --host
+    /// Trust only client certificates signed by these CAs at --host
     #[arg(long, value_name = "FILE", requires = "host")]
     pub tlscacert: Option<PathBuf>,
-    /// Certificate that orchd shows to clients at --host, --metrics-addr and --page-addr
+    /// TLS server certificate for --host, --metrics-addr and --ui-addr
     #[arg(long, value_name = "FILE", requires_all = ["tcp", "tlskey"])]
     pub tlscert: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --tlscert
     #[arg(long, value_name = "FILE", requires = "tlscert")]
     pub tlskey: Option<PathBuf>,
     /// Accepted for compatibility with dockerd: clients at --host always need a certificate
     #[arg(long, requires = "host")]
     pub tlsverify: bool,
-    /// File with a token. Clients at --host that send it need no certificate, and may only read
-    /// the swarm's objects, without the values of variables and configs
+    /// File with a bearer token for read-only access at --host, without a client certificate.
+    /// Environment values and config data are hidden
     #[arg(long, value_name = "FILE", requires = "host")]
     pub read_token_file: Option<PathBuf>,
-    /// Serve metrics for Prometheus at this address. Beyond loopback, this needs --tlscert,
+    /// Serve Prometheus metrics at this address. A non-loopback address requires --tlscert,
     /// --tlskey and --metrics-token-file
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub metrics_addr: Option<SocketAddr>,
-    /// File with the token that readers of the metrics must send
+    /// File with the bearer token required to scrape metrics
     #[arg(long, value_name = "FILE", requires = "metrics_addr")]
     pub metrics_token_file: Option<PathBuf>,
-    /// Serve the page at this address while this host is a manager; `orchctl page` prints a link
-    /// to it. Beyond loopback, this needs --tlscert and --tlskey
-    #[arg(long, value_name = "ADDRESS:PORT")]
-    pub page_addr: Option<SocketAddr>,
-    /// A name by which browsers may ask for the page, besides this host's name and addresses
-    #[arg(long, value_name = "NAME", requires = "page_addr")]
-    pub page_name: Vec<String>,
-    /// Refuse exec, attach, cp, logs, top, stats and inspect of this host's containers from other
-    /// hosts
+    /// Serve the web UI at this address while this node is a manager; `orchctl ui` prints a login
+    /// link. A non-loopback address requires --tlscert and --tlskey
+    #[arg(long, alias = "page-addr", value_name = "ADDRESS:PORT")]
+    pub ui_addr: Option<SocketAddr>,
+    /// Additional DNS name for the web UI, besides this host's name and addresses
+    #[arg(long, alias = "page-name", value_name = "NAME", requires = "ui_addr")]
+    pub ui_name: Vec<String>,
+    /// Deny exec, attach, cp, logs, top, stats and inspect requests from other nodes
     #[arg(long)]
     pub no_remote_exec: bool,
-    /// Socket of the host's container engine
+    /// Docker Engine socket
     #[arg(
         long = "engine",
         value_name = "URL",
@@ -69,45 +68,44 @@ pub struct Options {
         value_parser = parse_unix_url
     )]
     pub engine_socket: PathBuf,
-    /// Folder in which the engine looks for plugin sockets
+    /// Docker Engine's plugin socket directory
     #[arg(long, value_name = "DIR", default_value = "/run/docker/plugins")]
     pub plugin_dir: PathBuf,
-    /// Folder in a BPF file system for pinned maps and links
+    /// Directory on a BPF file system for pinned maps and links
     #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/orch")]
     pub bpf_dir: PathBuf,
-    /// Entries for established connections, two per connection; 192 bytes of memory each
+    /// Size of the connection tracking table; two entries per connection, 192 bytes each
     #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().flows,
         value_parser = table_size())]
     pub flow_table_size: u32,
-    /// Entries for connections that are not established yet, counted as above
+    /// Size of the table for connections that are not yet established, counted as above
     #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().opening,
         value_parser = table_size())]
     pub opening_table_size: u32,
-    /// Remembered clients of services with affinity; 120 bytes of memory each
+    /// Size of the session affinity table; one entry per client, 120 bytes each
     #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().affinity,
         value_parser = table_size())]
     pub affinity_table_size: u32,
-    /// Remembered datagrams in fragments; 104 bytes of memory each
+    /// Size of the fragment tracking table; one entry per datagram, 104 bytes each
     #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().fragments,
         value_parser = table_size())]
     pub fragment_table_size: u32,
-    /// Unit of time of elections and lost hosts, the same on all hosts. An election begins after 15
-    /// to 30 of them without a leader. Use more on slow machines and over long distances
+    /// Time unit for leader elections and failure detection; use the same value on all nodes. The
+    /// election timeout is 15 to 30 ticks. Increase it for slow machines or high-latency links
     #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = parse_tick)]
     pub tick: Duration,
-    /// UDP port at which this host takes the packets of encrypted networks. It is open only while
-    /// the swarm has such a network
+    /// UDP port for encrypted network traffic; open only while an encrypted network exists
     #[arg(long, value_name = "PORT", default_value_t = orch_dataplane::ENCRYPTION_PORT,
         value_parser = clap::value_parser!(u16).range(1..))]
     pub encryption_port: u16,
-    /// Let containers of the swarm be privileged, have devices of this host, or security options
-    /// that Swarm does not have, where a service asks for it
+    /// Allow services to use privileged mode, host devices and additional security options on this
+    /// node
     #[arg(long)]
     pub allow_privileges: bool,
-    /// What is logged: error, warn, info, debug, trace, or directives such as `orchd=debug`
+    /// Log level: error, warn, info, debug, trace, or directives such as `orchd=debug`
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
-    /// How the log is written
+    /// Log format
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
     /// What to do instead of running the daemon.
@@ -118,7 +116,7 @@ pub struct Options {
 /// The form of the log's lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// Lines for people
+    /// Human-readable text
     Text,
     /// One JSON object per line
     Json,
@@ -127,11 +125,11 @@ pub enum LogFormat {
 /// What orchd does besides running.
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum Action {
-    /// Stop the swarm's containers on this host, and remove everything that orchd has put into its
-    /// engine and its kernel. The host stays a member: when orchd starts again, it continues
+    /// Stop the swarm's containers on this node and remove orchd's state from Docker Engine and the
+    /// kernel. The node stays in the swarm and resumes when orchd starts again
     Cleanup,
-    /// Add the routes that refuse this host's packets to encrypted networks until orchd runs. The
-    /// unit orchd-barriers.service does this at each boot, before the network is set up
+    /// Add routes that block host traffic to encrypted networks until orchd is running.
+    /// orchd-barriers.service runs this at boot, before the network is configured
     AddBarriers,
 }
 
@@ -172,8 +170,8 @@ impl Options {
             address.is_some_and(|address| !address.ip().to_canonical().is_loopback())
         };
         let has_tls = self.tls_files().is_some();
-        let (option, needed) = if is_exposed(self.page_addr) && !has_tls {
-            ("--page-addr", "--tlscert and --tlskey")
+        let (option, needed) = if is_exposed(self.ui_addr) && !has_tls {
+            ("--ui-addr", "--tlscert and --tlskey")
         } else if is_exposed(self.metrics_addr) && !(has_tls && self.metrics_token_file.is_some()) {
             let needed = "--tlscert, --tlskey and --metrics-token-file";
             ("--metrics-addr", needed)
@@ -217,7 +215,7 @@ fn parse_tick(text: &str) -> Result<Duration, String> {
     let range = Duration::from_millis(10)..=Duration::from_secs(5);
     parse_duration(text)
         .filter(|tick| range.contains(tick))
-        .ok_or_else(|| format!("expected a time from 10ms to 5s, such as 50ms, got \"{text}\""))
+        .ok_or_else(|| format!("expected a duration from 10ms to 5s, such as 50ms, got \"{text}\""))
 }
 
 /// `ADDRESS:PORT` of `tcp://ADDRESS[:PORT]`.
@@ -296,12 +294,9 @@ mod tests {
     fn metrics_and_page_beyond_loopback_need_their_protection() {
         let tls = "--tlscert a --tlskey b";
         for (words, is_accepted) in [
-            (
-                "--metrics-addr 127.0.0.1:1 --page-addr [::1]:2".into(),
-                true,
-            ),
-            ("--page-addr 0.0.0.0:2".into(), false),
-            (format!("--page-addr 0.0.0.0:2 {tls}"), true),
+            ("--metrics-addr 127.0.0.1:1 --ui-addr [::1]:2".into(), true),
+            ("--ui-addr 0.0.0.0:2".into(), false),
+            (format!("--ui-addr 0.0.0.0:2 {tls}"), true),
             (format!("--metrics-addr 192.0.2.1:1 {tls}"), false),
             ("--metrics-addr [::]:1 --metrics-token-file c".into(), false),
             (
@@ -316,6 +311,23 @@ mod tests {
             let accepted = options.is_ok_and(|options| options.check_exposure().is_ok());
             assert_eq!(accepted, is_accepted, "{words}");
         }
+    }
+
+    #[test]
+    fn released_names_of_the_ui_flags_are_hidden_aliases() {
+        for prefix in ["ui", "page"] {
+            let line = format!("orchd --{prefix}-addr 127.0.0.1:1 --{prefix}-name example");
+            let options = Options::try_parse_from(line.split(' ')).unwrap();
+            assert_eq!(options.ui_addr, Some(([127, 0, 0, 1], 1).into()));
+            assert_eq!(options.ui_name, ["example"]);
+        }
+        let help = Options::try_parse_from(["orchd", "--help"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            help.contains("--ui-addr") && !help.contains("--page"),
+            "{help}"
+        );
     }
 
     #[test]

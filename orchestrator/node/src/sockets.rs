@@ -91,8 +91,8 @@ impl Drop for Sockets {
             tracing::warn!(
                 ?path,
                 "systemd holds a socket that orchd does not serve. If another program replaced \
-                 its file: systemctl restart orchd.socket. Otherwise let orchd.socket name the \
-                 folder that --run-dir names"
+                 its file: systemctl restart orchd.socket. Otherwise point orchd.socket at the \
+                 directory given by --run-dir"
             );
         }
     }

@@ -40,7 +40,7 @@ impl Context {
     pub fn fill_container(&self, container: &mut ContainerSpec) -> Result<(), TemplateError> {
         for_each(container, |place, text| {
             // A user of another template language may not know that this is a template.
-            let hint = "write {{\"{{\"}} for two braces that begin no template";
+            let hint = "write {{\"{{\"}} for two literal braces";
             let in_place =
                 |TemplateError(words)| TemplateError(format!("{place}: {words}; {hint}"));
             *text = self.fill(text).map_err(in_place)?;
@@ -69,7 +69,7 @@ impl Context {
     ) -> Result<String, TemplateError> {
         let text = |data: &[u8]| {
             let text = String::from_utf8(data.to_vec());
-            text.map_err(|_| TemplateError("what is in it is no text".to_owned()))
+            text.map_err(|_| TemplateError("its content is not text".to_owned()))
         };
         let mounted = |kind: FileKind, target: &str| {
             let mut mounts = container.files.iter();
@@ -224,8 +224,8 @@ mod tests {
         let container = &mut spec.task.container;
         container.env = vec!["A=1".to_owned(), "LEGEND={{instance}}".to_owned()];
         let error = check(&spec).unwrap_err().to_string();
-        let expected = "template parsing error: variable LEGEND: function \"instance\" not defined; \
-                        write {{\"{{\"}} for two braces that begin no template";
+        let expected = "template parsing error: variable LEGEND: function \"instance\" not \
+             defined; write {{\"{{\"}} for two literal braces";
         assert_eq!(error, expected);
         // The advice in the message works.
         spec.task.container.env = vec![r#"LEGEND={{"{{"}}instance}}"#.to_owned()];

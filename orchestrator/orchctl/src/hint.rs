@@ -38,7 +38,7 @@ pub fn for_error(error: &clap::Error) -> Option<String> {
         .map(|hint| format!(". {hint}"))
         .unwrap_or_default();
     Some(format!(
-        "Containers and images are the engine's: docker {typed}{more}"
+        "For containers and images, use: docker {typed}{more}"
     ))
 }
 

@@ -56,9 +56,9 @@ async fn measure(folder: PathBuf, shortage: watch::Sender<Option<String>>) {
 
 fn describe(membership: &Membership) -> String {
     match membership {
-        Membership::Inactive => "in no swarm".to_owned(),
-        Membership::Pending => "starts, joins or leaves a swarm".to_owned(),
-        Membership::Locked => "locked: waits for `orchctl swarm unlock`".to_owned(),
+        Membership::Inactive => "not part of a swarm".to_owned(),
+        Membership::Pending => "starting, joining or leaving a swarm".to_owned(),
+        Membership::Locked => "locked: waiting for `orchctl swarm unlock`".to_owned(),
         Membership::Error(reason) => format!("cannot take part in its swarm: {reason}"),
         Membership::Member(member) => {
             let part = match member.role {

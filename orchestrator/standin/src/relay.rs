@@ -69,7 +69,9 @@ pub enum Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("containers cannot join cluster networks on this host while orchd is away: ")?;
+        f.write_str(
+            "containers cannot join cluster networks on this host while orchd is unavailable: ",
+        )?;
         match self {
             Self::Down(reason) => f.write_str(reason),
             Self::Silent => f.write_str(systemd::HANGS),

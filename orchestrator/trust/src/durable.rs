@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path
         .parent()
-        .ok_or_else(|| io::Error::other("the path has no folder"))?;
+        .ok_or_else(|| io::Error::other("the path has no directory"))?;
     blocking(|| {
         replace(path, content, File::sync_all)?;
         sync_dir(folder)

@@ -56,7 +56,7 @@ fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connectio
 
 fn update_is_refused(stage: &Stage, capture: &Capture) -> Result<()> {
     let refused = stage.refused(stage.host(1)?, "network update --encrypted net")?;
-    let wanted = ["network net stays in plain text", CLOSED];
+    let wanted = ["network net stays unencrypted", CLOSED];
     stage.says("the refusal names the host", &refused, &wanted)?;
     let removed = wait::until("it", SOON, || {
         for &host in stage.cluster.hosts() {
@@ -80,7 +80,7 @@ fn closed_port_is_named_and_opened(stage: &Stage, manager: Host, closed: Host) -
     let info = || docker(manager, "info");
     prints(stage, info(), "docker info names the host", &[CLOSED])?;
     let report = stage.refused(closed, "doctor")?;
-    stage.says("doctor there names the firewall rule", &report, &[OPEN])?;
+    stage.says("doctor there shows the firewall rule", &report, &[OPEN])?;
     closed.cmd("sh")?.args(["-c", OPEN]).ok()?;
     let ended = wait::until("it", SOON, || {
         let output = info().output()?;

@@ -35,7 +35,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: web, severity: critical}
             exp_annotations:
-              summary: No task of service web runs.
+              summary: Service web has no running tasks.
               description: Run `orchctl why web` on a manager to see the reason.
       - {alertname: OrchdServiceDown, eval_time: 10m, exp_alerts: []}
 
@@ -63,7 +63,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: web, severity: warning}
             exp_annotations:
-              summary: Service web lacks 2 of its tasks.
+              summary: Service web is missing 2 of its tasks.
               description: Run `orchctl why web` on a manager to see the reason.
       - {alertname: OrchdTasksMissing, eval_time: 20m, exp_alerts: []}
       - {alertname: OrchdServiceDown, eval_time: 15m, exp_alerts: []}
@@ -86,10 +86,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: web, severity: warning}
             exp_annotations:
-              summary: Tasks of service web fail again and again.
+              summary: Tasks of service web fail repeatedly.
               description: >-
                 Run `orchctl why web` on a manager to see the last error, and `orchctl service logs
-                web` to see what the tasks wrote.
+                web` to see their output.
       - {alertname: OrchdCrashLoop, eval_time: 20m, exp_alerts: []}
 
   - name: update is stuck after half an hour
@@ -110,10 +110,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: web, severity: warning}
             exp_annotations:
-              summary: The update of service web is paused or does not end.
+              summary: The update of service web is paused or stuck.
               description: >-
                 Run `orchctl service ps web` on a manager to see the new tasks. `orchctl service
-                rollback web` goes back.
+                rollback web` reverts it.
       - {alertname: OrchdUpdateStuck, eval_time: 35m, exp_alerts: []}
 
   - name: start on another copy of a volume is reported until it is resolved
@@ -147,9 +147,9 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: backup, severity: warning}
             exp_annotations:
-              summary: A task of job backup has failed and is not started again.
+              summary: A task of job backup has failed and will not be restarted.
               description: >-
-                Run `orchctl service logs backup` on a manager to see what it wrote. Then run the
+                Run `orchctl service logs backup` on a manager to see its output. Then run the
                 job again, or remove it.
       - {alertname: OrchdJobFailed, eval_time: 10m, exp_alerts: []}
 
@@ -165,7 +165,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: backup, severity: warning}
             exp_annotations:
-              summary: Job backup has missed a run; its previous run may hang.
+              summary: Job backup has missed a run; its previous run may be stuck.
               description: Run `orchctl why backup` on a manager to see the reason.
       - {alertname: OrchdJobRunSkipped, eval_time: 20m, exp_alerts: []}
 
@@ -191,7 +191,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, service: backup, severity: warning}
             exp_annotations:
-              summary: Tasks of job backup wait.
+              summary: Tasks of job backup are pending.
               description: Run `orchctl why backup` on a manager to see the reason.
       - {alertname: OrchdJobWaiting, eval_time: 20m, exp_alerts: []}
 
@@ -214,8 +214,8 @@ tests:
             exp_annotations:
               summary: The cluster has no leader, so failed tasks are not replaced.
               description: >-
-                Run `orchctl info` on each manager. More than half of the managers must run, be
-                unlocked, and reach each other.
+                Run `orchctl info` on each manager. For a quorum, more than half of them must be
+                running, unlocked and able to reach each other.
       - {alertname: OrchdNoLeader, eval_time: 8m, exp_alerts: []}
 
   - name: two of three managers are too few, but not four of five or the only one
@@ -244,10 +244,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, severity: critical}
             exp_annotations:
-              summary: The cluster loses its leader if one more manager fails.
+              summary: The cluster loses its quorum if one more manager fails.
               description: >-
                 Run `orchctl node ls` on a manager. Start the missing managers, or replace them with
-                `orchctl node demote` and `orchctl node promote`. Have three or five.
+                `orchctl node demote` and `orchctl node promote`. Use three or five.
       - {alertname: OrchdTooFewManagers, eval_time: 15m, exp_alerts: []}
 
   - name: node is reported if it is away for longer than a reboot takes
@@ -286,7 +286,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, node: n4, node_id: d, severity: warning}
             exp_annotations:
-              summary: Node n4 answers, but cannot run tasks.
+              summary: Node n4 is reachable, but cannot run tasks.
               description: >-
                 Run `orchctl node ls` for the cause. Tasks with local data wait for this node.
       - {alertname: OrchdNodeUnfit, eval_time: 6m, exp_alerts: []}

@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, instance: n1, severity: warning}
             exp_annotations:
-              summary: Docker Engine on n1 does not answer.
+              summary: Docker Engine on n1 is not responding.
               description: Run `systemctl status docker` and `orchctl doctor` on that host.
       - {alertname: OrchdEngineDown, eval_time: 4m, exp_alerts: []}
 
@@ -40,7 +40,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: orchd, instance: n1, severity: warning}
             exp_annotations:
-              summary: Host n1 does not take part in the cluster.
+              summary: Host n1 is not active in the cluster.
               description: >-
                 Run `orchctl info` on that host to see the reason. A locked manager needs `orchctl
                 swarm unlock`.
@@ -62,8 +62,8 @@ tests:
             exp_annotations:
               summary: The node certificate of n1 is overdue for renewal.
               description: >-
-                Run `orchctl doctor` on that host to check its clock and its way to the managers.
-                Check the external authority if there is one.
+                Run `orchctl doctor` on that host to check its clock and its connection to the managers.
+                Check the external CA if there is one.
       - {alertname: OrchdCertificateNotRenewed, eval_time: 56m, exp_alerts: []}
 
   - name: certificate of 90 days is overdue with 10 days left, but not with 18
@@ -85,8 +85,8 @@ tests:
             exp_annotations:
               summary: The node certificate of n1 is overdue for renewal.
               description: >-
-                Run `orchctl doctor` on that host to check its clock and its way to the managers.
-                Check the external authority if there is one.
+                Run `orchctl doctor` on that host to check its clock and its connection to the managers.
+                Check the external CA if there is one.
 
   - name: table is reported when it stays more than 80 % full
     interval: 1m
@@ -135,7 +135,7 @@ tests:
             exp_annotations:
               summary: Host n1 has no room for new connections (no-port-left).
               description: >-
-                Run `orchctl net drops` on that host to see what is used up, and `orchctl flows` to
+                Run `orchctl net drops` on that host to see what is exhausted, and `orchctl flows` to
                 see the connections that use it.
       - {alertname: OrchdConnectionsDropped, eval_time: 21m, exp_alerts: []}
       - {alertname: OrchdEncryptedTrafficDropped, eval_time: 10m, exp_alerts: []}
@@ -168,6 +168,6 @@ tests:
             exp_annotations:
               summary: Prometheus gets no metrics from n1.
               description: >-
-                Run `orchctl info` on that host. If orchd answers, see the error on Prometheus' page
-                of targets.
+                Run `orchctl info` on that host. If orchd responds, see the error on the Prometheus
+                targets page.
       - {alertname: OrchdTargetDown, eval_time: 7m, exp_alerts: []}

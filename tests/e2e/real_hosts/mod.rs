@@ -154,7 +154,7 @@ fn finds_names(stage: &Stage, task: &Task) -> Result<()> {
 fn is_well(stage: &Stage, host: Host) -> Result<()> {
     let report = stage.orchctl(host, "doctor")?;
     for words in [
-        "127.0.0.1 and ::1 lead to them",
+        "reachable at 127.0.0.1 and ::1",
         "127.0.0.53 answers",
         "the router",
     ] {

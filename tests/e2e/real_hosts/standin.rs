@@ -69,7 +69,7 @@ struct Trouble {
 const WRONG_OPTION: Trouble = Trouble {
     begin: "echo 'ORCHD_OPTS=\"--tick 10s\"' >/etc/default/orchd; systemctl restart orchd",
     end: ": >/etc/default/orchd; systemctl restart orchd",
-    cause: ["expected a time from 10ms to 5s"; 3],
+    cause: ["expected a duration from 10ms to 5s"; 3],
 };
 const MASKED: Trouble = Trouble {
     begin: "systemctl mask --now orchd",

@@ -85,7 +85,7 @@ fn idle(swarm: &Swarm, host: Host, serves: bool) -> Result<Usage> {
     swarm.kill(host)?;
     let options = [
         format!("--metrics-addr={METRICS}"),
-        format!("--page-addr={PAGE}"),
+        format!("--ui-addr={PAGE}"),
     ];
     // Without this variable, orchd's allocator keeps up to 20 MB that were freed during the start,
     // for a time that varies.
@@ -125,7 +125,7 @@ fn markdown(machine: &Machine, figures: [Summary; 3]) -> Result<String> {
     writeln!(
         text,
         "One manager, built for release. For the first two lines it runs {TASKS} tasks, and is \
-         started in turns with and without `--metrics-addr` and `--page-addr`; its allocator \
+         started in turns with and without `--metrics-addr` and `--ui-addr`; its allocator \
          returns freed memory at once. The services of the \
          last line have no tasks. Medians; in brackets the smallest and the largest value.\n\n\
          | | measured | aim | |\n|---|---|---|---|"

@@ -24,11 +24,11 @@ pub async fn check(
         .get(HOST)
         .and_then(|host| host.to_str().ok());
     let own = orchd_node::host::name();
-    let names = api.daemon.options().page_name.iter().map(String::as_str);
+    let names = api.daemon.options().ui_name.iter().map(String::as_str);
     if is_own(asked.unwrap_or_default(), names.chain([own.as_str()])) {
         return Ok(next.run(request).await);
     }
-    let words = "this host does not have that name: use its address, or give orchd --page-name";
+    let words = "unknown host name: use this host's address, or add the name with orchd --ui-name";
     Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, words))
 }
 

@@ -47,8 +47,8 @@ impl Token {
         let token = text.trim_ascii();
         ensure!(
             LENGTHS.contains(&token.len()) && token.iter().all(u8::is_ascii_graphic),
-            "the file must have one token of {} to {} ASCII characters without spaces; \
-             `openssl rand -hex 32` makes one",
+            "the file must contain one token of {} to {} ASCII characters without spaces; \
+             `openssl rand -hex 32` generates one",
             LENGTHS.start(),
             LENGTHS.end()
         );

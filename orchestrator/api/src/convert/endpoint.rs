@@ -89,7 +89,7 @@ fn decode_port(wire: Port) -> Result<model::PortConfig, ConvertError> {
     Ok(model::PortConfig {
         name: wire.name,
         protocol: protocol.unwrap_or(orch_core::network::Protocol::Tcp),
-        target: target.ok_or_else(|| ConvertError::invalid("TargetPort", "it must be given"))?,
+        target: target.ok_or_else(|| ConvertError::invalid("TargetPort", "a value is required"))?,
         published,
         mode: mode.unwrap_or(model::PublishMode::Ingress),
     })

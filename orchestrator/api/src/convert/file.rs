@@ -41,12 +41,12 @@ pub fn decode(input: &Value) -> Result<FileSpec, ConvertError> {
     let wire: Spec = lossless::parse(input)?;
     lossless::ensure_kept(input, &wire)?;
     if let Some(driver) = wire.templating.iter().find(|driver| driver.name != GOLANG) {
-        let words = format!("\"{}\" is not known: use {GOLANG}", driver.name);
+        let words = format!("\"{}\" is not supported: use {GOLANG}", driver.name);
         return Err(ConvertError::invalid("Templating.Name", words));
     }
     let data = STANDARD
         .decode(&wire.data)
-        .map_err(|error| ConvertError::invalid("Data", format!("not base 64: {error}")))?;
+        .map_err(|error| ConvertError::invalid("Data", format!("not base64: {error}")))?;
     Ok(FileSpec {
         name: wire.name,
         labels: wire.labels,

@@ -12,12 +12,12 @@ pub fn decode(wire: Vec<Resource>) -> Result<GenericAmounts, ConvertError> {
     const FIELD: &str = "Reservations.GenericResources";
     let mut amounts = BTreeMap::new();
     for resource in wire {
-        let spec = resource.discrete_resource_spec.ok_or_else(|| {
-            ConvertError::invalid(FIELD, "ask for a number of them, not for one by name")
-        })?;
+        let spec = resource
+            .discrete_resource_spec
+            .ok_or_else(|| ConvertError::invalid(FIELD, "request a count, not a named resource"))?;
         let known = amounts.insert(spec.kind.clone(), spec.value);
         if spec.kind.is_empty() || known.is_some() {
-            let words = format!("\"{}\": name each kind once, and how many", spec.kind);
+            let words = format!("\"{}\": specify each kind once, with a count", spec.kind);
             return Err(ConvertError::invalid(FIELD, words));
         }
     }

@@ -54,7 +54,7 @@ fn decode_submounts(options: &BindOptions) -> Result<Submounts, ConvertError> {
         (true, false) => Ok(Submounts::Writable),
         (true, true) => Err(ConvertError::invalid(
             "BindOptions",
-            "ReadOnlyNonRecursive and ReadOnlyForceRecursive exclude each other",
+            "ReadOnlyNonRecursive and ReadOnlyForceRecursive are mutually exclusive",
         )),
     }
 }
@@ -180,7 +180,7 @@ mod tests {
         let both = json!({"Type": "bind", "BindOptions": {"ReadOnlyNonRecursive": true,
                                                           "ReadOnlyForceRecursive": true}});
         let both: Mount = serde_json::from_value(both).unwrap();
-        assert!(decode(both).unwrap_err().to_string().contains("exclude"));
+        assert!(decode(both).unwrap_err().to_string().contains("exclusive"));
     }
 
     #[test]

@@ -260,7 +260,7 @@ fn decode_options(options: &BTreeMap<String, String>) -> Result<Option<u16>, Con
         let inside = text.parse::<u16>().ok();
         let inside = inside.and_then(|mtu| mtu.checked_sub(TUNNEL_HEADERS));
         inside.ok_or_else(|| {
-            let reason = format!("\"{text}\" is no number of bytes from {TUNNEL_HEADERS} on");
+            let reason = format!("\"{text}\" must be a number of bytes, at least {TUNNEL_HEADERS}");
             ConvertError::invalid(MTU_OPTION, reason)
         })
     };
@@ -420,7 +420,7 @@ mod tests {
         let cases = [
             ("/Options", json!({"Encrypted": ""}), "Options.Encrypted"),
             ("/Options", json!({"encryptet": ""}), "Options.encryptet"),
-            ("/Options", json!({MTU_OPTION: "1e3"}), "is no number"),
+            ("/Options", json!({MTU_OPTION: "1e3"}), "must be a number"),
             ("/ConfigOnly", json!(true), "ConfigOnly"),
             ("/IPAM/Driver", json!("weave"), "IPAM.Driver"),
             (

@@ -14,7 +14,7 @@ use super::{ConvertError, generic, lossless, words};
 /// A spec as posted. Role and availability must be given, as in Docker.
 pub fn decode(input: &Value) -> Result<NodeSpec, ConvertError> {
     let wire: Spec = lossless::parse(input)?;
-    let missing = |field| ConvertError::invalid(field, "it must be given");
+    let missing = |field| ConvertError::invalid(field, "a value is required");
     let spec = NodeSpec {
         name: nonempty(wire.name),
         labels: wire.labels,
@@ -191,7 +191,7 @@ mod tests {
         let refused = |body: Value| decode(&body).unwrap_err().to_string();
         assert_eq!(
             refused(json!({"Role": "worker"})),
-            "invalid Availability: it must be given"
+            "invalid Availability: a value is required"
         );
         assert_eq!(
             refused(json!({"Role": "king", "Availability": "active"})),

@@ -23,13 +23,13 @@ pub fn credentials(headers: &HeaderMap) -> Result<Option<RegistryCredentials>, C
         return Ok(None);
     };
     let bad = |reason: &str| ConvertError::invalid("X-Registry-Auth header", reason);
-    let value = header.to_str().map_err(|_| bad("it is no text"))?;
+    let value = header.to_str().map_err(|_| bad("not valid text"))?;
     // Portainer uses the other alphabet of base 64, which the nodes' engines would not read.
     let value = value.replace('+', "-").replace('/', "_");
     let json = BASE64.decode(&value);
-    let json = json.map_err(|_| bad("expected base 64"))?;
+    let json = json.map_err(|_| bad("expected base64"))?;
     let fields: Map<String, Value> =
-        serde_json::from_slice(&json).map_err(|_| bad("expected a JSON object in it"))?;
+        serde_json::from_slice(&json).map_err(|_| bad("expected an encoded JSON object"))?;
     let says_something = fields.values().any(|value| value != "");
     Ok(says_something.then_some(RegistryCredentials(value)))
 }

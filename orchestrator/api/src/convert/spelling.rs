@@ -58,7 +58,9 @@ impl<'de> Deserializer<'de> for AnyCase {
         let spelled = spelled.map(|(name, value)| (respelled(name, &given, known), value.clone()));
         let fields: Map<String, Value> = spelled.collect();
         if fields.len() < given.len() {
-            return Err(Error::custom("a field is there twice, in two spellings"));
+            return Err(Error::custom(
+                "a field is given twice, with different spellings",
+            ));
         }
         Self(Value::Object(fields)).deserialize_any(visitor)
     }

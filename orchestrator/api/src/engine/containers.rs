@@ -266,13 +266,13 @@ fn adjust_for_old_engine(body: &mut Value) -> Result<(), ApiError> {
     let unknown = if mounts.is_some_and(|mounts| mounts.iter().any(forces)) {
         Some("bind-recursive=readonly")
     } else if interval.is_some_and(|interval| !interval.is_null() && *interval != 0) {
-        Some("a start interval of health checks")
+        Some("a health check start interval")
     } else {
         None
     };
     if let Some(option) = unknown {
         return Err(ApiError::bad_request(format!(
-            "this host's engine does not know {option}: leave it out, or install Docker Engine 25 \
+            "this host's engine does not support {option}: remove it, or install Docker Engine 25 \
              or newer"
         )));
     }
@@ -396,7 +396,7 @@ fn show_networks(known: &Known, listed: &EngineNetworks, container: &mut Value) 
 
 async fn read_answer(body: Body) -> Result<Bytes, ApiError> {
     let read = body.collect().await.map_err(|error| {
-        let words = format!("the container engine broke off its answer: {error}");
+        let words = format!("incomplete response from the container engine: {error}");
         ApiError::new(StatusCode::BAD_GATEWAY, words)
     })?;
     Ok(read.to_bytes())

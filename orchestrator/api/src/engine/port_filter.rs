@@ -50,7 +50,7 @@ impl PortFilter {
     /// Keeps what the user asks for of a list of containers in JSON.
     pub fn select(&self, listed: &[u8]) -> Result<String, ApiError> {
         let mut containers: Vec<Value> = serde_json::from_slice(listed).map_err(|error| {
-            let words = format!("the container engine's list makes no sense: {error}");
+            let words = format!("invalid container list from the engine: {error}");
             ApiError::new(http::StatusCode::BAD_GATEWAY, words)
         })?;
         containers.retain(|container| {

@@ -101,8 +101,8 @@ pub async fn build_cache(
     {
         if *given != "reserved-space" {
             return Err(ApiError::bad_request(format!(
-                "this host's engine does not know {given}: use reserved-space, or install Docker \
-                 Engine 28 or newer"
+                "this host's engine does not support {given}: use reserved-space, or install \
+                 Docker Engine 28 or newer"
             )));
         }
         let query = params.with("keep-storage", params.text(given));
@@ -186,7 +186,8 @@ impl Prunable {
         let until = match filters.values("until") {
             [] => None,
             [text] => Some(moment(text, now).ok_or_else(|| {
-                let expected = "expected a time as 2026-01-31T12:00:00, or how long ago as 24h";
+                let expected =
+                    "expected a timestamp such as 2026-01-31T12:00:00, or a duration such as 24h";
                 ApiError::bad_request(format!("invalid filter 'until={text}': {expected}"))
             })?),
             [..] => {

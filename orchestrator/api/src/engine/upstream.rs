@@ -48,22 +48,22 @@ pub enum UpstreamError {
         source: std::io::Error,
     },
     /// The connection broke before the answer.
-    #[error("the container engine at unix://{socket} broke off the request: {source}")]
+    #[error("the container engine at unix://{socket} aborted the request: {source}")]
     Broken {
         socket: String,
         source: hyper::Error,
     },
     /// It accepted the request, and gave no answer in time.
     #[error(
-        "the container engine at unix://{socket} has not answered for {} s. Does it hang? See \
-         `systemctl status docker`", limit.as_secs()
+        "the container engine at unix://{socket} has not responded for {} s. Check `systemctl \
+         status docker`", limit.as_secs()
     )]
     Silent { socket: String, limit: Duration },
     /// It refused the request, with this message.
     #[error("{message}")]
     Refused { status: StatusCode, message: String },
     /// Its answer does not follow the API.
-    #[error("the container engine at unix://{socket} gave an answer that makes no sense: {reason}")]
+    #[error("the container engine at unix://{socket} sent an invalid response: {reason}")]
     Nonsense { socket: String, reason: String },
 }
 

@@ -59,7 +59,7 @@ pub async fn restore(
     let key = key.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let file = STANDARD
         .decode(body.backup)
-        .map_err(|error| ApiError::bad_request(format!("Backup is not base 64: {error}")))?;
+        .map_err(|error| ApiError::bad_request(format!("Backup is not base64: {error}")))?;
     let request = RestoreRequest {
         addresses: WantedAddresses {
             listen: body.listen_addr,

@@ -133,14 +133,14 @@ async fn behind(manager: &Control) -> Result<Vec<String>, ApiError> {
     // A manager that does not lead may not have that change yet.
     while manager.catch_up().await != Freshness::Current {
         if tokio::time::Instant::now() > deadline {
-            return Ok(vec!["this manager does not reach the leader".to_owned()]);
+            return Ok(vec!["this manager cannot reach the leader".to_owned()]);
         }
         tokio::time::sleep(PAUSE).await;
     }
     let (version, mut late) = (manager.state().version(), None);
     while late.is_none() && !manager.is_in_force(version).await? {
         tokio::time::sleep(PAUSE).await;
-        let words = "the orchd of a host does not answer: see \"orchctl node ls\"";
+        let words = "orchd is not responding on a node: see \"orchctl node ls\"";
         late = (tokio::time::Instant::now() > deadline).then(|| words.to_owned());
     }
     Ok(absent_hosts(&manager.state())

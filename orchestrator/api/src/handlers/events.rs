@@ -275,7 +275,7 @@ async fn past_of_engine(api: &Api, client: ClientVersion, params: &Params) -> Ve
         Ok(lines) => lines.iter().flat_map(split).map(dated).collect(),
         Err(error) => {
             // They are also in the stream, only not in order.
-            tracing::debug!(?error, "cannot read the engine's past events by themselves");
+            tracing::debug!(?error, "cannot read the engine's past events separately");
             Vec::new()
         }
     }

@@ -42,7 +42,9 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Re
                 ApiError::new(http::StatusCode::NOT_FOUND, words)
             })?;
             let id = task.service().ok_or_else(|| {
-                ApiError::bad_request(format!("{of} is a container of a host, not of a service"))
+                ApiError::bad_request(format!(
+                    "{of} is a standalone container, not a service task"
+                ))
             })?;
             (find_service(&state, id.as_str())?, Some(task))
         }
@@ -149,7 +151,8 @@ pub async fn plan(
         ),
         _ => {
             return Err(ApiError::bad_request(
-                "say one thing that is to be planned: Drain, Lose, Rebalance, or Service with a Spec",
+                "specify exactly one change to plan: Drain, Lose, Rebalance, or Service with a \
+                 Spec",
             ));
         }
     };

@@ -19,8 +19,7 @@ pub fn services(state: &Store, asked: &Value) -> Result<Vec<ServiceId>, ApiError
     if asked == "all" {
         return Ok(Vec::new());
     }
-    let refused =
-        || ApiError::bad_request("name the services to rebalance in a list, or say \"all\"");
+    let refused = || ApiError::bad_request("specify a list of services to rebalance, or \"all\"");
     let names = asked.as_array().filter(|names| !names.is_empty());
     let find = |name: &Value| {
         Ok(find_service(state, name.as_str().ok_or_else(refused)?)?

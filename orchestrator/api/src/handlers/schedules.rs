@@ -26,9 +26,9 @@ pub fn status(state: &Store, service: &Service) -> Option<Value> {
     };
     let left_out = runs.left_out.map(|left_out| {
         let why = match left_out.why {
-            Hindrance::Overlap => "the run before it had not ended",
+            Hindrance::Overlap => "the previous run was still active",
             Hindrance::NoLeader => "the swarm had no leader within its window",
-            Hindrance::NoHost => "no host could take a task",
+            Hindrance::NoHost => "no node could accept a task",
         };
         json!({ "At": rfc3339(left_out.at), "Why": why })
     });

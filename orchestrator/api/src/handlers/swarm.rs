@@ -284,8 +284,8 @@ fn decode_init(body: InitBody) -> Result<InitRequest, ApiError> {
 fn authority(given: SigningCa) -> Result<RootCa, ApiError> {
     let SigningCa { certificate, key } = given;
     let Some(key) = key else {
-        let words = "a new swarm needs it to sign the first certificate; an authority outside of \
-                     the swarm can take over later, by swarm ca";
+        let words = "a new swarm needs it to sign the first certificate; switch to an external CA \
+             afterwards with swarm ca";
         return Err(ConvertError::invalid("CAConfig.SigningCAKey", words).into());
     };
     Ok(rotation::given(
@@ -324,7 +324,7 @@ fn settings_over(
 
 /// This manager's own settings stay. A request that would change them is refused.
 fn decode_force_new_cluster(body: &InitBody) -> Result<ForceNewClusterRequest, ConvertError> {
-    const STAYS: &str = "it stays as it is with ForceNewCluster";
+    const STAYS: &str = "it cannot be changed with ForceNewCluster";
     /// What the docker CLI posts if the user gives no size.
     const USUAL_SUBNET_SIZE: u32 = 24;
     let availability_given = !matches!(body.availability.as_str(), "" | "active");
@@ -376,7 +376,7 @@ fn given_listen_addr(text: String) -> Result<String, ConvertError> {
     match text.is_empty() {
         true => Err(ConvertError::invalid(
             "ListenAddr",
-            "it must be given, such as 0.0.0.0:2377",
+            "an address is required, such as 0.0.0.0:2377",
         )),
         false => Ok(text),
     }

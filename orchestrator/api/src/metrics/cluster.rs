@@ -19,7 +19,7 @@ use crate::convert::words::{self, NODE_STATES, ROLES};
 
 pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
     let (state, leadership) = (manager.state(), *manager.leadership().borrow());
-    let help = "Whether this manager leads.";
+    let help = "Whether this manager is the leader.";
     sheet.value("orchd_manager_is_leader", help, leadership.established);
     sheet.value("swarm_manager_leader", help, leadership.established);
     let help = "Whether this manager knows a leader.";
@@ -28,12 +28,8 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
         help,
         leadership.leader.is_some(),
     );
-    sheet.value(
-        "orchd_raft_term",
-        "Grows with each election.",
-        leadership.term,
-    );
-    let help = "The number of the last change that this manager has applied.";
+    sheet.value("orchd_raft_term", "The current Raft term.", leadership.term);
+    let help = "The index of the last Raft entry that this manager has applied.";
     sheet.value("orchd_raft_applied_index", help, state.version());
     as_swarm(&state, sheet);
     if leadership.established {
@@ -85,7 +81,7 @@ fn services(state: &State, sheet: &mut Sheet) {
         });
         sheet.gauge(name, help, series);
     };
-    let help = "Tasks of a service that should run.";
+    let help = "Desired number of tasks of a service.";
     gauge("orchd_service_tasks_wanted", help, |_, health| {
         Some(health.wanted)
     });
@@ -95,16 +91,16 @@ fn services(state: &State, sheet: &mut Sheet) {
         help,
         |_, health| Some(health.last_failure.unwrap_or_default().as_nanos() / 1_000_000_000),
     );
-    let help = "Whether an update or a rollback runs or is paused.";
+    let help = "Whether an update or rollback is in progress or paused.";
     gauge("orchd_service_update_unfinished", help, |of, _| {
         Some(of.is_updating().into())
     });
-    let help = "Whether the last scheduled time of a job had no run.";
+    let help = "Whether a job's last scheduled run was skipped.";
     gauge("orchd_job_run_skipped", help, |of, _| {
         let is_skipped = of.runs.as_ref().is_some_and(|runs| runs.left_out.is_some());
         of.runs_once().then_some(is_skipped.into())
     });
-    let help = "Whether a task of a job has failed and is not started again.";
+    let help = "Whether a job has a failed task that will not be restarted.";
     gauge("orchd_job_failed", help, |of, health| {
         let has_failed = health.condition == Condition::Failed;
         of.runs_once().then_some(has_failed.into())
@@ -160,7 +156,7 @@ fn each_node(state: &State, sheet: &mut Sheet) {
     gauge("orchd_node_ready", "Whether a node is ready.", &|node| {
         node.shown_state() == NodeState::Ready
     });
-    let help = "Whether a node answers, but its engine, disk or data address does not work.";
+    let help = "Whether a node is reachable, but its engine, disk or data address has failed.";
     gauge("orchd_node_unfit", help, &|node| {
         node.current_fault().is_some()
     });
@@ -195,12 +191,8 @@ fn nodes(state: &State, group: &Group, sheet: &mut Sheet) {
     };
     let counts = [Role::Manager, Role::Worker].into_iter().flat_map(of_role);
     sheet.gauge("orchd_nodes", "The number of nodes.", counts);
-    sheet.value(
-        "orchd_raft_voters",
-        "Managers with a vote.",
-        group.voters.len(),
-    );
-    let help = "Managers with a vote that answer the leader.";
+    sheet.value("orchd_raft_voters", "Voting managers.", group.voters.len());
+    let help = "Voting managers that the leader can reach.";
     let active = group.voters.intersection(&group.active);
     sheet.value("orchd_raft_voters_ready", help, active.count());
 }
@@ -220,11 +212,15 @@ fn networks(state: &State, sheet: &mut Sheet) {
     let all = subnets
         .iter()
         .map(|(labels, all, _)| (labels.clone(), *all));
-    sheet.gauge("orchd_network_addresses", "Addresses of a subnet.", all);
+    sheet.gauge(
+        "orchd_network_addresses",
+        "Total addresses in a subnet.",
+        all,
+    );
     let free = subnets.into_iter().map(|(labels, _, free)| (labels, free));
     sheet.gauge(
         "orchd_network_addresses_free",
-        "Addresses that are left.",
+        "Free addresses in a subnet.",
         free,
     );
 }

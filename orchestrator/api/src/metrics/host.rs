@@ -23,7 +23,7 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     membership(&api.daemon.membership(), sheet);
     let help = "Open connections to the API.";
     sheet.value("orchd_api_connections", help, api.places.count());
-    let help = "Open streams of exec and attach to other hosts.";
+    let help = "Open exec and attach streams to other nodes.";
     sheet.value("orchd_remote_shells", help, api.shells.count());
     let plane = async {
         if let Some(plane) = api.daemon.plane() {
@@ -32,7 +32,7 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     };
     let ping = tokio::time::timeout(PATIENCE, api.upstream.stream("/_ping"));
     let (ping, ()) = tokio::join!(ping, plane);
-    let help = "Whether the container engine answers.";
+    let help = "Whether the container engine responds.";
     sheet.value("orchd_engine_up", help, matches!(ping, Ok(Ok(_))));
 }
 
@@ -48,7 +48,7 @@ fn membership(membership: &Membership, sheet: &mut Sheet) {
     let states = states.map(|state| (label("state", state), u64::from(state == current)));
     sheet.gauge(
         "orchd_membership",
-        "Whether this host takes part in a swarm.",
+        "This host's swarm membership state.",
         states,
     );
     if let Membership::Member(member) = membership {
@@ -79,7 +79,7 @@ fn of_member(member: &Member, sheet: &mut Sheet) {
             help,
             seconds(lifetime.start),
         );
-        let help = "When this node's certificate ends.";
+        let help = "When this node's certificate expires.";
         sheet.value(
             "orchd_certificate_expiry_timestamp_seconds",
             help,
@@ -108,13 +108,13 @@ async fn data_plane(plane: &NetPlane, sheet: &mut Sheet) {
     let entries = tables.iter().map(|fill| (table(fill.name), fill.entries));
     sheet.gauge(
         "orchd_table_entries",
-        "Entries in a table of the data plane.",
+        "Entries in a data plane table.",
         entries,
     );
     let room = tables.iter().map(|fill| (table(fill.name), fill.capacity));
     sheet.gauge(
         "orchd_table_capacity_entries",
-        "Entries that fit into the table.",
+        "Capacity of a data plane table.",
         room,
     );
     let services = sheet.bounded("counters", services);
@@ -124,13 +124,13 @@ async fn data_plane(plane: &NetPlane, sheet: &mut Sheet) {
             .map(|(name, of)| (label("service", name), value(of)));
         sheet.counter(name, help, series);
     };
-    let help = "Connections that this host has led to a service.";
+    let help = "Connections that this node has load-balanced to a service.";
     counter("orchd_service_connections", help, |of| of.flows);
     let help = "Packets of these connections, in both directions.";
     counter("orchd_service_packets", help, |of| of.packets);
     counter("orchd_service_bytes", "Bytes of these packets.", |of| {
         of.bytes
     });
-    let help = "Packets for a service that had no task, or does not accept the client.";
+    let help = "Packets refused because the service had no backend or denied the client.";
     counter("orchd_service_refused_packets", help, |of| of.refused);
 }

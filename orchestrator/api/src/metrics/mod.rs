@@ -52,7 +52,7 @@ async fn scrape(
     host::describe(&api, &mut sheet).await;
     let _turn = turns.encoder().await;
     let mut registry = Registry::default();
-    let help = "Time until the engine begins to answer a request of orchd";
+    let help = "Time until the engine starts to respond to a request from orchd";
     registry.register(
         "orchd_engine_request_duration_seconds",
         help,

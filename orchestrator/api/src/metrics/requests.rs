@@ -15,7 +15,7 @@ pub struct Requests(Family<[(&'static str, String); 2], Counter>);
 
 impl Requests {
     pub(super) fn register(&self, registry: &mut Registry) {
-        let help = "Requests that the API has answered";
+        let help = "API requests handled";
         registry.register("orchd_api_requests", help, self.0.clone());
     }
 }

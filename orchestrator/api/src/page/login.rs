@@ -87,10 +87,10 @@ pub async fn link(
 ) -> Result<Json<orch::PageLink>, ApiError> {
     let (member, _) = api.managing_member()?;
     let options = api.daemon.options();
-    let address = options.page_addr.ok_or_else(|| {
+    let address = options.ui_addr.ok_or_else(|| {
         ApiError::bad_request(
-            "this manager serves no page: add --page-addr 127.0.0.1:9324 to ORCHD_OPTS in \
-             /etc/default/orchd, and restart orchd",
+            "the web UI is not enabled on this manager: add --ui-addr 127.0.0.1:9324 to \
+             ORCHD_OPTS in /etc/default/orchd, and restart orchd",
         )
     })?;
     let days = serde_json::from_value::<Option<u32>>(body["Days"].clone());
@@ -102,7 +102,7 @@ pub async fn link(
             return Err(ApiError::bad_request(words));
         }
     };
-    let host = match options.page_name.first() {
+    let host = match options.ui_name.first() {
         Some(name) => format!("{name}:{}", address.port()),
         None if address.ip().is_unspecified() => {
             SocketAddr::new(member.node_address, address.port()).to_string()
@@ -125,19 +125,20 @@ pub async fn log_in(
 ) -> Result<Json<Value>, ApiError> {
     let (head, body) = request.into_parts();
     if !is_from_the_page(&head.headers) {
-        return Err(ApiError::forbidden("only the page itself may log in"));
+        return Err(ApiError::forbidden(
+            "cross-origin login requests are not allowed",
+        ));
     }
     let body = extract::parse(&head.headers, &extract::read_within(1024, body).await?)?;
     let length = api
         .logins
         .take(body["key"].as_str().unwrap_or_default(), Instant::now());
-    let length = length.ok_or_else(|| {
-        ApiError::forbidden("This link was used already, or is older than a minute.")
-    })?;
+    let length = length
+        .ok_or_else(|| ApiError::forbidden("This link has already been used or has expired."))?;
     let token = Signer::of(&api, true)?.sign(now() + length);
     tracing::info!(
         hours = length.as_secs() / 3600,
-        "a browser has logged in to the page"
+        "a browser has logged in to the web UI"
     );
     Ok(Json(json!({ "token": token })))
 }
@@ -153,7 +154,7 @@ fn is_from_the_page(headers: &HeaderMap) -> bool {
 
 /// The time for which the sender of a request stays logged in.
 pub fn time_left(api: &Api, headers: &HeaderMap) -> Result<Duration, ApiError> {
-    let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "Log in with `orchctl page`.");
+    let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "Log in with `orchctl ui`.");
     let token = token::bearer(headers).ok_or_else(refused)?;
     let end = Signer::of(api, false)?.end_of(token).ok_or_else(refused)?;
     Some(end.since(now()))
@@ -188,7 +189,7 @@ impl Signer {
         };
         let secret = secret.map_err(|error| {
             ApiError::unavailable(format!(
-                "cannot use the page's key {}: {error}",
+                "cannot use the web UI's signing key {}: {error}",
                 file.display()
             ))
         })?;

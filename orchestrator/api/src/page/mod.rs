@@ -1,4 +1,4 @@
-//! The page at `--page-addr`: a view of the cluster that updates by itself, and changes nothing.
+//! The page at `--ui-addr`: a view of the cluster that updates by itself, and changes nothing.
 //!
 //! | Module | Subject |
 //! |---|---|

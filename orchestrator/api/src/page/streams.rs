@@ -73,7 +73,8 @@ impl Ticket {
         let time_left = login::time_left(api, headers)?;
         let _place = Arc::clone(of).try_acquire_owned().map_err(|_| {
             ApiError::unavailable(format!(
-                "This manager has {STREAMS} open {kind} already. Close one, or use another manager."
+                "This manager already has {STREAMS} open {kind}. Close one, or use another \
+                 manager."
             ))
         })?;
         Ok(Self { _place, time_left })

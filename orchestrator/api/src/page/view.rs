@@ -33,7 +33,7 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
     let services: Vec<(&Service, Health<'_>)> = services.collect();
     let mut warnings = Vec::new();
     if leader.is_none() {
-        warnings.push("The swarm has no leader, so this view may be old.".to_owned());
+        warnings.push("The swarm has no leader, so this view may be stale.".to_owned());
     }
     let troubled = state
         .nodes()
@@ -41,7 +41,7 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
     warnings.extend(
         troubled
             .take(WARNINGS)
-            .map(|(host, why)| format!("Host {host}: {why}")),
+            .map(|(host, why)| format!("Node {host}: {why}")),
     );
     warnings.extend(encryption_warnings(state).into_iter().take(WARNINGS));
     let (sentence, tone) = sentence(state, &services);
@@ -71,7 +71,7 @@ fn words_for(condition: Condition) -> (&'static str, &'static str, &'static str)
         Condition::Starting => ("starting", "busy", "is starting"),
         Condition::Updating => ("updating", "busy", "is being updated"),
         Condition::Paused => ("paused", "bad", "has a paused update"),
-        Condition::Degraded => ("degraded", "bad", "lacks tasks"),
+        Condition::Degraded => ("degraded", "bad", "is missing tasks"),
         Condition::Down => ("down", "bad", "is down"),
         Condition::Failed => ("failed", "bad", "has failed"),
     }
@@ -126,7 +126,7 @@ fn sentence(state: &State, services: &[(&Service, Health<'_>)]) -> (String, &'st
     let with = |tone: &'static str| {
         (services.iter()).filter(move |(_, health)| words_for(health.condition).1 == tone)
     };
-    for (tone, are) in [("bad", "have trouble"), ("busy", "are changing")] {
+    for (tone, are) in [("bad", "have problems"), ("busy", "are changing")] {
         let worst = with(tone).min_by_key(|(of, health)| (health.running > 0, &of.spec.name));
         let Some((service, health)) = worst else {
             continue;
@@ -142,10 +142,10 @@ fn sentence(state: &State, services: &[(&Service, Health<'_>)]) -> (String, &'st
     let sentence = match (with("good").count(), with("idle").count()) {
         (0, 0) => return ("There are no services yet.".to_owned(), "idle"),
         (0, _) => return ("All services are stopped.".to_owned(), "idle"),
-        (1, 0) => "The only service runs.".to_owned(),
-        (good, 0) => format!("All {good} services run."),
-        (_, 1) => "All services run, except for one that is scaled to 0.".to_owned(),
-        (_, idle) => format!("All services run, except for {idle} that are scaled to 0."),
+        (1, 0) => "The only service is running.".to_owned(),
+        (good, 0) => format!("All {good} services are running."),
+        (_, 1) => "All services are running, except for one that is scaled to 0.".to_owned(),
+        (_, idle) => format!("All services are running, except for {idle} that are scaled to 0."),
     };
     (sentence, "good")
 }
@@ -272,12 +272,15 @@ mod tests {
     fn sentence_names_the_worst_service_and_its_reason() {
         use Condition::{Degraded, Done, Down, Healthy, Starting};
         assert_eq!(said(&[]), "There are no services yet.");
-        assert_eq!(said(&[("a", Healthy), ("b", Done)]), "All 2 services run.");
+        assert_eq!(
+            said(&[("a", Healthy), ("b", Done)]),
+            "All 2 services are running."
+        );
         assert_eq!(said(&[("a", Healthy), ("b", Starting)]), "b is starting.");
         assert_eq!(said(&[("a", Starting), ("b", Down)]), "b is down: exit 1");
         assert_eq!(
             said(&[("a", Degraded), ("b", Down), ("c", Healthy)]),
-            "2 of 3 services have trouble. b is down: exit 1"
+            "2 of 3 services have problems. b is down: exit 1"
         );
     }
 

@@ -45,7 +45,7 @@ pub async fn peek(asked: &Asked, request: &mut Request<Body>) -> Result<Value, A
     let read = match body.is_empty() {
         true => Value::Null,
         false => serde_json::from_slice(&body).map_err(|error| {
-            let words = format!("the request is no valid JSON: {error}");
+            let words = format!("the request is not valid JSON: {error}");
             ApiError::new(StatusCode::BAD_REQUEST, words)
         })?,
     };

@@ -31,7 +31,7 @@ pub async fn find(
         ),
         Membership::Inactive | Membership::Pending | Membership::Locked | Membership::Error(_) => (
             Ok(None),
-            format!("no such container on this host, which takes no part in a swarm: {text}"),
+            format!("no such container on this host, which is not part of a swarm: {text}"),
         ),
     };
     let is_named = |found: &orch::Located| found.name.split('.').next() == text.split('.').next();
@@ -130,8 +130,8 @@ fn missing(member: &Member, text: &str) -> String {
         .iter()
         .map(|(_, at)| at.ip().to_string());
     format!(
-        "no such task or container on this host: {text}. A worker reaches only its own \
-         containers; for those of other hosts, run this on a manager: {}",
+        "no such task or container on this host: {text}. A worker can access only its own \
+         containers; for tasks on other nodes, run this on a manager: {}",
         managers.collect::<Vec<_>>().join(", ")
     )
 }

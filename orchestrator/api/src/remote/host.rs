@@ -46,7 +46,7 @@ pub async fn answer_managers(api: Api, shutdown: CancellationToken) {
             Err(RecvError::Lagged(count)) => {
                 tracing::warn!(
                     count,
-                    "too many requests of managers at once: some time out"
+                    "too many concurrent requests from managers: some will time out"
                 );
             }
             Err(RecvError::Closed) => return,
@@ -62,7 +62,9 @@ async fn call(server: Server, call_back: CallBack) {
                 tracing::debug!(manager, %error, "a connection to a manager ended");
             }
         }
-        Err(error) => tracing::warn!(manager, %error, "cannot connect to a manager that asks"),
+        Err(error) => {
+            tracing::warn!(manager, %error, "cannot open the connection that a manager requested")
+        }
     }
 }
 
@@ -76,13 +78,16 @@ async fn answer(State(api): State<Api>, mut request: Request<Body>) -> Result<Re
     let host = orchd_node::host::name();
     if api.daemon.options().no_remote_exec {
         return Err(ApiError::forbidden(format!(
-            "host {host} does not let other hosts reach its containers: its orchd runs with \
-             --no-remote-exec. Run the command there"
+            "node {host} does not allow remote access to its containers (--no-remote-exec). Run \
+             the command on that node"
         )));
     }
     let asked = Asked::parse(request.method(), request.uri().path());
     let asked = asked.filter(|asked| is_id(&asked.container));
-    let asked = asked.ok_or_else(|| ApiError::forbidden("other hosts may not ask for that"))?;
+    let asked = asked.ok_or_else(|| {
+        let (method, path) = (request.method(), request.uri().path());
+        ApiError::forbidden(format!("{method} {path} is not allowed from another node"))
+    })?;
     let (task, image) = task_of(&api, &asked).await?;
     let body = audit::peek(&asked, &mut request).await?;
     let client = request.headers_mut().remove(audit::CLIENT);

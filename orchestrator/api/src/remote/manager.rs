@@ -60,7 +60,7 @@ impl Shells {
     fn take(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
             ApiError::unavailable(format!(
-                "this manager carries {SHELLS} shells to other hosts already: close one, or ask \
+                "this manager has reached its limit of {SHELLS} remote shells: close one, or use \
                  another manager"
             ))
         })

@@ -124,14 +124,13 @@ impl Server {
     /// many clients.
     fn turn_away(&self, caller: Caller, client: Client, full: Full) {
         match full {
-            Full::All(limit) => tracing::warn!(
-                limit,
-                "all API connections are in use: a client is turned away"
-            ),
+            Full::All(limit) => {
+                tracing::warn!(limit, "all API connections are in use: rejecting a client")
+            }
             Full::Share(connections) => tracing::warn!(
                 %client,
                 connections,
-                "an API client has its share of connections: more are refused"
+                "an API client has reached its connection quota: rejecting new connections"
             ),
         }
         let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned() else {

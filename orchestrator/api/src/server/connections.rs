@@ -61,12 +61,12 @@ impl Default for Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Full {
     /// All places are in use; this is their number.
-    #[error("orchd is answering {0} requests already; try again later")]
+    #[error("orchd is already handling {0} requests; try again later")]
     All(usize),
     /// The client has this many connections, and no more are free for others.
     #[error(
-        "this client has {0} connections to orchd already, and as many must stay free for others; \
-         close some, or try again later"
+        "this client has reached its quota of {0} connections to orchd; close some, or try again \
+         later"
     )]
     Share(usize),
 }

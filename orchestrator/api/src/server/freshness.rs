@@ -25,7 +25,7 @@ pub async fn catch_up(State(api): State<Api>, request: Request<Body>, next: Next
         Err(_) => Freshness::Current,
     };
     if freshness == Freshness::Incomplete {
-        let words = "This manager is still reading its log after its start. Try again in a moment.";
+        let words = "This manager is still replaying its Raft log. Try again in a moment.";
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, words).into_response();
     }
     let mut response = next.run(request).await;

@@ -95,7 +95,7 @@ pub async fn shake_hands(
         stream.shutdown().await?;
         // If the socket were closed with the request unread, the client would not get the message.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await?;
-        return Err(io::Error::other("the client speaks no TLS"));
+        return Err(io::Error::other("the client does not use TLS"));
     }
     acceptor.accept(stream).await
 }
@@ -120,14 +120,19 @@ pub fn acceptor(files: &TlsFiles, admits_anonymous: bool) -> anyhow::Result<TlsA
         .with_context(|| format!("--tlskey: {} has no readable key", files.key.display()))?;
     let config = config
         .with_single_cert(certificates("--tlscert", &files.certificate)?, key)
-        .context("--tlscert and --tlskey do not go together")?;
+        .context("--tlscert and --tlskey do not match")?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
 fn roots(file: &Path) -> anyhow::Result<Arc<RootCertStore>> {
     let mut roots = RootCertStore::empty();
     for root in certificates("--tlscacert", file)? {
-        let unusable = || format!("--tlscacert: {} has an unusable one", file.display());
+        let unusable = || {
+            format!(
+                "--tlscacert: {} contains an unusable certificate",
+                file.display()
+            )
+        };
         roots.add(root).with_context(unusable)?;
     }
     Ok(Arc::new(roots))

@@ -102,8 +102,8 @@ impl Listening {
                 metrics::router(api.clone(), token),
             ));
         }
-        if let Some(address) = options.page_addr {
-            endpoints.push(side("--page-addr", address, page::router(api.clone())));
+        if let Some(address) = options.ui_addr {
+            endpoints.push(side("--ui-addr", address, page::router(api.clone())));
         }
         Ok(Self {
             server,
@@ -177,7 +177,7 @@ impl Endpoint {
         loop {
             let bound = match self.reserved_in().await {
                 Some(file) => Err(io::Error::other(format!(
-                    "{} gives this address to Docker Engine: choose another port",
+                    "{} assigns this address to Docker Engine: choose another port",
                     file.display()
                 ))),
                 None => Listener::tcp(address, self.tls.clone()).await,

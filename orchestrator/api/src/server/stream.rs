@@ -164,7 +164,7 @@ impl<S: Socket> ClientStream<S> {
         ready!(patience.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("the client has taken nothing for {} s", limit.as_secs()),
+            format!("the client has read nothing for {} s", limit.as_secs()),
         )))
     }
 }

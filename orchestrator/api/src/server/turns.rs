@@ -67,8 +67,8 @@ impl Turns {
         let turn = tokio::time::timeout(PATIENCE, turn).await;
         turn.ok().and_then(Result::ok).ok_or_else(|| {
             let words = format!(
-                "{COPIES} requests at most, and {COPIES_EACH} of one client, read the connection \
-                 table at the same time: end one, or try again later"
+                "too many concurrent reads of the connection table (at most {COPIES}, or \
+                 {COPIES_EACH} per client): close one, or try again later"
             );
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, words)
         })

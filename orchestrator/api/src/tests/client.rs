@@ -132,7 +132,7 @@ async fn idle_connections_are_closed_to_make_room_for_new_ones() {
     write(&mut refused, PING).await;
     let refusal = read_until(&mut refused, "}").await;
     assert!(
-        refusal.starts_with("HTTP/1.1 503") && refusal.contains("has 2 connections"),
+        refusal.starts_with("HTTP/1.1 503") && refusal.contains("quota of 2 connections"),
         "{refusal}"
     );
     write(&mut engine, &format!("{STREAM}5\r\nevent\r\n")).await;
@@ -306,5 +306,5 @@ fn unusable_tls_files_are_refused_with_their_option_or_the_reason() {
     assert!(message(files).starts_with("--tlscert: "));
     let mut files = authority.server();
     files.key = authority.file("client-key");
-    assert!(message(files).contains("do not go together"));
+    assert!(message(files).contains("do not match"));
 }

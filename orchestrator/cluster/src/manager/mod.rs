@@ -37,7 +37,7 @@ pub enum WriteError {
     #[error(transparent)]
     Control(#[from] ControlError),
     /// This manager does not lead; nothing changed.
-    #[error("this manager does not lead the swarm at the moment; try again")]
+    #[error("this manager is not the leader at the moment; try again")]
     NotLeader,
     /// The cluster cannot commit now; whether the write took effect is unknown.
     #[error("{0}")]

@@ -120,7 +120,7 @@ async fn changes_are_refused_while_the_disk_is_full() {
     let before = manager.handle.state();
     manager.free.store(3 << 20, Ordering::Relaxed);
     let refused = manager.handle.write(admit(1)).await.unwrap_err();
-    assert!(refused.to_string().contains("has 3 MiB left"), "{refused}");
+    assert!(refused.to_string().contains("3 MiB free"), "{refused}");
     assert_eq!(manager.handle.state(), before);
     // The sessions survive, because the manager continues to lead.
     let opened = SessionEvent::Opened {

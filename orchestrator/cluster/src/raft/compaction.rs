@@ -117,7 +117,7 @@ impl Compaction {
             tracing::info!(index, bytes, "snapshot written, log compacted");
         } else if let Some(Running { before, .. }) = ended {
             self.growth.lacked_room(&before, bytes);
-            tracing::warn!(bytes, "the disk has no room for a snapshot of the log");
+            tracing::warn!(bytes, "not enough disk space for a Raft snapshot");
         }
         Ok(())
     }

@@ -45,9 +45,9 @@ pub use transport::Transport;
 
 /// Message of a manager whose orchd is older than what is committed.
 pub const OUTDATED: &str = concat!(
-    "upgrade this manager: the swarm stores what takes a newer orchd than ",
+    "upgrade this manager: the swarm's data requires a newer orchd than ",
     env!("CARGO_PKG_VERSION"),
-    ". Until then this manager does not follow it and cannot lead; its tasks keep running"
+    ". Until then this manager cannot apply changes or become the leader; its tasks keep running"
 );
 
 /// The log cannot be read or written.
@@ -71,7 +71,7 @@ pub enum LogFileError {
     #[error("raft log: a record is damaged: {0}")]
     Record(String),
     /// A newer orchd wrote what is committed.
-    #[error("raft log: what is committed cannot be read: {0}")]
+    #[error("raft log: committed data cannot be read: {0}")]
     Newer(DecodeError),
     /// A record that every log has is missing.
     #[error("raft log: {0}")]
@@ -133,7 +133,7 @@ impl RaftError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This member does not lead.
-    #[error("this manager does not lead the swarm at the moment; try again")]
+    #[error("this manager is not the leader at the moment; try again")]
     NotLeader,
     /// It stopped leading before the outcome was known.
     #[error(
@@ -145,8 +145,8 @@ pub enum ProposeError {
     Stopping,
     /// The disk is nearly full.
     #[error(
-        "the disk of this manager's state folder has {free} MiB left: the swarm takes no changes \
-         until {reserve} MiB are free"
+        "low disk space in this manager's state directory: {free} MiB free, changes need \
+         {reserve} MiB"
     )]
     NoRoom {
         /// Free space, in MiB.

@@ -46,7 +46,7 @@ impl Identification {
             let latest = Arc::clone(&self.credentials.borrow_and_update());
             match acceptor(&latest) {
                 Ok(acceptor) => self.acceptor = acceptor,
-                Err(error) => tracing::error!(%error, "keeps using the old certificate"),
+                Err(error) => tracing::error!(%error, "still using the old certificate"),
             }
         }
         self.acceptor.clone()
@@ -84,7 +84,7 @@ pub(super) fn accept(
                 }
             };
             let Some(place) = places.take(peer.ip(), &manager.state()) else {
-                tracing::debug!(%peer, "too many connections are silent: this one is closed");
+                tracing::debug!(%peer, "too many unauthenticated connections: closing this one");
                 continue;
             };
             let (acceptor, out) = (identification.latest(), out.clone());

@@ -81,7 +81,7 @@ impl Peer {
 }
 
 fn no_certificate() -> Status {
-    Status::unauthenticated("only members of the swarm may make this call: show a certificate")
+    Status::unauthenticated("only members of the swarm may make this call: present a certificate")
 }
 
 /// Decides whether a call is allowed. `identity` is from the verified certificate, if there is one.

@@ -116,7 +116,7 @@ fn reachable(node: Option<&Node>) -> Result<String, WriteError> {
         return Err(WriteError::Unavailable(words));
     }
     if node.level() < CALLS_BACK {
-        let words = format!("the orchd of host {name} is too old to be reached: upgrade it");
+        let words = format!("orchd on node {name} is too old for remote access: upgrade it");
         return Err(WriteError::Unavailable(words));
     }
     Ok(name.to_owned())

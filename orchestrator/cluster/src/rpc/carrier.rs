@@ -201,7 +201,7 @@ impl Transport for Carrier {
     fn send(&mut self, message: Message) {
         let to = message.to;
         let Some(address) = self.addresses.find(to) else {
-            tracing::debug!(to, "it is not known where this manager is");
+            tracing::debug!(to, "this manager's address is unknown");
             return;
         };
         if message.get_msg_type() == MessageType::MsgSnapshot {
@@ -214,7 +214,7 @@ impl Transport for Carrier {
         let line = self.line(to, lane, address);
         line.used = Instant::now();
         if line.queue.try_send(message).is_err() {
-            tracing::debug!(to, ?lane, "too many messages wait for this manager");
+            tracing::debug!(to, ?lane, "too many messages are queued for this manager");
         }
     }
 

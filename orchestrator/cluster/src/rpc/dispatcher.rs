@@ -92,11 +92,11 @@ impl Dispatcher {
         match answer.await {
             Ok(Verdict::Accepted) => Ok(()),
             Ok(Verdict::Undecided) => Err(Status::aborted(format!(
-                "this host has another machine id, engine or address than node {node} had. \
-                 Checking for 30 s whether the earlier host still runs"
+                "this host has a different machine ID, engine or address than node {node} had. \
+                 Checking for 30 s whether the earlier host is still running"
             ))),
             Ok(Verdict::Copy) => {
-                tracing::warn!(%node, %address, "a host has a copy of this node's state folder");
+                tracing::warn!(%node, %address, "a host has a copy of this node's state directory");
                 Err(Status::already_exists(self.copy(node)))
             }
             Err(_) => Err(wire::not_leader(self.manager.leader())),
@@ -112,9 +112,9 @@ impl Dispatcher {
         let address = node.and_then(|node| node.status.address);
         let address = address.map(|a| format!(" at {a}")).unwrap_or_default();
         format!(
-            "two hosts have the identity of node {id}: {name}{address} takes part in the swarm, \
-             and this one does not. If this host is the right one, stop orchd on the other and \
-             restart it here. If not, make it a node of its own: run here \"orchctl swarm leave \
+            "two hosts have the identity of node {id}: {name}{address} is active in the swarm, \
+             and this one is not. If this host is the right one, stop orchd on the other and \
+             restart it here. If not, rejoin it as a new node: run \"orchctl swarm leave \
              --force\", then \"orchctl swarm join\""
         )
     }

@@ -66,7 +66,7 @@ impl Answer {
         match self.lines.message().await? {
             Some(message) if message.boundary => Ok(None),
             Some(message) => Ok(Some(message)),
-            None if self.has_end => Err(Status::aborted("the node broke off its answer")),
+            None if self.has_end => Err(Status::aborted("the node's response was interrupted")),
             None => Ok(None),
         }
     }

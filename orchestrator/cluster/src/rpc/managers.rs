@@ -76,7 +76,7 @@ impl Managers {
                 .map_err(|e| Status::invalid_argument(e.to_string()))?;
             if message.from != from {
                 return Err(Status::permission_denied(
-                    "the message is of another member",
+                    "the message is from another member",
                 ));
             }
             let inbound = Inbound {
@@ -113,7 +113,7 @@ impl Managers {
 fn parse<T: std::str::FromStr>(said: &MetadataMap, key: &str) -> Result<T, Status> {
     let text = said.get(key).and_then(|value| value.to_str().ok());
     text.and_then(|text| text.parse().ok())
-        .ok_or_else(|| Status::invalid_argument(format!("{key} is missing or makes no sense")))
+        .ok_or_else(|| Status::invalid_argument(format!("{key} is missing or invalid")))
 }
 
 #[tonic::async_trait]
@@ -200,7 +200,7 @@ impl managers_server::Managers for Managers {
         match tokio::time::timeout(PATIENCE, self.logs.send(&node.id, request)).await {
             Ok(Some(())) => Ok(Response::new(RequestCallBackResponse {})),
             Ok(None) | Err(_) => Err(Status::unavailable(format!(
-                "the orchd of host {} does not answer: see `systemctl status orchd` there",
+                "orchd on node {} is not responding: see `systemctl status orchd` there",
                 node.name()
             ))),
         }

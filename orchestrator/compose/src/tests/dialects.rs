@@ -74,7 +74,7 @@ fn parts_that_docker_ignores_get_a_warning() {
 fn error_is_at_the_mistake_and_not_at_a_form_that_one_parser_refuses() {
     for (text, expected) in [
         ("a: [\n  b\n]\né!,: d: e\n", "4:7: "),
-        ("a: [:80]\nb: 1\nb: 2\n", "3:1: \"b\" is there already"),
+        ("a: [:80]\nb: 1\nb: 2\n", "3:1: \"b\" is already defined"),
         ("a: 1\nb: \"c\nd: \\", "that begins in line 2"),
         ("a:\n\tb: 1\n", "2:1: tabs cannot be used for indentation"),
     ] {

@@ -70,8 +70,8 @@ fn check_number(state: &State, own: Option<&ServiceId>, wanted: usize) -> Result
     if all + largest > MOST {
         return Err(ControlError::ResourceExhausted(format!(
             "the services would publish {all} ports. The limit is {MOST}, and the ports of the \
-             largest service ({largest}) count twice. With --network host, tasks have all ports of \
-             their hosts"
+             largest service ({largest}) count twice. With --network host, tasks can use any host \
+             port"
         )));
     }
     Ok(())

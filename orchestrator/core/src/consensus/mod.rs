@@ -37,10 +37,10 @@ pub enum ConsensusError {
         reason: String,
     },
     /// The leader has answers of this member that are not in its log: the log is an old copy.
-    #[error("raft: the log of this manager lacks what it has acknowledged: it is an old copy")]
+    #[error("raft: this manager's log is missing entries that it acknowledged: it is an old copy")]
     Forgotten,
     /// A message cannot be written or read.
-    #[error("raft: a message makes no sense: {0}")]
+    #[error("raft: invalid message: {0}")]
     BadMessage(String),
 }
 

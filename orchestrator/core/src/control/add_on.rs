@@ -30,14 +30,15 @@ pub fn schedule_fault(state: &State, spec: &ServiceSpec) -> Option<String> {
     }
     let why = match Schedule::of(spec) {
         Err(error) => error.to_string(),
-        Ok(None) => "its tasks run all the time; give it 0 replicas or another restart \
-                     condition than \"any\""
+        Ok(None) => "its tasks run continuously; give it 0 replicas or a restart condition other \
+             than \"any\""
             .to_owned(),
         Ok(Some(_)) if state.level() < cron::LEVEL => {
             "that needs orchd 0.3.0 on every node; see \"orchctl node ls\"".to_owned()
         }
         Ok(Some(_)) => {
-            return ignored_label(&spec.labels).map(|error| format!("{error}; it counts as false"));
+            return ignored_label(&spec.labels)
+                .map(|error| format!("{error}; treating it as false"));
         }
     };
     Some(match state.cron_add_on() {
@@ -45,7 +46,7 @@ pub fn schedule_fault(state: &State, spec: &ServiceSpec) -> Option<String> {
             "orchd cannot take this schedule over from the service {}: {why}",
             add_on.spec.name
         ),
-        None => format!("this service runs on no schedule: {why}"),
+        None => format!("this service's schedule is ignored: {why}"),
     })
 }
 

@@ -82,7 +82,7 @@ pub fn set_address_pools(
 pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlError> {
     if tx.cluster().is_some() {
         return Err(ControlError::FailedPrecondition(
-            "the cluster is initialised already".to_owned(),
+            "the cluster is already initialized".to_owned(),
         ));
     }
     validate::cluster_spec(&init.spec)?;

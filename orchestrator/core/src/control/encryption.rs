@@ -53,7 +53,7 @@ pub fn switch_encryption(
             let obstacles = obstacles.concat().join("; ");
             if !obstacles.is_empty() {
                 let words = format!(
-                    "network {} stays in plain text: {obstacles}",
+                    "network {} stays unencrypted: {obstacles}",
                     before.spec.name
                 );
                 return Err(ControlError::FailedPrecondition(words));
@@ -114,7 +114,7 @@ pub fn check_session_level(state: &State, host: &str, level: Level) -> Result<()
     let mut encrypted = state.networks().filter(|n| !n.encryption().is_plain());
     match (level < LEVEL).then(|| encrypted.next()).flatten() {
         Some(network) => Err(ControlError::FailedPrecondition(format!(
-            "the orchd of {host} would send the encrypted network {} in plain text: install orchd \
+            "orchd on {host} would send the encrypted network {} in plain text: install orchd \
              {VERSION} or later there",
             network.spec.name
         ))),
@@ -132,7 +132,7 @@ pub fn absent_hosts(state: &State) -> Vec<String> {
     let absent = state.nodes().filter(|n| n.status.state != NodeState::Ready);
     let words = absent.map(|node| {
         let name = node.name();
-        format!("host {name} is not ready, so it does not switch: bring it back or remove it")
+        format!("host {name} is not ready, so it cannot switch: bring it back or remove it")
     });
     words.collect()
 }
@@ -174,7 +174,7 @@ pub fn encryption_faults(state: &State) -> Vec<(&Node, String)> {
         let (name, port) = (node.name(), report.keys.port);
         let sentence = format!(
             "UDP port {port} of host {name} is closed, and encrypted networks need it: \"orchctl \
-             doctor\" on another host names the firewall rule"
+             doctor\" on another host shows the firewall rule"
         );
         faults.push((node, sentence));
     }

@@ -70,7 +70,7 @@ pub fn replace_file(
 ) -> Result<FileId, ControlError> {
     let mut old = current(tx, id, version)?;
     if old.spec.name != spec.name {
-        let words = format!("{} {} keeps its name", old.kind.as_str(), old.spec.name);
+        let words = format!("{} {} cannot be renamed", old.kind.as_str(), old.spec.name);
         return Err(ControlError::invalid(words));
     }
     if (&old.spec.data, old.spec.is_template) == (&spec.data, spec.is_template) {

@@ -22,7 +22,7 @@ pub fn enroll(
     let mut node = node::get(tx, id)?;
     if node.spec.role != Role::Manager {
         return Err(ControlError::PermissionDenied(format!(
-            "node {id} is not to be a manager of this swarm"
+            "node {id} is not designated as a manager of this swarm"
         )));
     }
     check_level(tx, &node, level)?;
@@ -38,7 +38,7 @@ pub(super) fn check_level(state: &State, node: &Node, level: Level) -> Result<()
         return Ok(());
     }
     Err(ControlError::FailedPrecondition(format!(
-        "the orchd of {} is too old for a manager of this swarm: upgrade it first",
+        "orchd on {} is too old for a manager of this swarm: upgrade it first",
         node.name()
     )))
 }

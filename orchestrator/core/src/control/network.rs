@@ -94,9 +94,9 @@ pub fn network_warnings(state: &State, of: Option<&NodeId>) -> Vec<String> {
                 let Some(used) = used else { continue };
                 let (node, name, range) = (node.name(), &network.spec.name, subnet.range);
                 warnings.push(format!(
-                    "network {name} has addresses {range}, but host {node} reaches {used} outside \
-                     of the cluster: tasks do not get there. Create the network again with another \
-                     --subnet"
+                    "network {name} uses {range}, which overlaps the external range {used} on \
+                     node {node}: tasks cannot reach that range. Recreate the network with a \
+                     different --subnet"
                 ));
             }
         }

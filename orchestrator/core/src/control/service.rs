@@ -184,9 +184,11 @@ pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError>
     let name = &service.spec.name;
     let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.overlap);
     let refusal = if !service.runs_once() {
-        format!("service {name} is no job that orchd runs: see \"orchctl service ls\"")
+        format!("service {name} is not a job managed by orchd: see \"orchctl service ls\"")
     } else if overlap != Some(Overlap::Replace) && cron::still_works(tx, &service) {
-        format!("job {name} still runs: wait for its end, see \"orchctl service ps {name}\"")
+        format!(
+            "job {name} is still running: wait for it to finish, see \"orchctl service ps {name}\""
+        )
     } else {
         cron::begin(&mut service, tx.now());
         let run = service.job_iteration();
@@ -214,7 +216,7 @@ pub fn rebalance(tx: &mut Tx<'_>, ids: &[ServiceId]) -> Result<(), ControlError>
         ids => ids.iter().map(|id| get(tx, id)).collect::<Result<_, _>>()?,
     };
     if let Some((service, why)) = services.iter().find_map(|s| Some((s, obstacle(s)?))) {
-        let words = format!("service {} is not rebalanced: {why}", service.spec.name);
+        let words = format!("service {} cannot be rebalanced: {why}", service.spec.name);
         return Err(ControlError::FailedPrecondition(words));
     }
     for mut service in services {
@@ -304,8 +306,8 @@ fn port_of_tunnel(state: &State, spec: &ServiceSpec) -> Option<String> {
     };
     let port = udp.filter_map(|port| port.published).find(is_of_tunnel)?;
     Some(format!(
-        "port {port}/udp belongs to the tunnel of encrypted networks, so its clients do not reach \
-         the service: publish another one"
+        "port {port}/udp is used by the encrypted tunnel, so clients cannot reach the service on \
+         it: publish a different port"
     ))
 }
 

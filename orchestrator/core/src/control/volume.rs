@@ -74,7 +74,7 @@ pub fn revert_volumes(
     let refusal = if claims.is_empty() {
         "it has left no copy of a volume there".to_owned()
     } else if service.runs_once() && cron::still_works(tx, &service) {
-        "the job still runs; wait for its end".to_owned()
+        "the job is still running; wait for it to finish".to_owned()
     } else {
         obstacles.unwrap_or_default().join("; ")
     };

@@ -229,7 +229,7 @@ impl Assignment {
             self.unreadable.extend(unreadable.filter_map(|task| {
                 let id = TaskId::parse(&task.id).ok()?;
                 let reason = &task.reason;
-                let words = "the orchd of this node is too old for this task: upgrade it";
+                let words = "orchd on this node is too old for this task: upgrade it";
                 Some((id, format!("{words} ({reason})")))
             }));
         }

@@ -24,7 +24,7 @@ const PIECE: usize = 64 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// A message in between got lost.
-    #[error("message {number} builds on {builds_on}, and {known} was the last that came")]
+    #[error("message {number} builds on {builds_on}, and the last one received was {known}")]
     Gap {
         /// Number of the message.
         number: u64,

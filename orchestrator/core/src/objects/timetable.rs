@@ -92,11 +92,12 @@ impl Timetable {
                 .sloppy_ranges(true)
                 .build();
             let text = if text == "@midnight" { "@daily" } else { text };
-            let normalized = dialect::normalize(text).ok_or(RIGHT)?;
+            let invalid = || range_error(text).unwrap_or(RIGHT);
+            let normalized = dialect::normalize(text).ok_or_else(invalid)?;
             needs_level_4 |= normalized != text && parser.parse(text).is_err();
-            let cron = Box::new(parser.parse(&normalized).map_err(|_| RIGHT)?);
+            let cron = Box::new(parser.parse(&normalized).map_err(|_| invalid())?);
             if !has_a_day(&cron) {
-                return Err("a schedule whose day exists in its month");
+                return Err("a valid schedule: that day does not exist in that month");
             }
             // The last three fields are those of the date.
             let mut of_time = cron.pattern.as_str().split_whitespace().rev().skip(3);
@@ -143,6 +144,33 @@ impl Timetable {
         let next = u64::try_from(next.as_nanosecond()).ok()?;
         Some(Timestamp::from_nanos(next)).filter(|next| *next > moment)
     }
+}
+
+/// Names the field of a rejected expression that has a number out of range, if there is one.
+fn range_error(text: &str) -> Option<&'static str> {
+    let limits = [
+        (0..=59, "a valid schedule: the second must be 0 to 59"),
+        (0..=59, "a valid schedule: the minute must be 0 to 59"),
+        (0..=23, "a valid schedule: the hour must be 0 to 23"),
+        (1..=31, "a valid schedule: the day must be 1 to 31"),
+        (1..=12, "a valid schedule: the month must be 1 to 12"),
+        (0..=7, "a valid schedule: the weekday must be 0 to 7"),
+    ];
+    let fields: Vec<&str> = text.split_whitespace().collect();
+    let limits = match fields.len() {
+        5 => &limits[1..],
+        6 => &limits[..],
+        _ => return None,
+    };
+    fields
+        .iter()
+        .zip(limits)
+        .find_map(|(field, (range, error))| {
+            let without_steps = field.split(',').filter_map(|item| item.split('/').next());
+            let mut bounds = without_steps.flat_map(|item| item.split('-'));
+            let is_outside = |bound: &str| bound.parse::<u64>().is_ok_and(|n| !range.contains(&n));
+            bounds.any(is_outside).then_some(*error)
+        })
 }
 
 /// The first moment at which the clock of a zone shows `time`, or has jumped over it.
@@ -287,6 +315,20 @@ mod tests {
                 expected.map(|d| format!("{d:02} 03:00:00")),
                 "{days}"
             );
+        }
+    }
+
+    #[test]
+    fn error_names_the_field_that_is_out_of_range() {
+        for (text, expected) in [
+            ("61 * * * *", "the minute must"),
+            ("61 * * * * *", "the second must"),
+            ("0 1,20-24/2 * * *", "the hour must"),
+            ("0 0 0 * *", "the day must"),
+            ("61 * *", "such as"),
+        ] {
+            let error = Timetable::parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

@@ -130,6 +130,6 @@ fn waits_for(state: &State, slot: &Slot, may_leave: bool) -> String {
         }
         Some(task) => format!("stays until its replacement runs: {}", task.status.error),
         None if !may_leave => "stays while too many tasks of its service are missing".to_owned(),
-        None => "runs to its end, as its service does not restart it".to_owned(),
+        None => "runs to completion, because its service does not restart it".to_owned(),
     }
 }

@@ -48,13 +48,13 @@ pub fn why_fixed(spec: &ServiceSpec) -> Option<&'static str> {
     Some(if spec.mode.is_job() || asks_for_runs(spec) {
         "it is a job"
     } else if spec.replicas().is_none() {
-        "it runs on every host"
+        "it runs on every node"
     } else if has_data {
-        "its tasks have volumes, which stay on their hosts"
+        "its tasks have volumes, which stay on their nodes"
     } else if restart == Some(RestartCondition::None) {
-        "its tasks are not to be started again"
+        "its restart condition is \"none\""
     } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {
-        "its clients connect to the hosts of its tasks"
+        "its clients connect directly to the nodes that run its tasks"
     } else {
         return None;
     })

@@ -74,12 +74,14 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
             .map(|unfit| unfit.cause.as_str())
             .collect(),
         Obstacle::FullDisk => full_disk(info).unwrap_or_default().to_owned(),
-        Obstacle::Level => "its orchd is older than the swarm's level: upgrade it".to_owned(),
+        Obstacle::Level => {
+            "its orchd is older than the swarm's feature level: upgrade it".to_owned()
+        }
         Obstacle::Encryption => {
             let fault = info.node.encryption_fault().unwrap_or_default();
             format!("it cannot carry encrypted networks: {fault}")
         }
-        Obstacle::Resources => format!("too little is free: {}", shortage(request, info)),
+        Obstacle::Resources => format!("insufficient free resources: {}", shortage(request, info)),
         Obstacle::Plugins => {
             let plugins = request.plugins.iter();
             let missing = plugins.filter(|plugin| !has_plugin(info, plugin));
@@ -91,7 +93,10 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
         Obstacle::Constraints => {
             let constraints = request.constraints.iter();
             let broken = constraints.filter(|(_, constraint)| !constraint.holds(&info.node));
-            format!("it is not {}", joined(broken.map(|(text, _)| text.clone())))
+            format!(
+                "constraint not met: {}",
+                joined(broken.map(|(text, _)| text.clone()))
+            )
         }
         Obstacle::Platform => {
             let platforms = request.platforms.iter();
@@ -104,10 +109,10 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
         Obstacle::HostPort => {
             let taken = request.ports.iter().filter(|port| info.has_port(port));
             let taken = taken.map(|(protocol, port)| format!("{port}/{protocol}"));
-            format!("another task has its host port {}", joined(taken))
+            format!("another task is using host port {}", joined(taken))
         }
         Obstacle::MaxReplicas => format!(
-            "it has {} of its tasks, and at most {} may be there",
+            "replica limit per node reached ({} of {})",
             info.tasks_of(&request.service),
             request.max_replicas
         ),
@@ -126,7 +131,7 @@ fn availability(info: &NodeInfo) -> String {
             Availability::Drain => "drained",
         },
         NodeState::Down | NodeState::Disconnected => "down",
-        NodeState::Unknown => "not heard of yet",
+        NodeState::Unknown => "not registered yet",
         NodeState::Unreachable => "unreachable",
     };
     format!("it is {state}")

@@ -20,7 +20,7 @@ const MARK: u8 = 0xc1;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Only an orchd of this level or a later one can read it.
-    #[error("it needs an orchd of level {0}: upgrade orchd on this host")]
+    #[error("it requires feature level {0}: upgrade orchd on this host")]
     Newer(Level),
     /// The bytes are damaged.
     #[error("{0}")]
@@ -90,7 +90,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], own: Level) -> Result<T, Decode
         Some(rest) => {
             let (level, content) = rest
                 .split_first_chunk()
-                .ok_or_else(|| DecodeError::Damaged("its level is missing".to_owned()))?;
+                .ok_or_else(|| DecodeError::Damaged("its feature level is missing".to_owned()))?;
             let level = Level(u32::from_be_bytes(*level));
             if level > own {
                 return Err(DecodeError::Newer(level));

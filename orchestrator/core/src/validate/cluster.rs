@@ -34,7 +34,7 @@ pub fn cluster_spec(spec: &ClusterSpec) -> Verdict {
 /// Checks the address pools of `swarm init`.
 pub fn address_pools(pools: &[IpNet], subnet_size: u8) -> Verdict {
     if !pools.iter().any(|pool| pool.addr().is_ipv4()) {
-        return invalid("at least one default address pool of IPv4 is needed");
+        return invalid("at least one IPv4 default address pool is required");
     }
     if subnet_size > MAX_SUBNET_SIZE {
         return invalid(format!(
@@ -50,7 +50,7 @@ pub fn address_pools(pools: &[IpNet], subnet_size: u8) -> Verdict {
         // A pool may be larger than such a range: fd00::/8 has one of them.
         if reserved().any(|range| range.contains(pool)) {
             return invalid(format!(
-                "invalid default address pool {pool}: not a range for hosts"
+                "invalid default address pool {pool}: not a usable host range"
             ));
         }
         let size = match pool {

@@ -108,7 +108,7 @@ fn mount(mount: &Mount) -> Verdict {
         MountSource::Bind { submounts, .. }
             if *submounts != Submounts::default() && !mount.read_only =>
         {
-            invalid("BindOptions about read-only mounts need a mount that is ReadOnly")
+            invalid("read-only BindOptions require a ReadOnly mount")
         }
         MountSource::Volume {
             name: None,

@@ -50,7 +50,7 @@ pub fn network_spec(spec: &NetworkSpec) -> Verdict {
     if let Some(mtu) = spec.mtu
         && mtu < least
     {
-        return invalid(format!("packets must be allowed {least} bytes, not {mtu}"));
+        return invalid(format!("the MTU must be at least {least} bytes, not {mtu}"));
     }
     for (index, config) in spec.ipam.iter().enumerate() {
         ipam(config)?;
@@ -115,13 +115,13 @@ fn ipam(config: &IpamConfig) -> Verdict {
         return match (config.gateway, config.range) {
             (None, None) => Ok(()),
             _ => invalid(format!(
-                "subnet {subnet} stands for any free range of this size: leave gateway and \
-                 ip-range out, or name a range"
+                "subnet {subnet} requests any free range of this size: omit gateway and ip-range, \
+                 or specify a range"
             )),
         };
     }
     if reserved().any(|range| net::overlap(range, subnet)) {
-        return invalid(format!("invalid subnet {subnet}: not a range for hosts"));
+        return invalid(format!("invalid subnet {subnet}: not a usable host range"));
     }
     if let Some(gateway) = config.gateway
         && (!subnet.contains(&gateway)

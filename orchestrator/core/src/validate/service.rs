@@ -31,7 +31,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     mode(spec)?;
     if let Some(update) = &spec.update {
         if spec.mode.is_job() {
-            return invalid("a job has no update config: an update runs all of it again");
+            return invalid("a job cannot have an update config: an update reruns the whole job");
         }
         update_config(update)?;
     }
@@ -49,7 +49,7 @@ pub fn schedule(spec: &ServiceSpec) -> Verdict {
     }
     let found = match Schedule::of(spec) {
         Ok(Some(found)) => found,
-        Ok(None) => return invalid("the options of a schedule need --schedule (label orch.cron)"),
+        Ok(None) => return invalid("schedule options require --schedule (label orch.cron)"),
         Err(error) => return invalid(error.to_string()),
     };
     if !found.mode.is_job() {
@@ -133,10 +133,10 @@ fn swap(resources: &Resources) -> Verdict {
     match (resources.swap_bytes, resources.memory_swappiness) {
         (Some(bytes), _) if bytes < -1 => invalid("SwapBytes: use -1 for no limit"),
         (Some(_), _) if resources.limits.memory_bytes == 0 => {
-            invalid("a limit of swap needs a limit of memory: --limit-memory")
+            invalid("a swap limit requires a memory limit: --limit-memory")
         }
         (_, Some(readiness)) if !(-1..=100).contains(&readiness) => invalid(format!(
-            "MemorySwappiness {readiness} is not from -1 to 100"
+            "MemorySwappiness {readiness} must be between -1 and 100"
         )),
         _ => Ok(()),
     }
@@ -168,13 +168,13 @@ fn placement(placement: &Placement) -> Verdict {
 /// Checks that a task on the host's network has no other networks and no ingress ports.
 fn on_host(spec: &ServiceSpec) -> Verdict {
     if spec.networks.iter().any(|n| n.target == NetworkId::HOST) {
-        return invalid("the host's network is named in the task's networks only");
+        return invalid("the host network can only be specified in the task's networks");
     }
     if !spec.is_on_host() {
         return Ok(());
     }
     if spec.task.networks.len() > 1 {
-        return invalid("a task on the host's network cannot be on others");
+        return invalid("a task on the host network cannot join other networks");
     }
     if spec
         .endpoint
@@ -194,7 +194,7 @@ fn networks(networks: &[NetworkAttachmentConfig]) -> Verdict {
     let mut seen = BTreeSet::new();
     for network in networks {
         if !seen.insert(&network.target) {
-            return invalid(format!("network {} is named twice", network.target));
+            return invalid(format!("network {} is specified twice", network.target));
         }
         if let Some(alias) = network.aliases.iter().find(|a| !is_dns_name(a)) {
             return invalid(format!("network alias \"{alias}\" is not a DNS name"));
@@ -231,8 +231,8 @@ fn endpoint(spec: &ServiceSpec) -> Verdict {
     let count = spec.endpoint.ports.len();
     if count > MAX_PORTS {
         return invalid(format!(
-            "{count} published ports are too many: no host can publish more than {MAX_PORTS}. With \
-             --network host, tasks have all ports of their hosts"
+            "{count} published ports are too many: no host can publish more than {MAX_PORTS}. \
+             With --network host, tasks can use any host port"
         ));
     }
     for (index, port) in spec.endpoint.ports.iter().enumerate() {
@@ -240,7 +240,7 @@ fn endpoint(spec: &ServiceSpec) -> Verdict {
             return invalid("EndpointSpec: a published port needs a target port");
         }
         if port.published == Some(0) {
-            return invalid("EndpointSpec: 0 is not a port; leave it out to have one chosen");
+            return invalid("EndpointSpec: 0 is not a port; omit it to have one assigned");
         }
         let before = spec.endpoint.ports.iter().take(index);
         if before

@@ -71,7 +71,7 @@ impl Owner {
         stored.managers = vec![(stored.node_id.clone(), stored.addresses.advertise)];
         stored.joined_at = None;
         self.dir.save(&stored).map_err(failed)?;
-        tracing::warn!(node = %stored.node_id, "this manager is the only one of its swarm now");
+        tracing::warn!(node = %stored.node_id, "this node is now the only manager of its swarm");
         Ok(())
     }
 }

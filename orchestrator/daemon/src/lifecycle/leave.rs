@@ -42,8 +42,7 @@ impl Owner {
         let node = stored.as_ref().ok().and_then(Option::as_ref);
         let node = node.map(|membership| &membership.node_id);
         if let Err(error) = self.context.host.clean_up(node).await {
-            let reason =
-                format!("what the swarm runs on this host could not be removed: {error:#}");
+            let reason = format!("cannot remove the swarm's resources from this host: {error:#}");
             if !force {
                 self.resume().await;
                 return Err(LifecycleError::Failed(format!(

@@ -51,7 +51,7 @@ impl Owner {
             tracing::warn!("this node is not ready yet");
         }
         let node = stored.node_id.clone();
-        tracing::warn!(%node, cluster = %stored.cluster_id, "this node continues a swarm");
+        tracing::warn!(%node, cluster = %stored.cluster_id, "restored a swarm on this node");
         self.runs(running, stored);
         Ok(node)
     }

@@ -14,8 +14,8 @@ use super::{JOIN_PATIENCE, Owner, failed};
 /// Time from a change until the addresses are checked: an old address may disappear before the new
 /// one is there, and starting containers change devices all the time.
 const SETTLE: Duration = Duration::from_secs(1);
-const WHAT_TO_DO: &str = "Say which one this host has now: orchctl swarm set-address \
-                          --advertise-addr IP|INTERFACE";
+const WHAT_TO_DO: &str =
+    "Set its new address: orchctl swarm set-address --advertise-addr IP|INTERFACE";
 
 /// The kernel's notifications about devices and addresses.
 pub(super) fn changes() -> Option<Changes> {
@@ -104,7 +104,7 @@ impl Owner {
             Ok(addresses) if addresses == stored.addresses => None,
             Ok(addresses) => {
                 let (from, to) = (stored.addresses.advertise, addresses.advertise);
-                tracing::warn!(%from, %to, "this host has another address now");
+                tracing::warn!(%from, %to, "this host's address has changed");
                 stored.move_to(addresses);
                 self.dir.save(&stored).map_err(failed)?;
                 None
@@ -165,8 +165,8 @@ impl Owner {
             }
         }
         Err(LifecycleError::Failed(
-            "the new address is kept, but no manager has taken this node back yet. It keeps \
-             trying; should the managers have moved, say where one is with --manager"
+            "the new address is saved, but this node has not reconnected to a manager yet. It \
+             keeps trying; if the managers have moved, give one's address with --manager"
                 .to_owned(),
         ))
     }

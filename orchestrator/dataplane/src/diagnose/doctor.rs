@@ -161,7 +161,7 @@ fn privileges() -> Check {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let missing = missing_capabilities(&status);
     let found = if missing.is_empty() {
-        Ok("all that are needed".into())
+        Ok("all required capabilities are present".into())
     } else {
         Err(format!("{} missing", missing.join(", ")))
     };
@@ -192,7 +192,7 @@ fn kernel_version(release: &str) -> Check {
     let (found, fix) = match programs::realtime::check() {
         _ if !new_enough => (
             Err(release),
-            "install Linux 6.1 or newer: older ones lack what the programs call",
+            "install Linux 6.1 or newer: older kernels lack required BPF features",
         ),
         Err(error) => (Err(text(error)), "install another kernel"),
         Ok(()) => {
@@ -207,7 +207,7 @@ fn kernel_version(release: &str) -> Check {
 fn btf() -> Check {
     let path = "/sys/kernel/btf/vmlinux";
     let found = if Path::new(path).exists() {
-        Ok("the kernel describes its types".into())
+        Ok("kernel type information is available".into())
     } else {
         Err(format!("no {path}"))
     };
@@ -280,17 +280,17 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
             && matches!(device.kind, DeviceKind::Vxlan { port, .. } if port == vxlan_port)
     });
     let tunnel = if has_own_tunnel {
-        Ok("orchd's own tunnel is there".to_owned())
+        Ok("orchd's tunnel device exists".to_owned())
     } else {
         let made = devices::add_tunnel(&netlink, PROBE[0], vxlan_port).await;
         netlink.delete_named(PROBE[0]).await?;
-        made.map(|()| "can be made".to_owned()).map_err(text)
+        made.map(|()| "can be created".to_owned()).map_err(text)
     };
     let pair = netlink
         .add(PROBE[0], LinkVeth::new(PROBE[0], PROBE[1]).build())
         .await;
     netlink.delete_named(PROBE[0]).await?;
-    let made = |made: Result<(), Error>| made.map(|()| "can be made".into()).map_err(text);
+    let made = |made: Result<(), Error>| made.map(|()| "can be created".into()).map_err(text);
     let outside = outside::look(&netlink, Ipv4Addr::UNSPECIFIED.into()).await?;
     let mut others = netlink.devices().await?;
     others.retain(|device| !devices::is_made_by_orchd(device));
@@ -305,8 +305,8 @@ async fn probe_devices(purpose: &Purpose<'_>) -> Result<Vec<Check>, Error> {
         surroundings::routing_rules(&netlink).await?,
     ];
     if let Some(port) = purpose.manager_port {
-        let fix = "another program uses this port, perhaps Docker's own swarm: end it (`docker \
-                   swarm leave`), or choose another port with --listen-addr";
+        let fix = "another program uses this port, perhaps Docker's own swarm: stop it (`docker \
+             swarm leave`), or choose another port with --listen-addr";
         let name = "TCP port of the managers";
         checks.push(owners::check(name, Transport::Tcp, port, fix));
     }

@@ -214,7 +214,7 @@ impl Maps {
             source,
         })?;
         let zeros = PerCpuValues::try_from(vec![ServiceCounters::default(); cpus])
-            .map_err(Error::io("count the processors"))?;
+            .map_err(Error::io("count the CPUs"))?;
         self.services
             .set(number, zeros, 0)
             .map_err(Error::map("change", "SERVICES"))

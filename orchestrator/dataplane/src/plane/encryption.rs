@@ -289,7 +289,7 @@ impl DataPlane {
         let detour = detour.or_else(|error| match plan.lane() {
             Lane::Detour => Err(error),
             Lane::Main => {
-                tracing::debug!(%error, "cannot make the detour for a change of the key");
+                tracing::debug!(%error, "cannot create the temporary WireGuard device for key rotation");
                 Ok(())
             }
         });

@@ -196,7 +196,7 @@ impl DataPlane {
         }
         let (from, to) = (self.sized_for.plain, sizes.plain);
         if from != to {
-            tracing::info!(from, to, "the packet size of tasks changed");
+            tracing::info!(from, to, "the task MTU changed");
         }
         let attachments = self.attachments.iter();
         // Not the name server's device: its answers are short.
@@ -210,7 +210,7 @@ impl DataPlane {
                 continue;
             };
             if let Err(error) = resize.apply(&self.netlink, device, attachment).await {
-                tracing::warn!(%error, "cannot change the packet size of a container");
+                tracing::warn!(%error, "cannot change a container's MTU");
             }
         }
         self.sized_for = sizes;

@@ -208,8 +208,8 @@ impl Programs {
             tracing::warn!(
                 device,
                 programs,
-                "other BPF programs get packets before orchd's; published ports do not answer if \
-                 one of them ends with \"ok\" instead of \"next\""
+                "other BPF programs get packets before orchd's; published ports are unreachable \
+                 if one of them returns \"ok\" instead of \"next\""
             );
         }
         self.ahead.insert(device.to_owned(), ahead);

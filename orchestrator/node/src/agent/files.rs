@@ -56,7 +56,7 @@ impl Files {
             let content = known.iter().find(|stored| stored.id == file.file);
             let content = content.ok_or_else(|| {
                 let (kind, name) = (file.kind.as_str(), &file.source);
-                io::Error::other(format!("this node was not told the {kind} {name}"))
+                io::Error::other(format!("this node has not received the {kind} {name}"))
             })?;
             let data = match content.spec.is_template {
                 true => {

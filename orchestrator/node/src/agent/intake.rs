@@ -129,9 +129,12 @@ async fn follow_tasks(
         };
         saved_network.send_replace(assignment.network.clone());
         if let Err(error) = &saved {
-            let reason = format!("its host cannot save what it has to run: {error:#}");
+            let reason = format!("its node cannot save its assignment: {error:#}");
             if !is_unsaved {
-                tracing::error!(reason, "this host rejects new tasks until that works");
+                tracing::error!(
+                    reason,
+                    "this node rejects new tasks until it can save its state"
+                );
             }
             assignment.reject_new_tasks(last, &reason);
         }

@@ -289,7 +289,7 @@ async fn describe_host(
 ) -> NodeDescription {
     let packet_bytes = orch_dataplane::packet_bytes(node_address).await;
     let packet_bytes = packet_bytes.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot find out the packet size of this host");
+        tracing::warn!(%error, "cannot determine this host's MTU");
         None
     });
     NodeDescription {

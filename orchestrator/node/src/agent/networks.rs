@@ -113,7 +113,7 @@ impl Keeper {
         tracing::info!(
             network = network.spec.name,
             name,
-            "made the engine's network"
+            "created the engine's network"
         );
         Ok(name)
     }
@@ -161,7 +161,7 @@ impl Keeper {
                 }
                 Err(error) => {
                     if self.missing.insert(network.id.clone()) {
-                        tracing::warn!(network = name, %error, "cannot make a network");
+                        tracing::warn!(network = name, %error, "cannot create a network");
                     }
                     in_step = false;
                 }

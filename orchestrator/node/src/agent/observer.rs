@@ -110,7 +110,7 @@ impl Watcher {
                 Stop::NoListeners => return,
                 Stop::Engine(error) => {
                     if !std::mem::replace(&mut away, true) {
-                        tracing::warn!(%error, "the container engine is away; waiting for it");
+                        tracing::warn!(%error, "the container engine is unavailable; waiting for it");
                     }
                 }
             }

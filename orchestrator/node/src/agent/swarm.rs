@@ -176,7 +176,7 @@ pub async fn part(plane: &NetPlane, ledger: &Ledger) {
         .look(move |plane| plane.part_from(swarm_endpoints))
         .await
     {
-        tracing::warn!(%error, "containers of the Swarm find nobody by name until orchd runs again");
+        tracing::warn!(%error, "Swarm containers cannot resolve names until orchd restarts");
     }
 }
 

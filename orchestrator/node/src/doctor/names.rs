@@ -23,8 +23,8 @@ const ROOT: &str = ".";
 const PORT: u16 = 53;
 
 /// What to do when another program redirects sockets past the data plane.
-pub const HOOKS: &str = "another program leads sockets elsewhere: `bpftool cgroup tree` lists the \
-                         programs on them, and those before orchd's are the ones to end";
+pub const HOOKS: &str = "another program redirects sockets: list the attached programs with \
+     `bpftool cgroup tree`, and stop those that run before orchd's";
 
 /// Asks for a name of the cluster, as containers do.
 pub async fn of_cluster(trial: &Trial) -> Check {
@@ -35,12 +35,12 @@ pub async fn of_cluster(trial: &Trial) -> Check {
             Ok(format!("{} answers", server.ip()))
         }
         Ok(Some(answer)) => Err(format!(
-            "{} does not know a name of the cluster: {}",
+            "{} cannot resolve a cluster name: {}",
             server.ip(),
             answer.metadata.response_code
         )),
         Ok(None) => Err(format!("{} does not answer", server.ip())),
-        Err(error) => Err(format!("{} cannot be asked: {error}", server.ip())),
+        Err(error) => Err(format!("{} cannot be queried: {error}", server.ip())),
     };
     Check::new("names of services, from a container", found, HOOKS)
 }
@@ -53,16 +53,16 @@ pub async fn of_outside(trial: &Trial) -> Check {
     let shown: Vec<_> = resolvers.iter().map(|at| at.ip().to_string()).collect();
     let shown = shown.join(", ");
     let found = match said {
-        _ if resolvers.is_empty() => Err("/etc/resolv.conf names no resolver".to_owned()),
+        _ if resolvers.is_empty() => Err("/etc/resolv.conf lists no resolver".to_owned()),
         Ok(Some(answer)) if answer.metadata.response_code != ResponseCode::ServFail => {
             Ok(format!("{shown} answers"))
         }
         Ok(Some(_)) => Err(format!("no answer from {shown}")),
         Ok(None) => Err("the daemon does not answer".to_owned()),
-        Err(error) => Err(format!("the daemon cannot be asked: {error}")),
+        Err(error) => Err(format!("the daemon cannot be queried: {error}")),
     };
-    let fix = "name a resolver that answers this host in /etc/resolv.conf; `dig @ADDRESS` tries \
-               one. Without any, containers find only names of the cluster";
+    let fix = "add a reachable name server to /etc/resolv.conf; test it with `dig @ADDRESS`. \
+         Without one, containers resolve only cluster names";
     Check::new("other names, from a container", found, fix).at_most_warning()
 }
 

@@ -47,14 +47,16 @@ pub async fn check(trial: &Trial, port: &Port, firewall: Firewall) -> Check {
         Err(Obstacle::Silence(_)) => {
             let allow = firewall.allow_device(Firewall::HOST_LINK);
             let link = Firewall::HOST_LINK;
-            format!("if the check \"routing rules\" passes, let in what comes by {link}: {allow}")
+            format!(
+                "if the check \"routing rules\" passes, allow incoming traffic on {link}: {allow}"
+            )
         }
         Err(Obstacle::Elsewhere(_)) => names::HOOKS.to_owned(),
         Err(Obstacle::Failed(_)) => "see `journalctl -u orchd`".to_owned(),
     };
     let found = found.map_err(|obstacle| match obstacle {
         Obstacle::Silence(address) => format!("no answer at {address}"),
-        Obstacle::Elsewhere(address) => format!("{address} does not lead to them"),
+        Obstacle::Elsewhere(address) => format!("not reachable at {address}"),
         Obstacle::Failed(error) => error.to_string(),
     });
     Check::new("published ports, from this host", found, &fix)
@@ -91,7 +93,7 @@ async fn connect_all(port: u16) -> Result<String, Obstacle> {
         }
     }
     let shown: Vec<_> = addresses.iter().map(IpAddr::to_string).collect();
-    Ok(format!("{} lead to them", shown.join(" and ")))
+    Ok(format!("reachable at {}", shown.join(" and ")))
 }
 
 async fn connect(target: SocketAddr) -> io::Result<u8> {

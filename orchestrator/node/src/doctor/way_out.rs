@@ -46,22 +46,24 @@ pub async fn check(trial: &Trial) -> Check {
     let (found, fix) = match tried.await {
         Ok((_, Some((outsider, true)))) => (Ok(format!("{outsider} answers")), String::new()),
         Ok((_, Some((outsider, false)))) => (
-            Err(format!("{outsider} answers this host, but no container")),
-            "let packets pass that leave with this host's addresses: `ip route get ADDRESS` shows \
-             the device and the address that tasks leave by. Rules for users or marks \
-             (`ip rule`), which VPNs set, do not hold for tasks"
+            Err(format!(
+                "{outsider} responds to this host, but not to containers"
+            )),
+            "allow outgoing packets from this host's addresses: `ip route get ADDRESS` shows the \
+             interface and source address that tasks use. Routing rules for users or marks (`ip \
+             rule`), as set by VPNs, do not apply to tasks"
                 .to_owned(),
         ),
         Ok((silent, None)) if silent.is_empty() => (
-            Err("no route leads out of this host's networks".to_owned()),
-            "set a default route, if tasks are to reach the Internet".to_owned(),
+            Err("this host has no route to external networks".to_owned()),
+            "add a default route if tasks need Internet access".to_owned(),
         ),
         Ok((silent, None)) => (
             Err(format!(
-                "not tried: {} answer not even this host",
+                "not tested: even this host gets no response from {}",
                 silent.join(" and ")
             )),
-            "if tasks are to reach the Internet, see why this host does not: `ip route`".to_owned(),
+            "if tasks need Internet access, check this host's connectivity: `ip route`".to_owned(),
         ),
         Err(error) => (Err(error.to_string()), "report a bug".to_owned()),
     };

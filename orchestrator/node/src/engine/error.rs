@@ -41,7 +41,7 @@ pub enum EngineError {
         exit_code: i64,
     },
     /// This version of orchd does not understand the engine's answer.
-    #[error("the container engine gave an unexpected answer: {0}")]
+    #[error("the container engine sent an unexpected response: {0}")]
     Answer(String),
     /// A process of the host has a port that the task needs.
     #[error(
@@ -95,7 +95,7 @@ impl EngineError {
             Error::DockerResponseServerError { message, .. } => Self::Refused(message),
             Error::DockerStreamError { error } => Self::Refused(error),
             Error::SocketNotFoundError(_) => unreachable("there is no such socket".to_owned()),
-            Error::RequestTimeoutError => unreachable("it does not answer in time".to_owned()),
+            Error::RequestTimeoutError => unreachable("the request timed out".to_owned()),
             Error::IOError { err } => unreachable(err.to_string()),
             Error::HyperResponseError { err } => unreachable(err.to_string()),
             Error::HyperLegacyError { err } => unreachable(
@@ -130,14 +130,14 @@ pub enum SpecError {
     Files(String),
     /// It needs devices or privileges, which this host does not allow.
     #[error(
-        "this host lets no container have its devices or privileges: start its orchd with \
+        "this node does not allow privileged containers or host devices: start its orchd with \
          --allow-privileges"
     )]
     Privileges,
     /// Its mounts have an option that this host's engine does not support.
     #[error(
         "this host's engine has API {api}, and {option} needs 1.{since}: install a newer Docker \
-         Engine, or keep the service from this host by a constraint"
+         Engine, or exclude this node with a constraint"
     )]
     OldEngine {
         /// The option.

@@ -45,7 +45,7 @@ impl Owner {
         match silent.map(|silent| self.plane.give_up(&silent)) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "cannot reset connections to lost hosts"),
-            Err(error) => tracing::warn!(%error, "cannot ask hosts whether they answer"),
+            Err(error) => tracing::warn!(%error, "cannot probe peer nodes"),
         }
     }
 }

@@ -49,7 +49,7 @@ pub enum NetPlaneError {
     #[error(transparent)]
     Refused(#[from] Error),
     /// Frames cannot be sent to other hosts.
-    #[error("the host link takes no frames: {0}")]
+    #[error("the host link does not accept frames: {0}")]
     Link(std::io::Error),
     /// Every port of the host is in use.
     #[error("the host has no free port: {0}")]

@@ -21,7 +21,7 @@ pub(super) async fn keep(mut shares: FlowShares) {
             (shares, kept)
         });
         let Ok((back, kept)) = kept.await else {
-            tracing::error!("the shares of the connection table are not kept any more");
+            tracing::error!("connection table quotas are no longer enforced");
             return;
         };
         shares = back;
@@ -34,7 +34,7 @@ pub(super) async fn keep(mut shares: FlowShares) {
 fn note(fault: &mut Option<String>, kept: Result<(), Error>) {
     let error = kept.err().map(|error| error.to_string());
     if let Some(error) = error.as_ref().filter(|_| error != *fault) {
-        tracing::warn!(error, "cannot share the connection table; will retry");
+        tracing::warn!(error, "cannot update connection table quotas; will retry");
     }
     *fault = error;
 }

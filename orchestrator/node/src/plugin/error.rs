@@ -27,8 +27,8 @@ pub enum PluginError {
     Fails(Arc<str>),
     /// A user made a network of this driver directly on the engine.
     #[error(
-        "networks of driver orchd are made by the cluster: \
-         use `docker network create --driver overlay` on a manager's orchd socket"
+        "networks of driver orchd are created by the cluster: use `docker network create --driver \
+         overlay` on a manager's orchd socket"
     )]
     HandMade,
     /// The cluster has no such network, or this node does not know it yet.
@@ -90,7 +90,7 @@ pub enum PluginError {
         limit: Duration,
     },
     /// The managers lent an address of the wrong family.
-    #[error("network {0} has no IPv4 address to lend")]
+    #[error("network {0} has no IPv4 address to allocate")]
     NoAddress(String),
     /// The endpoint was never made, or is gone.
     #[error("endpoint {0} is not known")]
@@ -105,7 +105,7 @@ pub enum PluginError {
     #[error(transparent)]
     Ledger(#[from] LedgerError),
     /// An answer could not be encoded.
-    #[error("cannot write the answer: {0}")]
+    #[error("cannot write the response: {0}")]
     Answer(serde_json::Error),
 }
 

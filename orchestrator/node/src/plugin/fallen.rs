@@ -64,7 +64,7 @@ async fn restart(
     match engine.start_container(&id).await {
         Ok(()) => tracing::info!(
             name,
-            "started a container again that had failed while orchd was away"
+            "restarted a container that failed while orchd was unavailable"
         ),
         Err(error) => {
             let is_first = retries.note_failure(&id, Instant::now());
@@ -72,8 +72,8 @@ async fn restart(
                 tracing::warn!(
                     name,
                     %error,
-                    "cannot start a container again; will retry. To keep it stopped, use \
-                     `docker update --restart=no NAME`"
+                    "cannot restart a container; will retry. To keep it stopped, use `docker \
+                     update --restart=no NAME`"
                 );
             }
         }

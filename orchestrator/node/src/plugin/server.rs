@@ -57,7 +57,7 @@ async fn call(State(driver): State<Driver>, uri: Uri, body: Bytes) -> Response {
             }
         }
         Err(error) => {
-            tracing::error!(path, %error, "a call of the engine failed");
+            tracing::error!(path, %error, "a request from the engine failed");
             let words = error.to_string();
             reply(StatusCode::INTERNAL_SERVER_ERROR, failure(&words))
         }

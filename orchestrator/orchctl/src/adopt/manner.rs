@@ -53,10 +53,10 @@ pub fn manner(service: &str, from: &Cluster, to: &Cluster) -> Manner {
     let wants_tasks = replicas.is_some_and(|mode| mode.replicas != Some(0));
     let runs = !from.hosts_of(id(object)).is_empty();
     if is_scheduled(&spec) && runs {
-        return Manner::Stays("a scheduled run is under way: wait for its end".to_owned());
+        return Manner::Stays("a scheduled run is in progress: wait for it to finish".to_owned());
     }
     if successor.is_none() && wants_tasks && !runs && !is_scheduled(&spec) {
-        let why = "none of its tasks runs on a host that answers: see `service ps`";
+        let why = "none of its tasks is running on a reachable node: see `service ps`";
         return Manner::Stays(why.to_owned());
     }
     match alone(&spec) {
@@ -69,7 +69,7 @@ pub fn manner(service: &str, from: &Cluster, to: &Cluster) -> Manner {
 fn obstacle(spec: &ServiceSpec, from: &Cluster, to: &Cluster) -> Option<String> {
     let task = &spec.task_template;
     if spec.mode.is_job() {
-        return Some("it is a job: run it again there, if it has to".to_owned());
+        return Some("it is a job: rerun it there if needed".to_owned());
     }
     if !matches!(task.runtime.as_str(), "" | "container") {
         return Some("it installs a plugin: use `docker plugin install` on each host".to_owned());
@@ -98,7 +98,7 @@ fn obstacle(spec: &ServiceSpec, from: &Cluster, to: &Cluster) -> Option<String> 
         let data =
             |known: &[Value]| named(known, name).map(|config| config["Spec"]["Data"].clone());
         if data(&to.configs).is_some_and(|existing| Some(existing) != data(&from.configs)) {
-            return Some(format!("the config {name} has other data there"));
+            return Some(format!("the config {name} has different data there"));
         }
     }
     let ports = &spec.endpoint_spec.ports;
@@ -133,7 +133,7 @@ pub(super) fn alone(spec: &ServiceSpec) -> Option<String> {
     }
     let mut ports = spec.endpoint_spec.ports.iter();
     let port = ports.find(|port| port.publish_mode == "host")?;
-    Some(format!("it has port {} of its host", port.published_port))
+    Some(format!("it uses host port {}", port.published_port))
 }
 
 #[cfg(test)]
@@ -180,7 +180,7 @@ mod tests {
             (
                 json!({}),
                 ports("host"),
-                Manner::StopFirst("it has port 80 of its host".to_owned()),
+                Manner::StopFirst("it uses host port 80".to_owned()),
             ),
         ] {
             let swarm = cluster(vec![web(container, ports)]);
@@ -218,7 +218,7 @@ mod tests {
         let Manner::Stays(why) = manner("web", &swarm, &there) else {
             panic!("it moves");
         };
-        assert!(why.contains("none of its tasks runs"), "{why}");
+        assert!(why.contains("none of its tasks is running"), "{why}");
     }
 
     #[test]
@@ -253,7 +253,7 @@ mod tests {
             manner("web", &with("YQ=="), &there("YQ==")),
             Manner::Overlap
         );
-        let differs = Manner::Stays("the config site has other data there".to_owned());
+        let differs = Manner::Stays("the config site has different data there".to_owned());
         assert_eq!(manner("web", &with("YQ=="), &there("Yg==")), differs);
     }
 }

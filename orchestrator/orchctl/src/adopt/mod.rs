@@ -94,8 +94,8 @@ pub fn why_not_copied(object: &Value) -> Option<String> {
     let is_secret_template = spec["Templating"]["Name"].is_string() && spec["Data"].is_null();
     is_secret_template.then(|| {
         format!(
-            "is a template, whose text no program can read. With the same text: `orchctl secret \
-             create --template-driver golang --label {label} {name} FILE`"
+            "is a template, whose source cannot be read. Create it from the original file: \
+             `orchctl secret create --template-driver golang --label {label} {name} FILE`"
         )
     })
 }

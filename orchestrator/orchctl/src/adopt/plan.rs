@@ -102,7 +102,7 @@ fn services<'a>(swarm: &'a Cluster, orchd: &'a Cluster) -> Vec<(&'a str, String)
         let what = match manner(service, swarm, &there) {
             Manner::Stays(why) => format!("stays: {why}"),
             _ if named(&orchd.services, service).is_some() => {
-                "is in both: its move was interrupted, and goes on".to_owned()
+                "is in both: its move was interrupted and will resume".to_owned()
             }
             Manner::Overlap => format!(
                 "moves without an interruption{}{secrets}",

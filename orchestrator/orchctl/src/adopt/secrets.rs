@@ -35,8 +35,8 @@ pub fn doubtful<'a>(service: &Value, orchd: &'a Cluster, swarm: &'a Cluster) -> 
 pub fn advice(both: Doubtful<'_>) -> String {
     let name = name(both.swarm).unwrap_or_default();
     format!(
-        "Remove the wrong one: orchd gets a copy of the Swarm's if it has none. If services may \
-         start with the other one, say so: `orchctl secret update --label-add {} {name}`",
+        "Remove the wrong one: orchd gets a copy of the Swarm's if it has none. To let services \
+         start with the different one, run: `orchctl secret update --label-add {} {name}`",
         label(both.swarm)
     )
 }

@@ -20,10 +20,11 @@ TLS flags win over both. $DOCKER_HOST means a host's own engine and is not read.
 /// Flags before the noun.
 #[derive(Debug, Default, Args)]
 pub struct ConnectionFlags {
-    /// Folder of docker's configuration: contexts, and passwords of registries [default: ~/.docker]
+    /// Location of Docker client config files: contexts and registry credentials [default:
+    /// ~/.docker]
     #[arg(long, value_name = "FOLDER")]
     pub config: Option<PathBuf>,
-    /// Print the requests to the daemon
+    /// Print the API requests sent to the daemon
     #[arg(short = 'D', long)]
     pub debug: bool,
     /// Set the logging level; debug is the same as --debug, and the others have no effect
@@ -41,7 +42,7 @@ pub struct ConnectionFlags {
     /// Name of the docker context to connect with
     #[arg(short, long, value_name = "CONTEXT", conflicts_with = "host")]
     pub context: Option<String>,
-    /// Use TLS; alone, it accepts any certificate. Implied by the other TLS flags
+    /// Use TLS; on its own, skips certificate verification. Implied by the other TLS flags
     #[arg(long)]
     pub tls: bool,
     /// Use TLS and verify the remote

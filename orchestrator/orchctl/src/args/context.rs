@@ -14,13 +14,13 @@ pub enum ContextCommand {
         /// Description of the context
         #[arg(long, default_value = "")]
         description: String,
-        /// Where the daemon is: host=ADDRESS[,ca=FILE][,cert=FILE,key=FILE][,skip-tls-verify=true]
+        /// Daemon endpoint: host=ADDRESS[,ca=FILE][,cert=FILE,key=FILE][,skip-tls-verify=true]
         #[arg(long, value_name = "KEY=VALUE,...")]
         docker: Option<DockerEndpoint>,
-        /// Copy a context [default: the current one, unless --docker says where the daemon is]
+        /// Copy a context [default: the current one, unless --docker is given]
         #[arg(long, value_name = "CONTEXT", conflicts_with = "docker")]
         from: Option<String>,
-        /// Its name
+        /// Context name
         #[arg(value_name = "CONTEXT")]
         name: String,
     },
@@ -29,10 +29,10 @@ pub enum ContextCommand {
         /// Description of the context
         #[arg(long, default_value = "")]
         description: String,
-        /// Where the daemon is, as for `create`
+        /// Daemon endpoint, as for `create`
         #[arg(long, value_name = "KEY=VALUE,...")]
         docker: Option<DockerEndpoint>,
-        /// Its name
+        /// Context name
         #[arg(value_name = "CONTEXT")]
         name: String,
     },
@@ -41,13 +41,13 @@ pub enum ContextCommand {
         /// Format output using 'json' or a Go TEMPLATE
         #[arg(short, long, value_name = "FORMAT")]
         format: Option<String>,
-        /// Their names [default: the current one]
+        /// Context names [default: the current one]
         #[arg(value_name = "CONTEXT")]
         names: Vec<String>,
     },
-    /// Export a context, with its certificates and key, to a tar archive that docker knows as well
+    /// Export a context, with its certificates and key, to a docker-compatible tar archive
     Export {
-        /// Its name
+        /// Context name
         #[arg(value_name = "CONTEXT")]
         name: String,
         /// The file to write; `-` is standard output [default: CONTEXT.dockercontext]
@@ -56,7 +56,7 @@ pub enum ContextCommand {
     },
     /// Import a context from a tar archive
     Import {
-        /// Its new name
+        /// Name of the new context
         #[arg(value_name = "NAME")]
         name: String,
         /// A file from `export`; `-` is standard input
@@ -75,9 +75,9 @@ pub enum ContextCommand {
     },
     /// Print the name of the current context
     Show,
-    /// Set the current context, of docker as well
+    /// Set the current context (shared with docker)
     Use {
-        /// Its name; `default` is this host's daemon
+        /// Context name; `default` is this host's daemon
         #[arg(value_name = "CONTEXT")]
         name: String,
     },
@@ -87,7 +87,7 @@ pub enum ContextCommand {
         /// Force the removal of a context in use
         #[arg(short, long)]
         force: bool,
-        /// Their names
+        /// Context names
         #[arg(required = true, value_name = "CONTEXT")]
         names: Vec<String>,
     },

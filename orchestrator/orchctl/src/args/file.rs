@@ -8,19 +8,19 @@ use crate::flags::LabelEntry;
 /// Verbs on secrets and on configs.
 #[derive(Debug, Subcommand)]
 pub enum FileCommand {
-    /// Create one from a file or from standard input
+    /// Create from a file or standard input
     Create(FileCreate),
-    /// Change the labels or the content of one
+    /// Update labels or content
     Update(FileUpdate),
-    /// List them
+    /// List all, or those that match a filter
     #[command(visible_alias = "list")]
     Ls(ListFlags),
-    /// Display detailed information on one or more
+    /// Display detailed information
     Inspect(FileInspect),
-    /// Remove one or more
+    /// Remove by ID or name
     #[command(visible_alias = "remove")]
     Rm {
-        /// By id or name
+        /// ID or name
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -35,13 +35,13 @@ pub struct FileCreate {
     /// Labels
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub label: Vec<LabelEntry>,
-    /// Template driver; "golang" fills in {{.Service.Name}} and the like for each task
+    /// Template driver; "golang" expands placeholders such as {{.Service.Name}} for each task
     #[arg(long, value_name = "DRIVER")]
     pub template_driver: Option<String>,
-    /// Its name
+    /// Context name
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// File with the content; `-` or nothing is standard input
+    /// File to read; `-` or no file reads standard input
     #[arg(value_name = "FILE")]
     pub file: Option<String>,
 }
@@ -49,7 +49,8 @@ pub struct FileCreate {
 /// `secret update`, `config update`
 #[derive(Debug, Args)]
 pub struct FileUpdate {
-    /// File with new content, to which services that use it are updated; `-` is standard input
+    /// Replace the content with this file and update the services that use it; `-` reads standard
+    /// input
     #[arg(long, value_name = "FILE")]
     pub data: Option<String>,
     /// Change labels only if this file has the same content
@@ -61,7 +62,7 @@ pub struct FileUpdate {
     /// Remove a label if it exists
     #[arg(long, value_name = "KEY")]
     pub label_rm: Vec<String>,
-    /// By id or name
+    /// ID or name
     #[arg(value_name = "NAME")]
     pub name: String,
 }
@@ -75,7 +76,7 @@ pub struct FileInspect {
     /// Print the information in a human friendly format
     #[arg(long)]
     pub pretty: bool,
-    /// By id or name
+    /// ID or name
     #[arg(required = true, value_name = "NAME")]
     pub names: Vec<String>,
 }

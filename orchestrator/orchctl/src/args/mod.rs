@@ -100,41 +100,42 @@ pub enum Command {
     /// Choose between the copies of a volume on different nodes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Manage stacks: services that one or more Compose files describe
+    /// Manage stacks deployed from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
-    /// Manage secrets: files that only containers read
+    /// Manage secrets
     #[command(subcommand)]
     Secret(FileCommand),
-    /// Manage configs: files for containers
+    /// Manage configs
     #[command(subcommand)]
     Config(FileCommand),
-    /// Manage contexts: daemons by name, which docker knows as well
+    /// Manage contexts (shared with docker)
     #[command(subcommand)]
     Context(ContextCommand),
-    /// Run a command in a task, on any host
+    /// Execute a command in a task on any node
     Exec(Exec),
-    /// Attach local standard input, output, and error streams to a task, on any host
+    /// Attach local standard input, output, and error streams to a task on any node
     Attach(Attach),
-    /// Copy files and folders between a task and this machine
+    /// Copy files and directories between a task and the local filesystem
     Cp(Cp),
     /// Fetch the logs of a task
     Logs(Logs),
-    /// Display a live stream of the resources that tasks use
+    /// Display a live stream of task resource usage statistics
     Stats(Stats),
-    /// Print a link that logs in to this manager's page
+    /// Print a login link for this manager's web UI
+    #[command(name = "ui", alias = "page")]
     Page(Page),
-    /// Say why a service's tasks do not run, task by task and host by host
+    /// Explain why a service's tasks are not running
     Why(Why),
-    /// Say what a change would do to the tasks, without making it
+    /// Show how a change would affect tasks (dry run)
     #[command(subcommand)]
     Plan(PlanCommand),
-    /// Show the connections through this host
+    /// Show the connections through this node
     Flows(Flows),
-    /// Watch hosts, services, tasks that do not run, and the flows of this host; or list the
-    /// processes of a task
+    /// Monitor nodes, services, pending or failed tasks and local connections, or display the
+    /// running processes of a task
     Top(Top),
-    /// Look into this host's data plane
+    /// Inspect this node's eBPF data plane (to manage networks, see "network")
     #[command(subcommand)]
     Net(NetCommand),
     /// Display system-wide information
@@ -143,21 +144,21 @@ pub enum Command {
     Version(FormatOnly),
     /// Get real time events from the server
     Events(Events),
-    /// Check what this host lacks to be a node, and say how to fix it
+    /// Check this host's requirements and connectivity, and suggest fixes
     Doctor {
         /// Data path port to check [default: 4789]
         #[arg(long, value_name = "PORT")]
         data_path_port: Option<u16>,
     },
-    /// Print a script that completes orchctl's words in a shell
+    /// Generate a shell completion script
     Completion {
         /// The shell
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// Write orchctl's manual pages
+    /// Generate man pages
     Man {
-        /// The folder to write them to
+        /// Output directory
         #[arg(value_name = "FOLDER")]
         folder: std::path::PathBuf,
     },

@@ -7,21 +7,21 @@ use crate::flags::GoDuration;
 /// The verbs.
 #[derive(Debug, Subcommand)]
 pub enum NetCommand {
-    /// Count the packets that were dropped, by reason
+    /// Show dropped packet counts by reason
     Drops(NetDrops),
-    /// Compare the maps in the kernel with what they must contain, and repair them
+    /// List the BPF maps and repair entries that differ from the desired state (see --no-heal)
     #[command(visible_alias = "list")]
     Ls(NetList),
-    /// Count what goes through each service: flows, packets, bytes, new connections per second
+    /// Show traffic per service: flows, packets, bytes and new connections per second
     Services(NetServices),
-    /// Say what would happen to a packet on each host, and why
+    /// Trace the path that a packet would take through the cluster
     Trace(NetTrace),
 }
 
 /// `net drops`
 #[derive(Debug, Args)]
 pub struct NetDrops {
-    /// Show also the reasons for which nothing was dropped
+    /// Include reasons with no drops
     #[arg(short, long)]
     pub all: bool,
     /// Format output using 'table', 'json' or a Go TEMPLATE
@@ -35,7 +35,7 @@ pub struct NetList {
     /// Show the entries of this map
     #[arg(value_name = "MAP")]
     pub map: Option<String>,
-    /// Only compare, without repairs
+    /// Report differences without repairing them
     #[arg(long)]
     pub no_heal: bool,
     /// Format output using 'table', 'json' or a Go TEMPLATE
@@ -46,13 +46,14 @@ pub struct NetList {
 /// `net trace`
 #[derive(Debug, Args)]
 pub struct NetTrace {
-    /// Sender: the name, id or address of a task or host, or an address outside
+    /// Source: the name, ID or address of a task or node, or an external address
     #[arg(value_name = "SRC")]
     pub from: String,
-    /// Destination: an address, or the name of a service, task or host; without a port, a ping
+    /// Destination: an address, or the name of a service, task or node; omit the port to trace a
+    /// ping
     #[arg(value_name = "DST[:PORT][/PROTO]")]
     pub to: String,
-    /// The network of the sender, if its address is in several
+    /// Source network, if the source address exists in more than one
     #[arg(long, value_name = "NETWORK")]
     pub network: Option<String>,
     /// Format output using 'json' or a Go TEMPLATE
@@ -63,7 +64,7 @@ pub struct NetTrace {
 /// `net services`
 #[derive(Debug, Args)]
 pub struct NetServices {
-    /// Time for which new connections are counted
+    /// Sampling interval for the connection rate
     #[arg(long, value_name = "DURATION", default_value = "1s")]
     pub interval: GoDuration,
     /// Format output using 'table', 'json' or a Go TEMPLATE
@@ -74,10 +75,10 @@ pub struct NetServices {
 /// `flows`
 #[derive(Debug, Args)]
 pub struct Flows {
-    /// Only those of this service
+    /// Only show connections to this service
     #[arg(short, long, value_name = "SERVICE")]
     pub service: Option<String>,
-    /// Then show connections that begin, are refused or dropped, as they come
+    /// Stream new, refused and dropped connections
     #[arg(short, long)]
     pub follow: bool,
     /// Format output using 'table', 'json' or a Go TEMPLATE

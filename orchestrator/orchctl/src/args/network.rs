@@ -17,26 +17,26 @@ pub enum NetworkCommand {
     Ls(NetworkList),
     /// Display detailed information on one or more networks
     Inspect(NetworkInspect),
-    /// Switch the encryption of one or more networks, also while they are in use
+    /// Enable or disable encryption on one or more networks, even while in use
     Update(NetworkUpdate),
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm(NetworkRemove),
-    /// Connect a container of this host to a network
+    /// Connect a local container to a network
     Connect(NetworkConnect),
-    /// Disconnect a container of this host from a network
+    /// Disconnect a local container from a network
     Disconnect {
         /// Force the container to disconnect from a network
         #[arg(short, long)]
         force: bool,
-        /// The network, by id or name
+        /// The network, by ID or name
         #[arg(value_name = "NETWORK")]
         network: String,
-        /// The container, by id or name
+        /// The container, by ID or name
         #[arg(value_name = "CONTAINER")]
         container: String,
     },
-    /// Remove all unused networks of this host and, on a manager, of the swarm
+    /// Remove all unused local networks and, on a manager, unused swarm networks
     Prune(NetworkPrune),
 }
 
@@ -64,10 +64,10 @@ pub struct NetworkConnect {
     /// Add a link-local address for the container
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub link_local_ip: Vec<IpAddr>,
-    /// The network, by id or name
+    /// The network, by ID or name
     #[arg(value_name = "NETWORK")]
     pub network: String,
-    /// The container, by id or name
+    /// The container, by ID or name
     #[arg(value_name = "CONTAINER")]
     pub container: String,
 }
@@ -168,7 +168,7 @@ pub struct NetworkInspect {
     /// Verbose output for diagnostics
     #[arg(short, long)]
     pub verbose: bool,
-    /// Networks by id or name
+    /// Networks by ID or name
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,
 }
@@ -176,7 +176,7 @@ pub struct NetworkInspect {
 /// `network update`
 #[derive(Debug, Args)]
 pub struct NetworkUpdate {
-    /// Encrypt the network's traffic between hosts
+    /// Encrypt the network's traffic between nodes
     #[arg(
         long,
         required = true,
@@ -187,7 +187,7 @@ pub struct NetworkUpdate {
         value_parser = BoolishValueParser::new()
     )]
     pub encrypted: bool,
-    /// Networks by id or name
+    /// Networks by ID or name
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,
 }
@@ -198,7 +198,7 @@ pub struct NetworkRemove {
     /// Do not error if the network does not exist
     #[arg(short, long)]
     pub force: bool,
-    /// Networks by id or name
+    /// Networks by ID or name
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,
 }

@@ -19,13 +19,13 @@ pub enum NodeCommand {
     Update(NodeUpdate),
     /// Promote one or more nodes to manager in the swarm
     Promote {
-        /// Nodes by id or hostname
+        /// Nodes by ID or hostname
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
     /// Demote one or more nodes from manager in the swarm
     Demote {
-        /// Nodes by id or hostname
+        /// Nodes by ID or hostname
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
@@ -43,7 +43,7 @@ pub struct NodeInspect {
     /// Print the information in a human friendly format
     #[arg(long)]
     pub pretty: bool,
-    /// `self`, or nodes by id or hostname
+    /// `self`, or nodes by ID or hostname
     #[arg(required = true, value_name = "NODE")]
     pub nodes: Vec<String>,
 }
@@ -57,7 +57,7 @@ pub struct NodePs {
     /// How to print.
     #[command(flatten)]
     pub view: super::service::TaskViewFlags,
-    /// Nodes by id or hostname [default: self]
+    /// Nodes by ID or hostname [default: self]
     #[arg(value_name = "NODE")]
     pub nodes: Vec<String>,
 }
@@ -65,9 +65,9 @@ pub struct NodePs {
 /// What goes first when a node is drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DrainOrder {
-    /// A task stops, then its replacement starts.
+    /// Stop each task, then start its replacement.
     StopFirst,
-    /// A task stops once its replacement runs.
+    /// Stop each task once its replacement is running.
     StartFirst,
 }
 
@@ -87,10 +87,10 @@ pub struct NodeUpdate {
     /// Availability of the node
     #[arg(long, value_enum, ignore_case = true)]
     pub availability: Option<Availability>,
-    /// What goes first when the node is drained: its tasks stop, or their replacements run
+    /// Order in which tasks are replaced when the node is drained
     #[arg(long, value_enum)]
     pub drain_order: Option<DrainOrder>,
-    /// Tasks of a service that may be missing at once while the node is drained
+    /// Maximum number of unavailable tasks per service while the node is drained
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub max_unavailable: Option<u32>,
     /// Add or update a node label
@@ -102,7 +102,7 @@ pub struct NodeUpdate {
     /// Role of the node
     #[arg(long, value_enum, ignore_case = true)]
     pub role: Option<TokenRole>,
-    /// Node by id or hostname
+    /// Node by ID or hostname
     #[arg(value_name = "NODE")]
     pub node: String,
 }
@@ -113,7 +113,7 @@ pub struct NodeRemove {
     /// Force remove a node from the swarm
     #[arg(short, long)]
     pub force: bool,
-    /// Nodes by id or hostname
+    /// Nodes by ID or hostname
     #[arg(required = true, value_name = "NODE")]
     pub nodes: Vec<String>,
 }

@@ -7,25 +7,25 @@ use super::{ServiceScale, ServiceUpdate};
 /// Changes that can be planned.
 #[derive(Debug, Subcommand)]
 pub enum PlanCommand {
-    /// Drain a node
+    /// Show what draining a node would do
     Drain {
-        /// By id or hostname
+        /// Node ID or hostname
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Lose a node without warning
+    /// Show what a node failure would do
     Lose {
-        /// By id or hostname
+        /// Node ID or hostname
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Rebalance services
+    /// Show what rebalancing would do
     Rebalance {
-        /// By id or name [default: all whose tasks can move]
+        /// Service IDs or names [default: all services whose tasks can move]
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Change a service
+    /// Show what changing a service would do
     #[command(subcommand)]
     Service(PlanService),
 }

@@ -7,16 +7,16 @@ use super::WaitFlags;
 /// `--schedule` and its options. They are kept as labels of the service.
 #[derive(Debug, Default, Args)]
 pub struct ScheduleFlags {
-    /// Run the job at these times, such as "0 3 * * *" or @daily; "" removes the schedule
+    /// Cron schedule for the job, such as "0 3 * * *" or @daily; "" removes the schedule
     #[arg(long, value_name = "TIMES")]
     pub schedule: Option<String>,
-    /// What a run does while the one before it still works (skip, replace) [default: skip]
+    /// Action if the previous run is still active (skip, replace) [default: skip]
     #[arg(long, value_name = "ACTION")]
     pub schedule_overlap: Option<String>,
-    /// How late a run may still begin after an outage (s|m|h) [default: 1m]
+    /// Deadline for starting a missed run after an outage (s|m|h) [default: 1m]
     #[arg(long, value_name = "DURATION")]
     pub schedule_window: Option<String>,
-    /// Time zone of the schedule, such as Europe/Berlin [default: that of the swarm]
+    /// Time zone of the schedule, such as Europe/Berlin [default: the swarm's --cron-zone]
     #[arg(long, value_name = "ZONE")]
     pub schedule_zone: Option<String>,
 }
@@ -27,7 +27,7 @@ pub struct ServiceRun {
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// Job by id or name
+    /// Job by ID or name
     #[arg(value_name = "SERVICE")]
     pub service: String,
 }
@@ -41,7 +41,7 @@ pub struct ServiceRebalance {
     /// Rebalance all services whose tasks can move
     #[arg(long, conflicts_with = "services")]
     pub all: bool,
-    /// Services by id or name
+    /// Services by ID or name
     #[arg(required_unless_present = "all", value_name = "SERVICE")]
     pub services: Vec<String>,
 }

@@ -27,7 +27,7 @@ pub enum ServiceCommand {
     /// Remove one or more services
     #[command(visible_alias = "remove")]
     Rm {
-        /// Services by id or name
+        /// Services by ID or name
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
@@ -35,9 +35,9 @@ pub enum ServiceCommand {
     Logs(ServiceLogs),
     /// Revert changes to a service's configuration
     Rollback(ServiceRollback),
-    /// Start a run of a job now
+    /// Run a job now
     Run(ServiceRun),
-    /// Move tasks to the hosts that would get them today
+    /// Spread tasks evenly over the nodes
     Rebalance(ServiceRebalance),
 }
 
@@ -104,7 +104,7 @@ pub struct ServiceUpdate {
     /// List flags.
     #[command(flatten)]
     pub lists: UpdateLists,
-    /// Service by id or name
+    /// Service by ID or name
     #[arg(value_name = "SERVICE")]
     pub service: String,
 }
@@ -115,7 +115,7 @@ pub struct ServiceScale {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,
-    /// Services and how many tasks each should have
+    /// Services and their desired number of replicas
     #[arg(required = true, value_name = "SERVICE=REPLICAS")]
     pub targets: Vec<Assignment>,
 }
@@ -146,7 +146,7 @@ pub struct ServicePs {
     /// How to print.
     #[command(flatten)]
     pub view: TaskViewFlags,
-    /// Services by id or name
+    /// Services by ID or name
     #[arg(required = true, value_name = "SERVICE")]
     pub services: Vec<String>,
 }
@@ -160,7 +160,7 @@ pub struct ServiceInspect {
     /// Print the information in a human friendly format
     #[arg(long)]
     pub pretty: bool,
-    /// Services by id or name
+    /// Services by ID or name
     #[arg(required = true, value_name = "SERVICE")]
     pub services: Vec<String>,
 }
@@ -206,7 +206,7 @@ pub struct ServiceRollback {
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// Service by id or name
+    /// Service by ID or name
     #[arg(value_name = "SERVICE")]
     pub service: String,
 }

@@ -23,7 +23,7 @@ pub struct SharedFlags {
     /// Endpoint mode (vip or dnsrr)
     #[arg(long, value_name = "MODE")]
     pub endpoint_mode: Option<String>,
-    /// Endpoint option, kept as service label orch.endpoint.KEY: affinity=client-ip[:SECONDS],
+    /// Endpoint option, stored as service label orch.endpoint.KEY: affinity=client-ip[:SECONDS],
     /// dsr=true, drain=DURATION, retired=DURATION, publish.TARGET/PROTOCOL.address=IP,
     /// publish.TARGET/PROTOCOL.allow=CIDR,... or .deny=CIDR,...
     #[arg(long, value_name = "KEY=VALUE")]
@@ -79,14 +79,15 @@ pub struct SharedFlags {
 /// the container.
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct HostFlags {
-    /// Give the container a device of its host, on hosts that allow it; an update replaces the list
+    /// Add a host device to the container (requires orchd --allow-privileges); an update replaces
+    /// the list
     #[arg(
         long,
         value_name = "HOST-PATH[:PATH[:rwm]]",
         value_parser = NonEmptyStringValueParser::new()
     )]
     pub device: Vec<String>,
-    /// Give the container all privileges, on hosts that allow it
+    /// Give extended privileges to the container (requires orchd --allow-privileges)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub privileged: Option<bool>,
     /// Security option, such as seccomp=unconfined; an update replaces the list
@@ -138,10 +139,10 @@ pub struct ResourceFlags {
     /// Limit maximum number of processes (default 0 = unlimited)
     #[arg(long, value_name = "INT")]
     pub limit_pids: Option<u64>,
-    /// Swap that is allowed beside the limit of memory (-1 = unlimited)
+    /// Swap allowed in addition to the memory limit (-1 = unlimited)
     #[arg(long, value_name = "BYTES", allow_hyphen_values = true)]
     pub memory_swap: Option<SwapBytes>,
-    /// How readily memory is swapped (0 to 100; -1 = as the host does)
+    /// Tune memory swappiness (0 to 100; -1 = host default)
     #[arg(long, value_name = "INT", allow_hyphen_values = true)]
     pub memory_swappiness: Option<i64>,
     /// Reserve CPUs

@@ -31,14 +31,14 @@ pub enum StackCommand {
         /// What to list, and how.
         #[command(flatten)]
         list: ListFlags,
-        /// The stack
+        /// Stack name
         #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
         stack: String,
     },
     /// Remove one or more stacks
     #[command(visible_aliases = ["remove", "down"])]
     Rm {
-        /// The stacks
+        /// Stack names
         #[arg(
             required = true,
             value_name = "STACK",
@@ -72,10 +72,10 @@ pub struct ComposeFiles {
         value_delimiter = ','
     )]
     pub compose_file: Vec<PathBuf>,
-    /// Variables for the files, besides those of the environment [default: .env beside the first]
+    /// Read interpolation variables from a file [default: .env next to the first Compose file]
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// Include services with this profile [default: those of COMPOSE_PROFILES]
+    /// Include services with this profile [default: $COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
 }
@@ -83,9 +83,9 @@ pub struct ComposeFiles {
 /// When the manager resolves an image's tag to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ResolveImage {
-    /// With every deployment
+    /// On every deployment
     Always,
-    /// When the file names another one
+    /// When the image in the file has changed
     Changed,
     /// Never
     Never,
@@ -109,13 +109,13 @@ pub struct StackDeploy {
     /// Query the registry to resolve image digest
     #[arg(long, value_enum, default_value_t = ResolveImage::Always)]
     pub resolve_image: ResolveImage,
-    /// Longest time to wait for services, also for those that others depend on [default: no end]
+    /// Maximum time to wait for services and their dependencies [default: no timeout]
     #[arg(long, value_name = "DURATION")]
     pub wait_timeout: Option<GoDuration>,
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
-    /// The stack
+    /// Stack name
     #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub stack: String,
 }
@@ -129,7 +129,7 @@ pub struct StackPs {
     /// How to print them.
     #[command(flatten)]
     pub view: TaskViewFlags,
-    /// The stack
+    /// Stack name
     #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub stack: String,
 }

@@ -30,31 +30,31 @@ pub enum SwarmCommand {
     /// Update the swarm
     #[command(arg_required_else_help = true)]
     Update(SwarmSettings),
-    /// Set the new address of this node, or of the managers
+    /// Change this node's address, or the manager address that it connects to
     SetAddress(SetAddress),
-    /// Write the whole state of the swarm to a sealed file
+    /// Back up the swarm's state to an encrypted file
     Backup {
-        /// Only display the key that opens the file
+        /// Only display the backup key
         #[arg(short, long)]
         quiet: bool,
-        /// The file to write; an existing one is replaced
+        /// Output file; overwritten if it exists
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Continue a lost swarm from its backup, with this host as its only manager
+    /// Restore a swarm from a backup, with this node as its only manager
     Restore(SwarmRestore),
-    /// Take over a running Docker Swarm: its hosts, and the services that are named
+    /// Migrate a running Docker Swarm's nodes and the given services to orchd
     Adopt(SwarmAdopt),
 }
 
 /// What the scheduler may do with a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Availability {
-    /// Tasks run here.
+    /// Accept new tasks.
     Active,
-    /// Tasks stay, no new ones come.
+    /// Keep existing tasks, but accept no new ones.
     Pause,
-    /// Tasks are moved away.
+    /// Move all tasks to other nodes.
     Drain,
 }
 
@@ -84,13 +84,13 @@ pub struct SwarmSettings {
     /// Validity period for node certificates (ns|us|ms|s|m|h) [default: 2160h0m0s]
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<GoDuration>,
-    /// Time zone of scheduled jobs that name none, such as Europe/Berlin [default: UTC]
+    /// Default time zone for scheduled jobs, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
     pub cron_zone: Option<String>,
     /// Dispatcher heartbeat period (ns|us|ms|s|m|h) [default: 5s]
     #[arg(long, value_name = "DURATION")]
     pub dispatcher_heartbeat: Option<GoDuration>,
-    /// Encrypt new networks by default; with "init" also the network ingress
+    /// Encrypt new networks by default; with "init", also the ingress network
     #[arg(
         long,
         num_args = 0..=1,
@@ -99,7 +99,7 @@ pub struct SwarmSettings {
         value_parser = BoolishValueParser::new()
     )]
     pub encrypt_networks: Option<bool>,
-    /// How long tasks of a host that does not answer are waited for (ms|s|m|h) [default: 2500ms]
+    /// Delay before the tasks of an unreachable node fail over (ms|s|m|h) [default: 2500ms]
     #[arg(long, value_name = "DURATION")]
     pub host_loss_delay: Option<GoDuration>,
     /// Specification of a certificate signing endpoint: protocol=cfssl,url=...
@@ -199,13 +199,13 @@ pub struct SetAddress {
 /// `swarm restore`
 #[derive(Debug, Args)]
 pub struct SwarmRestore {
-    /// Read the key of the backup from this file, not from standard input
+    /// Read the backup key from this file instead of standard input
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// Its addresses.
     #[command(flatten)]
     pub addresses: AddressFlags,
-    /// What "swarm backup" wrote
+    /// Backup file created by "swarm backup"
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
 }
@@ -213,19 +213,19 @@ pub struct SwarmRestore {
 /// `swarm adopt`
 #[derive(Debug, Args)]
 pub struct SwarmAdopt {
-    /// Only show what has happened and what would happen to each object of the Swarm
+    /// Show the migration status and plan for each object, without changing anything
     #[arg(long, visible_alias = "status", conflicts_with_all = ["back", "all", "names"])]
     pub plan: bool,
-    /// Give the services back to the Swarm
+    /// Move the services back to Docker Swarm
     #[arg(long)]
     pub back: bool,
     /// Move all services
     #[arg(long, conflicts_with = "names")]
     pub all: bool,
-    /// How long new tasks may take to run, before everything goes back [default: 5m]
+    /// Maximum time to wait for new tasks before rolling back [default: 5m]
     #[arg(long, value_name = "DURATION")]
     pub wait_timeout: Option<GoDuration>,
-    /// The engine of one of the Swarm's managers [default: $DOCKER_HOST, or this host's]
+    /// Docker Engine socket of a Swarm manager [default: $DOCKER_HOST, or the local engine]
     #[arg(long, value_name = "ADDRESS")]
     pub swarm: Option<String>,
     /// Services to move, or stacks with all their services
@@ -268,7 +268,7 @@ pub struct JoinToken {
     /// Rotate join token
     #[arg(long)]
     pub rotate: bool,
-    /// Which token
+    /// Role that the token grants
     #[arg(value_enum)]
     pub role: TokenRole,
 }

@@ -33,13 +33,13 @@ pub struct Events {
 /// `top`
 #[derive(Debug, Args)]
 pub struct Top {
-    /// Print everything once and exit, as in a pipe
+    /// Print once and exit (the default when output is piped)
     #[arg(long)]
     pub once: bool,
-    /// Time between two looks
+    /// Refresh interval
     #[arg(short, long, value_name = "DURATION", default_value = "1s")]
     pub interval: GoDuration,
-    /// A task whose processes are listed instead, then options of ps
+    /// Task whose processes to display, followed by ps options
     #[arg(
         trailing_var_arg = true,
         value_names = ["TASK", "PS OPTIONS"],
@@ -52,7 +52,12 @@ pub struct Top {
 /// `page`
 #[derive(Debug, Args)]
 pub struct Page {
-    /// Days for which the browser stays logged in [default: 12 hours]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u16).range(0..=365))]
+    /// Login lifetime in days, at most 365 [default: 12 hours]
+    #[arg(long, value_name = "DAYS", value_parser = parse_days)]
     pub days: Option<u16>,
+}
+
+fn parse_days(text: &str) -> Result<u16, &'static str> {
+    let days = text.parse().ok().filter(|days| *days <= 365);
+    days.ok_or("expected a number of days, at most 365")
 }

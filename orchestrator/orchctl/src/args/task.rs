@@ -70,7 +70,7 @@ pub struct Attach {
     /// Do not attach standard input
     #[arg(long)]
     pub no_stdin: bool,
-    /// Pass received signals on to a task without a terminal
+    /// Proxy received signals to the task (non-TTY mode only)
     #[arg(
         long,
         action = ArgAction::Set,
@@ -96,7 +96,7 @@ pub struct Cp {
     /// Follow the source if it is a symbolic link
     #[arg(short = 'L', long)]
     pub follow_link: bool,
-    /// Show no progress, as without a terminal
+    /// Suppress progress output (the default without a terminal)
     #[arg(short, long)]
     pub quiet: bool,
     /// TASK:PATH, a local path, or - for a tar archive on standard input

@@ -7,13 +7,13 @@ use super::WaitFlags;
 /// The verbs of `volume`.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// Keep the copies of volumes that a task has switched to; deletes nothing
+    /// Keep using the volume copies that a task has switched to; no data is deleted
     Accept {
         /// A replica such as db.1, or all replicas of a service
         #[arg(required = true, value_name = "SERVICE[.SLOT]")]
         targets: Vec<String>,
     },
-    /// Restart a task on the copies of its volumes that it has left on a node; deletes nothing
+    /// Restart a task on the node with its earlier volume copies; no data is deleted
     Revert {
         /// Waiting.
         #[command(flatten)]

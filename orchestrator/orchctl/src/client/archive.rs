@@ -90,7 +90,7 @@ fn described(response: &Response<Incoming>) -> Result<PathStat> {
     let header = response.headers().get("X-Docker-Container-Path-Stat");
     let json = header.and_then(|header| STANDARD.decode(header).ok());
     let stat = json.and_then(|json| decode(&String::from_utf8_lossy(&json)).ok());
-    stat.context("the daemon's answer does not describe the path")
+    stat.context("the daemon's response does not describe the path")
 }
 
 struct Download {

@@ -29,7 +29,7 @@ pub enum Error {
         source: io::Error,
     },
     /// TLS cannot be set up in orchctl itself.
-    #[error("cannot speak TLS: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(#[source] rustls::Error),
     /// No daemon answers at the address, or one whose certificate is not trusted.
     #[error("Cannot connect to orchd at {host}: {source}{}", remedy(source))]
@@ -53,10 +53,7 @@ pub enum Error {
         place: &'static str,
     },
     /// The program at the address does not answer as a daemon does.
-    #[error(
-        "{host} does not answer as orchd does: {}{advice}",
-        with_causes(source)
-    )]
+    #[error("{host} did not respond like orchd: {}{advice}", with_causes(source))]
     Exchange {
         /// The daemon, and the context that it comes from.
         host: String,
@@ -88,7 +85,7 @@ pub enum Error {
     #[error("the connection to the daemon failed: {0}")]
     Broken(#[source] io::Error),
     /// The daemon answered something this client does not understand.
-    #[error("the daemon's answer to {what} is not understood: {source}")]
+    #[error("cannot parse the daemon's response to {what}: {source}")]
     Decode {
         /// Method and path.
         what: String,
@@ -96,7 +93,7 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// A text answer that is not UTF-8.
-    #[error("the daemon's answer to {what} is not UTF-8 text")]
+    #[error("the daemon's response to {what} is not UTF-8 text")]
     NotText {
         /// Method and path.
         what: String,
@@ -150,7 +147,7 @@ fn remedy(error: &io::Error) -> &'static str {
         ),
         (
             io::ErrorKind::InvalidData,
-            ". Is --tlscacert the authority that signed the daemon's certificate?",
+            ". Is --tlscacert the CA that signed the daemon's certificate?",
         ),
     ];
     let mut remedies = REMEDIES.into_iter();

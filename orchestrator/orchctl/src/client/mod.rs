@@ -231,7 +231,7 @@ impl Call<'_> {
         let is_unknown = String::from_utf8_lossy(&body).contains("page not found");
         let hint = match status == StatusCode::NOT_FOUND || is_ambiguous {
             true if is_unknown && target.starts_with("/orch/") => {
-                " (the daemon is an older orchd or no orchd: see `orchctl version`)".to_owned()
+                " (the daemon is an older orchd or not orchd: see `orchctl version`)".to_owned()
             }
             // Boxed, because `hint` sends a request by this function too.
             true => Box::pin(suggestion::hint(client, &target)).await,

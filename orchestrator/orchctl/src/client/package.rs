@@ -52,7 +52,7 @@ impl Package {
         if meta.is_object() && is_section("Metadata") && is_section("Endpoints") {
             return Ok(Self { meta, files });
         }
-        Err(wrong(format!("has a {META} that is none of a context")))
+        Err(wrong(format!("has an invalid {META}")))
     }
 
     /// Sets the description, unless the new one is empty.
@@ -112,10 +112,10 @@ impl Package {
                 [TLS, endpoint, file] if is_name(endpoint) && is_name(file) => {
                     files.insert(format!("{endpoint}/{file}"), content);
                 }
-                _ => return Err(wrong(format!("has \"{path}\", which no context has"))),
+                _ => return Err(wrong(format!("contains the unexpected file \"{path}\""))),
             }
         }
-        let meta = meta.ok_or_else(|| wrong(format!("is no context: it has no {META}")))?;
+        let meta = meta.ok_or_else(|| wrong(format!("is not a context: it has no {META}")))?;
         Self::of(meta, files)
     }
 
@@ -211,15 +211,12 @@ mod tests {
         let cut = Package::unpack(&cut[..3 * 512 + 1]).unwrap();
         assert_eq!(cut, whole);
         for (files, part) in [
-            (vec![meta, ("tls/docker/../../x", "")], "no context has"),
-            (vec![meta, ("tls/../x", "")], "no context has"),
-            (vec![meta, ("/etc/passwd", "")], "no context has"),
+            (vec![meta, ("tls/docker/../../x", "")], "unexpected file"),
+            (vec![meta, ("tls/../x", "")], "unexpected file"),
+            (vec![meta, ("/etc/passwd", "")], "unexpected file"),
             (vec![("tls/docker/ca.pem", "")], "has no meta.json"),
-            (vec![("meta.json", "[]")], "none of a context"),
-            (
-                vec![("meta.json", "{\"Metadata\": 1}")],
-                "none of a context",
-            ),
+            (vec![("meta.json", "[]")], "has an invalid"),
+            (vec![("meta.json", "{\"Metadata\": 1}")], "has an invalid"),
         ] {
             let error = Package::unpack(&packed(&files)).unwrap_err().to_string();
             assert!(error.contains(part), "{files:?}: {error}");

@@ -101,7 +101,7 @@ fn of_entry(entry: &Value, registry: &str) -> Result<Option<Value>> {
     let Some(auth) = entry["auth"].as_str().filter(|auth| !auth.is_empty()) else {
         return Ok(None);
     };
-    let wrong = || format!("what docker has kept of {registry} cannot be read: log in again");
+    let wrong = || format!("cannot read docker's stored credentials for {registry}: log in again");
     let pair = STANDARD.decode(auth).with_context(wrong)?;
     let pair = String::from_utf8(pair).with_context(wrong)?;
     let (username, password) = pair.split_once(':').with_context(wrong)?;
@@ -125,7 +125,7 @@ fn ask(helper: &str, registry: &str) -> Result<Option<Value>> {
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
         .spawn()
-        .with_context(|| format!("cannot run {program}, which docker keeps passwords with"))?;
+        .with_context(|| format!("cannot run the credential helper {program}"))?;
     let mut input = child.stdin.take().context("its input is piped")?;
     input.write_all(registry.as_bytes())?;
     drop(input);

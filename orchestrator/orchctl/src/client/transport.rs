@@ -83,13 +83,13 @@ impl Transport {
     pub fn advice(&self) -> &'static str {
         match (&self.endpoint.host, &self.tls) {
             (Host::Unix(_), _) => "",
-            (Host::Tcp(..), None) => "; if the daemon wants TLS, add --tlsverify",
+            (Host::Tcp(..), None) => "; if the daemon requires TLS, add --tlsverify",
             (Host::Tcp(..), Some(_)) => {
-                "; the daemon may want another certificate: see --tlscert and --tlskey"
+                "; the daemon may require a different certificate: see --tlscert and --tlskey"
             }
             (Host::Ssh(_), _) => {
-                "; ssh and docker there have said why, if they know. The user needs the right to use \
-                 the socket"
+                "; see any output from ssh or docker above. The remote user needs access to the \
+                 socket"
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::{args::SwarmRestore, client::Client, input, model::Swarm, output, vie
 pub async fn make(client: &Client, quiet: bool, file: &Path) -> Result<()> {
     let backup: Backup = client.post_orch("/swarm/backup").json().await?;
     let content = STANDARD.decode(backup.backup);
-    let content = content.context("the daemon's backup is not base 64")?;
+    let content = content.context("the daemon's backup is not base64")?;
     write(file, &content).with_context(|| format!("cannot write {}", file.display()))?;
     if quiet {
         output::line(&backup.key)?;
@@ -32,7 +32,7 @@ pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
     let content = fs::read(&args.file).with_context(|| shown(&args.file))?;
     let key = match &args.key_file {
         Some(path) => fs::read_to_string(path).with_context(|| shown(path))?,
-        None => input::secret("Enter the key of the backup: ")?,
+        None => input::secret("Enter backup key: ")?,
     };
     let request = json!({
         "ListenAddr": args.addresses.listen_addr,

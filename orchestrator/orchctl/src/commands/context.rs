@@ -113,7 +113,7 @@ fn export(package: &Package, file: &Path) -> Result<()> {
         let mut out = io::stdout();
         ensure!(
             !out.is_terminal(),
-            "this is no text for a terminal: name a file"
+            "refusing to write an archive to a terminal: specify a file"
         );
         out.write_all(&data)?;
         return Ok(out.flush()?);
@@ -143,7 +143,7 @@ fn ensure_is_name(name: &str) -> Result<()> {
     );
     ensure!(
         name != DEFAULT_CONTEXT,
-        "\"{name}\" is this host's daemon: take another name"
+        "\"{name}\" is reserved for the local daemon: choose another name"
     );
     Ok(())
 }

@@ -33,8 +33,8 @@ pub async fn run(client: &Client, args: &Cp) -> Result<()> {
     progress.set_style(ProgressStyle::with_template("Copying - {decimal_bytes}")?);
     let open = async |task| anyhow::Ok(Files::new(client, &task::locate(client, task).await?));
     match (Side::of(&args.source), Side::of(&args.target)) {
-        (Side::Local("") | Side::Task(_, ""), _) => bail!("the path of the source is empty"),
-        (_, Side::Local("") | Side::Task(_, "")) => bail!("the path of the target is empty"),
+        (Side::Local("") | Side::Task(_, ""), _) => bail!("the source path is empty"),
+        (_, Side::Local("") | Side::Task(_, "")) => bail!("the target path is empty"),
         (Side::Task(task, source), Side::Local(target)) => {
             download(&open(task).await?, source, target, args, &progress).await?;
         }

@@ -54,7 +54,7 @@ async fn create(client: &Client, path: &str, args: &FileCreate) -> Result<()> {
     let has_drivers = path == "/secrets";
     ensure!(
         has_drivers || args.driver.is_none(),
-        "configs have no drivers: name a file"
+        "configs do not support drivers: specify a file"
     );
     let data = match (&args.driver, args.file.as_deref().unwrap_or("-")) {
         (Some(_), _) => None,
@@ -103,7 +103,7 @@ async fn update(client: &Client, path: &str, args: &FileUpdate) -> Result<()> {
         Err(Error::Daemon { status, .. })
             if args.if_data.is_some() && status == StatusCode::BAD_REQUEST =>
         {
-            bail!("{} has other content", args.name)
+            bail!("{} has different content", args.name)
         }
         updated => updated?,
     }

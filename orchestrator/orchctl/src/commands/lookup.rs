@@ -24,7 +24,7 @@ pub async fn node_id(client: &Client, reference: &str) -> Result<String> {
     }
     // Without a node id this fails, with the daemon's message.
     client.get("/nodes").done().await?;
-    bail!("this daemon does not say which node it is: it is not part of a swarm")
+    bail!("this daemon has no node ID: it is not part of a swarm")
 }
 
 /// The ids of networks in the swarm.

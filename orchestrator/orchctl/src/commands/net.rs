@@ -49,7 +49,7 @@ async fn list(client: &Client, args: &NetList) -> Result<()> {
     match tables.differences.len() {
         0 => Ok(()),
         _ if tables.healed => Ok(()),
-        count => bail!("{count} entries differ; \"orchctl net ls\" puts them right"),
+        count => bail!("{count} entries differ; \"orchctl net ls\" repairs them"),
     }
 }
 

@@ -72,9 +72,7 @@ async fn follow(client: &Client, services: &[String], quiet: bool) -> Result<()>
 fn failures(ended: &Rebalancing, services: &[String]) -> Vec<String> {
     let failure = |name: &String| {
         let why = ended.failed.get(name)?;
-        Some(format!(
-            "the rebalancing of service {name} was given up: {why}"
-        ))
+        Some(format!("rebalancing service {name} was aborted: {why}"))
     };
     services.iter().filter_map(failure).collect()
 }
@@ -89,7 +87,7 @@ mod tests {
         let ended = decode(r#"{"Moving": null, "Failed": {"db": "old", "web": "no image"}}"#);
         assert_eq!(
             failures(&ended.unwrap(), &["api".to_owned(), "web".to_owned()]),
-            ["the rebalancing of service web was given up: no image"]
+            ["rebalancing service web was aborted: no image"]
         );
     }
 }

@@ -55,16 +55,14 @@ pub(super) async fn manager_address(client: &Client, node_id: &str) -> Result<St
         .get(&format!("/nodes/{}", segment(node_id)))
         .json()
         .await?;
-    let status = node
-        .manager_status
-        .context("the daemon says that this node is no manager")?;
+    let status = node.manager_status.context("this node is not a manager")?;
     Ok(status.addr)
 }
 
 async fn join(client: &Client, args: &SwarmJoin) -> Result<()> {
     ensure!(
         !args.token.is_empty(),
-        "a token is missing: \"orchctl swarm join-token worker\", on a manager, shows one"
+        "a join token is required: run \"orchctl swarm join-token worker\" on a manager"
     );
     let request = json!({
         "ListenAddr": args.addresses.listen_addr,

@@ -23,7 +23,7 @@ pub async fn locate(client: &Client, typed: &str) -> Result<String> {
 
 /// With `latest`, a service without a running task means the one that started last.
 async fn find(client: &Client, typed: &str, latest: bool) -> Result<String> {
-    anyhow::ensure!(!typed.is_empty(), "the name of the task is empty");
+    anyhow::ensure!(!typed.is_empty(), "the task name is empty");
     let call = client.get_orch(&format!("/containers/{}", segment(typed)));
     let call = call.query("latest", flag(latest));
     let Located {

@@ -14,6 +14,6 @@ use std::path::Path;
 fn left_out(path: &Path) {
     let path = path.display();
     crate::output::diagnostic(&format!(
-        "Warning: {path} is left out: it is no file, folder or link"
+        "Warning: skipping {path}: not a regular file, directory or link"
     ));
 }

@@ -88,7 +88,7 @@ impl Target {
             .is_some_and(|parent| self.folders.contains_key(parent));
         ensure!(
             !climbs && (has_folder || path == self.root),
-            "the archive is refused: {name:?} is outside of its folders"
+            "the archive is refused: {name:?} is outside its directories"
         );
         Ok(path)
     }

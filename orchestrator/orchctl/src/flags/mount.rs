@@ -73,7 +73,12 @@ fn source(text: &str) -> Result<String, FlagError> {
         }
     }
     let path = path.into_os_string().into_string();
-    path.map_err(|path| FlagError::new(format!("invalid source {}: no UTF-8", path.display())))
+    path.map_err(|path| {
+        FlagError::new(format!(
+            "invalid source {}: not valid UTF-8",
+            path.display()
+        ))
+    })
 }
 
 fn apply_options(mount: &mut api::Mount, field: &Field) -> Result<(), FlagError> {

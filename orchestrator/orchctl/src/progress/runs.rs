@@ -52,7 +52,7 @@ pub(super) fn observe(service: &Service, run: u64, mut tasks: Vec<Task>) -> Prog
     if progress.verdict == Verdict::Waiting && latest == Some(run) && has_ended {
         let name = &service.spec.name;
         progress.verdict = Verdict::Failed(format!(
-            "the run of job {name} has ended unfinished, because hosts were down, drained or \
+            "the run of job {name} did not complete, because nodes were down, drained or \
              unsuitable: see `orchctl service ps {name}` and `orchctl node ls`"
         ));
     }
@@ -100,7 +100,7 @@ mod tests {
         let status = json!({"JobIteration": {"Index": 5}, "Ended": true});
         let service = from_value(json!({ "JobStatus": status })).unwrap();
         let verdict = observe(&service, 5, Vec::new()).verdict;
-        assert!(matches!(verdict, Verdict::Failed(why) if why.contains("unfinished")));
+        assert!(matches!(verdict, Verdict::Failed(why) if why.contains("did not complete")));
     }
 
     #[test]

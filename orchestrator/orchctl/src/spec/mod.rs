@@ -41,7 +41,7 @@ impl From<FlagError> for SpecError {
 
 impl From<serde_json::Error> for SpecError {
     fn from(error: serde_json::Error) -> Self {
-        Self(format!("cannot read what the daemon has: {error}"))
+        Self(format!("cannot parse the daemon's current spec: {error}"))
     }
 }
 

@@ -129,7 +129,9 @@ fn ulimits(fields: &mut Fields<'_>) -> Result<Vec<Ulimit>, Diagnostic> {
     for (name, node) in all.entries() {
         let (soft, hard) = match node.as_text().map(str::parse::<i64>) {
             Some(Ok(limit)) => (limit, limit),
-            Some(Err(error)) => return Err(all.fault_in(name, format!("is no limit: {error}"))),
+            Some(Err(error)) => {
+                return Err(all.fault_in(name, format!("is not a valid limit: {error}")));
+            }
             None => {
                 let mut fields = Fields::of(node, format!("{}.{name}", all.path()))?;
                 let (soft, hard) = (fields.parsed("soft")?, fields.parsed("hard")?);
@@ -160,7 +162,7 @@ fn healthcheck(fields: &mut Fields<'_>) -> Result<Option<Healthcheck>, Diagnosti
     let test = match (check.flag("disable")?, test.as_slice()) {
         (Some(true), _) | (_, ["NONE", ..] | ["CMD-SHELL", "NONE"]) => vec!["NONE"],
         (_, [] | ["CMD" | "CMD-SHELL", ..]) => test,
-        _ => return Err(check.fault_in("test", "has to begin with CMD, CMD-SHELL or NONE")),
+        _ => return Err(check.fault_in("test", "must begin with CMD, CMD-SHELL or NONE")),
     };
     let spec = Healthcheck {
         test: owned(test),

@@ -190,11 +190,11 @@ fn network(
         None | Some("overlay") => None,
         // The usual driver on a single host.
         Some("bridge") => {
-            let words = "is for one host: the network is an overlay, which all hosts have";
+            let words = "is limited to one host: creating an overlay network instead";
             Some(fields.fault_in("driver", words))
         }
         Some(_) => {
-            let words = "has to be \"overlay\", which it is without this line, too";
+            let words = "must be \"overlay\", the default";
             return Err(fields.fault_in("driver", words));
         }
     };
@@ -268,7 +268,7 @@ fn stored_file(
     let labels = project.labels(fields.pairs("labels")?);
     let template = fields.text("template_driver")?;
     if let Some(key) = fields.skip(&["driver", "driver_opts"]).first() {
-        return Err(fields.fault_in(key, "is of no use: the managers keep what is in it"));
+        return Err(fields.fault_in(key, "is not supported: the managers store the content"));
     }
     let data = match name.external {
         true => None,
@@ -306,7 +306,7 @@ fn content(fields: &mut Fields<'_>, project: &Project<'_>) -> Result<Vec<u8>, Di
         [None, Some(variable), None] => {
             let value = (project.variables)(variable);
             let missing = || {
-                let words = format!("is {variable}, a variable without a value");
+                let words = format!("is {variable}, which is not set");
                 fields.fault_in("environment", words)
             };
             Ok(value.ok_or_else(missing)?.into_bytes())

@@ -34,7 +34,8 @@ pub(super) fn apply<'a>(
     };
     if let Some(fields) = deploy.fields("update_config")? {
         if spec.mode.is_job() {
-            let words = "is not for jobs, and what others wait for to its end is one: leave it out";
+            let words = "is not supported for jobs, including services whose completion others \
+                 wait for: remove it";
             return Err(deploy.fault_in("update_config", words));
         }
         spec.update_config = Some(rollout(fields)?);
@@ -88,7 +89,7 @@ fn restart(service: &mut Fields<'_>) -> Result<Option<RestartPolicy>, Diagnostic
         ("always" | "unless-stopped", Some(0)) => ("any", 0),
         ("on-failure", Some(attempts)) => ("on-failure", attempts),
         _ => {
-            let words = "which is none of no, always, unless-stopped and on-failure[:ATTEMPTS]";
+            let words = "which is not one of no, always, unless-stopped or on-failure[:ATTEMPTS]";
             return Err(service.fault_in("restart", format!("is \"{text}\", {words}")));
         }
     };
@@ -177,7 +178,7 @@ fn amounts(fields: &mut Fields<'_>) -> Result<ResourceAmounts, Diagnostic> {
 
 fn generic(reservations: &mut Fields<'_>) -> Result<Vec<GenericResource>, Diagnostic> {
     if !reservations.skip(&["devices"]).is_empty() {
-        let words = "are of no use in a cluster: use generic_resources, which hosts announce";
+        let words = "are not supported in a cluster: use generic_resources, which nodes advertise";
         return Err(reservations.fault_in("devices", words));
     }
     let mut wanted = Vec::new();

@@ -103,7 +103,10 @@ pub fn read(document: &Document, project: &Project<'_>) -> Result<Stack, Diagnos
     // Both have no effect any more.
     fields.skip(&["version", "name"]);
     if !fields.skip(&["include"]).is_empty() {
-        return Err(fields.fault_in("include", "is of no use to a stack: name all files with -c"));
+        return Err(fields.fault_in(
+            "include",
+            "is not supported in a stack: pass each file with -c",
+        ));
     }
     let declared = declared::Declared::read(&mut fields, project)?;
     let mut there = Vec::new();
@@ -173,12 +176,12 @@ fn check_dependencies(services: &mut BTreeMap<&str, Service>) -> Result<(), Diag
             .retain(|name, need| need.required || is_there(name));
         for (name, need) in &service.depends_on {
             let words = match (need.condition, known.get(name)) {
-                (_, None) => "which is not among the services",
+                (_, None) => "which is not a defined service",
                 (Condition::Completed, Some((false, ..))) => {
-                    "which runs for ever: give it a deploy.mode of replicated-job or global-job"
+                    "which never completes: give it a deploy.mode of replicated-job or global-job"
                 }
                 (Condition::Healthy | Condition::Completed, Some((_, true, _))) => {
-                    "which has no tasks: it is to have 0 replicas"
+                    "which has no tasks: it has 0 replicas"
                 }
                 (Condition::Healthy | Condition::Completed, Some((true, _, true))) => {
                     "which runs on a schedule, and not when it is deployed"
@@ -196,7 +199,7 @@ fn check_dependencies(services: &mut BTreeMap<&str, Service>) -> Result<(), Diag
 fn in_order(mut left: BTreeMap<&str, Service>) -> Result<Vec<Service>, Diagnostic> {
     let mut ordered = Vec::new();
     while let Some(first) = left.values().next() {
-        let circle = first.fault("waits for itself: its \"depends_on\" leads in a circle");
+        let circle = first.fault("has a dependency cycle in \"depends_on\"");
         let is_free = |service: &Service| {
             let mut needed = service.depends_on.keys();
             needed.all(|name| !left.contains_key(name.as_str()))
@@ -227,6 +230,11 @@ fn mode(fields: &mut Fields<'_>) -> Result<Option<u32>, Diagnostic> {
         Some(octal) => u32::from_str_radix(octal, 8).ok(),
         None => text.parse().ok(),
     };
-    let wrong = || fields.fault_in("mode", format!("is \"{text}\", which is none such as 0440"));
+    let wrong = || {
+        fields.fault_in(
+            "mode",
+            format!("is \"{text}\", which is not a file mode such as 0440"),
+        )
+    };
     mode.map(Some).ok_or_else(wrong)
 }

@@ -69,7 +69,8 @@ fn mount(mut fields: Fields<'_>, declared: &Declared<'_>) -> Result<Mount, Diagn
             if let Some(source) = source {
                 let volume = declared.volume(source);
                 let volume = volume.ok_or_else(|| {
-                    let words = format!("is \"{source}\", which is not among the file's volumes");
+                    let words =
+                        format!("is \"{source}\", which is not defined in the top-level volumes");
                     fields.fault_in("source", words)
                 })?;
                 mount.source.clone_from(&volume.name);

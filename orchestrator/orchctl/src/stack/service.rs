@@ -205,7 +205,7 @@ impl Reader<'_, '_> {
         let ports = self.ports(&mut fields)?;
         let published: Vec<&PublishedPort> = ports.iter().collect();
         endpoint_options::put_addresses(&mut spec.labels, &published)
-            .map_err(|error| fields.fault_in("ports", format!("cannot be: {error}")))?;
+            .map_err(|error| fields.fault_in("ports", format!("is invalid: {error}")))?;
         spec.endpoint_spec.ports = ports.iter().map(PublishedPort::to_api).collect();
         let depends_on = depends_on(&mut fields)?;
         let privileges = privileges(&spec.task_template.container_spec, &fields);
@@ -228,7 +228,9 @@ impl Reader<'_, '_> {
     fn leave_out(&mut self, fields: &mut Fields<'_>) -> Result<(), Diagnostic> {
         for (key, instead) in REFUSED {
             if !fields.skip(&[key]).is_empty() {
-                return Err(fields.fault_in(key, format!("is of no use in a cluster: {instead}")));
+                return Err(
+                    fields.fault_in(key, format!("is not supported in a cluster: {instead}"))
+                );
             }
         }
         let is_hosts = fields.node("network_mode").and_then(Node::as_text) == Some("host");
@@ -259,7 +261,7 @@ impl Reader<'_, '_> {
         for (name, mut fields) in fields.named("networks")? {
             let network = self.declared.network(name);
             let network =
-                network.ok_or_else(|| fields.fault("is not among the file's networks"))?;
+                network.ok_or_else(|| fields.fault("is not defined in the top-level networks"))?;
             let aliases = owned(fields.texts("aliases")?);
             let options = texts(fields.pairs("driver_opts")?);
             for key in fields.skip(&ADDRESSES) {
@@ -310,9 +312,9 @@ impl Reader<'_, '_> {
             let address = address.map(|address| address.to_canonical());
             if let Some(address) = address.filter(IpAddr::is_loopback) {
                 let words = format!(
-                    "{path} is not published: {address} is for one host alone, and the service may \
-                     be on any. Others on its networks reach it as \"{}\"; without the address \
-                     every host publishes it",
+                    "{path} is not published: {address} is local to one host, and the service can \
+                     run on any node. Other services on its networks reach it as \"{}\"; without \
+                     the address every host publishes it",
                     self.name
                 );
                 self.warnings.push(node.fault(words));
@@ -370,8 +372,8 @@ fn privileges(spec: &ContainerSpec, fields: &Fields<'_>) -> Option<Diagnostic> {
     let (_, key) = keys
         .iter()
         .find(|(label, _)| spec.labels.contains_key(*label))?;
-    let words = "is allowed by no host, so that its tasks wait: hosts whose orchd is started with \
-                 --allow-privileges do allow it";
+    let words = "is not allowed on any node, so its tasks stay pending: start orchd with \
+         --allow-privileges on a node";
     Some(fields.fault_in(key, words))
 }
 
@@ -417,7 +419,7 @@ fn files<'a>(
         let (file, reference) = find(source).ok_or_else(|| {
             fields.fault_in(
                 "source",
-                format!("is \"{source}\", which is not among the {key}"),
+                format!("is \"{source}\", which is not defined in the top-level {key}"),
             )
         })?;
         let target = FileTarget {

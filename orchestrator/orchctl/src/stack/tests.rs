@@ -175,10 +175,7 @@ fn env_files_with_byte_order_marks_or_in_utf_16_are_read() {
         assert_eq!(read_env(bytes).unwrap(), expected);
     }
     let error = read_env(b"A=1\nTITLE=Caf\xe9\n").unwrap_err();
-    assert!(
-        error.contains("w.env:2:10: this is no text in UTF-8"),
-        "{error}"
-    );
+    assert!(error.contains("w.env:2:10: invalid UTF-8"), "{error}");
 }
 
 #[test]
@@ -247,9 +244,9 @@ services:
     assert_eq!(labels, ["orch.endpoint.publish.81/tcp.address"]);
     let warnings: Vec<String> = stack.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
-    let first = "web.yml:9:9: services.web.ports[3] is not published: 127.0.0.1 is for one";
+    let first = "web.yml:9:9: services.web.ports[3] is not published: 127.0.0.1 is local to one";
     assert!(warnings[0].starts_with(first), "{}", warnings[0]);
-    let second = "web.yml:10:9: services.web.ports[4] is not published: ::1 is for one";
+    let second = "web.yml:10:9: services.web.ports[4] is not published: ::1 is local to one";
     assert!(warnings[1].starts_with(second), "{}", warnings[1]);
 }
 
@@ -273,7 +270,7 @@ fn privileges_that_hosts_must_allow_are_reported_with_their_place_in_the_stack_f
             .map(ToString::to_string);
         let found = words
             .as_deref()
-            .and_then(|words| words.split(" is allowed").next());
+            .and_then(|words| words.split(" is not allowed").next());
         assert_eq!(found, place, "{keys}");
     }
 }
@@ -321,7 +318,7 @@ networks: {n: {driver: bridge}, unused: {driver: bridge}}
     assert_eq!(request["Driver"], "overlay");
     let warnings: Vec<String> = stack.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(warnings.len(), 1, "{warnings:?}");
-    let words = "web.yml:3:16: networks.n.driver is for one host";
+    let words = "web.yml:3:16: networks.n.driver is limited to one host";
     assert!(warnings[0].starts_with(words), "{}", warnings[0]);
 }
 
@@ -398,24 +395,24 @@ services:
 fn invalid_stack_files_are_refused_with_the_place_of_the_error() {
     for (text, words) in [
         ("services: {}", "1:1: there are no services"),
-        ("include: [a]", "1:1: include is of no use"),
-        ("service: {}", "1:1: service is not known (did you mean \"services\"?)"),
-        ("services: [a]", "1:1: services has to be a map"),
+        ("include: [a]", "1:1: include is not supported"),
+        ("service: {}", "1:1: service is not a known key (did you mean \"services\"?)"),
+        ("services: [a]", "1:1: services must be a map"),
         ("services: {w: {build: .}}", "1:12: services.w has no \"image\""),
-        ("services: {w: {image: x, imag: y}}", "1:26: services.w.imag is not known (did you mean"),
+        ("services: {w: {image: x, imag: y}}", "1:26: services.w.imag is not a known key (did you mean"),
         ("services: {w: {image: x, mem_limit: 5m}}", "use deploy.resources.limits.memory"),
-        ("services: {w: {image: x, networks: [y]}}", "1:37: services.w.networks.y is not among"),
-        ("services: {w: {image: x, volumes: ['y:/z']}}", "\"y\", which is not among"),
-        ("services: {w: {image: x, secrets: [y]}}", "\"y\", which is not among the secrets"),
+        ("services: {w: {image: x, networks: [y]}}", "1:37: services.w.networks.y is not defined in"),
+        ("services: {w: {image: x, volumes: ['y:/z']}}", "\"y\", which is not defined in"),
+        ("services: {w: {image: x, secrets: [y]}}", "\"y\", which is not defined in the top-level secrets"),
         ("services: {w: {image: x, ports: ['80:x']}}", "1:34: services.w.ports[0]: invalid target"),
-        ("services: {w: {image: x, init: maybe}}", "services.w.init has to be true or false"),
+        ("services: {w: {image: x, init: maybe}}", "services.w.init must be true or false"),
         ("services: {w: {image: x, restart: often}}", "services.w.restart is \"often\", which is"),
         ("services: {w: {image: x, stop_grace_period: 5}}", "\"5\" is not a duration"),
         ("services: {w: {image: x, command: \"'\"}}", "services.w.command has a quote"),
-        ("services: {w: {image: x, healthcheck: {test: [a]}}}", "test has to begin with CMD"),
+        ("services: {w: {image: x, healthcheck: {test: [a]}}}", "test must begin with CMD"),
         ("services: {w: {image: x, ulimits: {nofile: {soft: 1}}}}", "needs \"soft\" and \"hard\""),
         ("services: {w: {image: x, depends_on: [y]}}", "depends on y, which is not"),
-        ("services: {w: {image: x, depends_on: [w]}}", "leads in a circle"),
+        ("services: {w: {image: x, depends_on: [w]}}", "dependency cycle"),
         (
             "services: {w: {image: x, depends_on: {v: {condition: service_completed_successfully}}},
                         v: {image: x, deploy: {mode: global}}}",
@@ -431,16 +428,17 @@ fn invalid_stack_files_are_refused_with_the_place_of_the_error() {
                         v: {image: x, deploy: {labels: {orch.cron: '@daily'}}}}",
             "depends on v, which runs on a schedule",
         ),
-        ("services: {w: {image: x, deploy: {mode: all}}}", "deploy.mode is \"all\", which is none of"),
+        ("services: {w: {image: x, deploy: {mode: all}}}", "deploy.mode is \"all\", but must be one of"),
         (
             "services: {w: {image: x, deploy: {update_config: {order: any}}}}",
-            "1:51: services.w.deploy.update_config.order is \"any\", which is none of start-first",
+            "1:51: services.w.deploy.update_config.order is \"any\", but must be one of \
+             start-first",
         ),
         (
             "x-all: &all {update_config: {order: start-first}}
 services: {v: {image: x, deploy: *all},
            w: {image: x, depends_on: {v: {condition: service_completed_successfully}}}}",
-            "1:14: services.v.deploy.update_config is not for jobs",
+            "1:14: services.v.deploy.update_config is not supported for jobs",
         ),
         ("services: {w: {image: x}}\nnetworks: {n: {driver: macvlan}}", "2:16: networks.n.driver"),
         ("services: {w: {image: x}}\nsecrets: {k: {file: no}}", "2:15: secrets.k.file cannot be read"),

@@ -101,7 +101,7 @@ pub fn secret_pretty(secret: &StoredFile) -> String {
 /// `config inspect --pretty`, which also shows the content.
 pub fn config_pretty(config: &StoredFile) -> Result<String> {
     let data = STANDARD.decode(&config.spec.data);
-    let data = data.context("the daemon's copy of the config is not base 64")?;
+    let data = data.context("the daemon's copy of the config is not base64")?;
     Ok(format!(
         "ID:\t\t\t{}\nName:\t\t\t{}\n{}Created at:            \t{}\n\
          Updated at:            \t{}\nData:\n{}",

@@ -40,10 +40,10 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
     let lines = hosts.into_iter().map(|host| {
         let verdict = match (host.obstacles.as_slice(), host.failing) {
             ([], false) if !host.volumes.is_empty() => {
-                format!("is preferred: it has {}", host.volumes.join(", "))
+                format!("preferred: has the volume {}", host.volumes.join(", "))
             }
             ([], false) => "could run there".to_owned(),
-            ([], true) => "could run there, as the last choice: it failed there lately".to_owned(),
+            ([], true) => "could run there, as a last resort: recent tasks failed there".to_owned(),
             (obstacles, _) => format!("cannot: {}", obstacles.join("; ")),
         };
         format!("{}\t{}\t{verdict}", host.name, host.tasks)
@@ -73,12 +73,14 @@ fn stuck(heading: &str, tasks: &[Stuck], now: Timestamp) -> String {
             ("ready", "prepared") => WAITS_FOR_ITS_TURN.to_owned(),
             (_, why) => in_short(why, "", MAX_REASON),
         };
-        format!(
-            "{}\t{host}\t{} for {}\t{why}",
-            task.name,
-            task.state,
-            age.to_lowercase()
-        )
+        let (state, age) = (task.state.as_str(), age.to_lowercase());
+        let state = match state {
+            "failed" | "rejected" | "complete" | "shutdown" | "orphaned" => {
+                format!("{state} {age} ago")
+            }
+            _ => format!("{state} for {age}"),
+        };
+        format!("{}\t{host}\t{state}\t{why}", task.name)
     });
     format!(
         "\n{}",
@@ -128,7 +130,7 @@ mod tests {
             ..Reasons::default()
         };
         let text = reasons(&service, Timestamp::UNIX_EPOCH);
-        assert!(text.contains("is preferred: it has data"), "{text}");
+        assert!(text.contains("preferred: has the volume data"), "{text}");
         assert!(text.contains("could run there"), "{text}");
     }
 

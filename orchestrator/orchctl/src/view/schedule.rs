@@ -82,9 +82,9 @@ fn latest_run<'a>(schedule: &Schedule, tasks: &'a [Task], is_global: bool) -> Ve
 fn result(tasks: &[&Task]) -> String {
     let failed = tasks.iter().find(|task| !task.status.err.is_empty());
     if tasks.is_empty() {
-        "result unknown: no task of it is on record".to_owned()
+        "result unknown: its tasks are no longer in the history".to_owned()
     } else if !tasks.iter().all(|task| task.is_over()) {
-        "has not ended".to_owned()
+        "still running".to_owned()
     } else if let Some(task) = failed {
         format!("failed: {}", task.status.err)
     } else if tasks.iter().all(|task| task.status.state == "complete") {
@@ -158,7 +158,7 @@ mod tests {
         let skipped = json!({"LastRun": AT, "LeftOut": {"At": AT, "Why": "overlap"}});
         let text = summary("GlobalJob", &skipped, &[(3, "running")]);
         assert!(
-            text.contains("has not ended") && text.contains("replace"),
+            text.contains("still running") && text.contains("replace"),
             "{text}"
         );
         assert_eq!(

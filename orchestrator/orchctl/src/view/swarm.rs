@@ -35,18 +35,18 @@ pub fn unlock_instructions(key: &str) -> String {
 pub fn backed_up(file: &Path, key: &str) -> String {
     let file = file.display();
     format!(
-        "The swarm's state is in {file}. Only this key opens it, and it is kept nowhere:\n\n    \
-         {key}\n\nKeep both, in different places. Should all managers be lost, run the following \
-         command on a host that is to be the new one, and enter the key:\n\n    \
-         orchctl swarm restore {file}\n\n"
+        "The swarm's state is saved in {file}. Only this key decrypts it, and it is not stored \
+         anywhere:\n\n    {key}\n\nStore the file and the key separately. If all managers are \
+         lost, run the following command on the new manager, and enter the key:\n\n    orchctl \
+         swarm restore {file}\n\n"
     )
 }
 
 /// The output of `swarm restore`.
 pub fn restored(node_id: &str, worker_token: &str, address: &str) -> String {
     format!(
-        "Swarm restored: current node ({node_id}) is now its only manager.\n\n\
-         Workers that know its address ({address}) come back by themselves. {}",
+        "Swarm restored: current node ({node_id}) is now its only manager.\n\nWorkers that know \
+         its address ({address}) reconnect automatically. {}",
         join_command(TokenRole::Worker, worker_token, address)
     )
 }

@@ -182,7 +182,7 @@ fn services(look: &Look) -> Table {
             .map(|service| one_service(service))
             .collect();
         let short = rows.iter().filter(|row| row.tone != Tone::Plain).count();
-        (counted(rows.len(), &[(short, "not as wanted")]), rows)
+        (counted(rows.len(), &[(short, "degraded")]), rows)
     })
 }
 
@@ -251,7 +251,7 @@ fn tasks(look: &Look) -> Table {
         let rows = shown
             .iter()
             .map(|(name, task)| troubled(name, task, &names, look.time));
-        let summary = format!("{running} running, {waiting} waiting, {failed} failed lately");
+        let summary = format!("{running} running, {waiting} waiting, {failed} failed recently");
         (summary, rows.collect())
     })
 }

@@ -4,7 +4,7 @@ use crate::model::Task;
 
 /// For a task that is prepared and not started.
 pub const WAITS_FOR_ITS_TURN: &str =
-    "waits for the task before it to stop, or for the restart delay";
+    "waiting for the previous task to stop, or for the restart delay";
 
 /// What the task waits for, or nothing if its state already says it.
 pub fn waits_for(task: &Task) -> String {
@@ -14,13 +14,13 @@ pub fn waits_for(task: &Task) -> String {
         return status.err.split_whitespace().collect::<Vec<_>>().join(" ");
     }
     let words = match (status.state.as_str(), task.desired_state.as_str()) {
-        ("new", _) => "waits for addresses and ports",
-        ("pending" | "allocated", _) => "waits for a node",
-        ("assigned" | "accepted", _) => "waits for its node to begin",
+        ("new", _) => "waiting for addresses and ports",
+        ("pending" | "allocated", _) => "waiting for a node",
+        ("assigned" | "accepted", _) => "waiting for its node to start it",
         ("preparing", _) if status.message.contains(':') => &status.message,
         ("ready", "ready") => WAITS_FOR_ITS_TURN,
         ("starting", _) if task.spec.container_spec.healthcheck.is_some() => {
-            "waits for its health check"
+            "waiting for its health check"
         }
         _ => "",
     };
@@ -35,7 +35,7 @@ mod tests {
     fn error_of_a_waiting_task_is_shown_instead_of_its_state() {
         let mut task = Task::default();
         task.status.state = "pending".to_owned();
-        assert_eq!(waits_for(&task), "waits for a node");
+        assert_eq!(waits_for(&task), "waiting for a node");
         task.status.err = "no suitable node\n(1 is full)".to_owned();
         assert_eq!(waits_for(&task), "no suitable node (1 is full)");
         task.status = Default::default();

@@ -175,7 +175,7 @@ fn authority(name: DistinguishedName) -> CertificateParams {
 /// Copies a name without changing its encoding: issuers are found by the bytes of their name.
 fn same_name(name: &X509Name<'_>) -> Result<DistinguishedName, PkiError> {
     let unusual = || {
-        let why = "the name in its certificate is of an unusual form: make one with a common name";
+        let why = "its certificate has an unsupported subject: use one with a common name";
         PkiError::Unsuitable(why.to_owned())
     };
     let mut same = DistinguishedName::new();

@@ -157,7 +157,9 @@ pub async fn sign(
         match answer.unwrap_or(Err(Failure::TimedOut(patience))) {
             Ok(certificate) => return Ok(certificate),
             Err(failure) => {
-                failures.push(format!("the external CA at {url} does not sign: {failure}"));
+                failures.push(format!(
+                    "the external CA at {url} did not sign the request: {failure}"
+                ));
             }
         }
     }

@@ -60,12 +60,12 @@ pub enum PkiError {
     #[error("the CA certificate cannot be used: {0}")]
     Unsuitable(String),
     /// A certificate that ended is not the last one of its owner.
-    #[error("the certificate that ended cannot be replaced: {0}")]
+    #[error("the expired certificate cannot be replaced: {0}")]
     Irreplaceable(String),
     /// The managers must sign, but do not have the authority's key.
     #[error(
-        "the key of the swarm's authority is outside of the swarm, and no external CA is named that \
-         has it: name one with \"swarm update --external-ca\""
+        "the swarm does not hold its CA key, and no external CA is configured: add one with \
+         \"swarm update --external-ca\""
     )]
     KeyOutside,
     /// No external CA signed as requested.
@@ -306,7 +306,7 @@ fn parse_certificate<'a>(
 ) -> Result<X509Certificate<'a>, PkiError> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
-        Ok(_) => Err(PkiError::malformed(what, "there is something behind it")),
+        Ok(_) => Err(PkiError::malformed(what, "it has trailing data")),
         Err(e) => Err(PkiError::malformed(what, e)),
     }
 }

@@ -38,7 +38,7 @@ impl LastCertificate {
         request: &[u8],
         now: SystemTime,
     ) -> Result<Self, PkiError> {
-        const WHAT: &str = "certificate that ended";
+        const WHAT: &str = "expired certificate";
         let certificate = CertificateDer::from(certificate);
         let parsed = parse_certificate(WHAT, &certificate)?;
         let key = &parsed.public_key().subject_public_key.data;
@@ -50,7 +50,7 @@ impl LastCertificate {
         let lifetime = validity(WHAT, &certificate)?;
         if now > lifetime.end + Duration::from_secs(DAYS * 24 * 3600) {
             return Err(PkiError::Irreplaceable(format!(
-                "it ended more than {DAYS} days ago. Leave the swarm here and join it again"
+                "it expired more than {DAYS} days ago. Leave the swarm here and join it again"
             )));
         }
         // At that time it was valid.
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(Some(last.key), old.tls_info().key);
         assert!(read(&old, other.request().unwrap()).is_err());
         let error = read(&stranger, stranger.request().unwrap()).unwrap_err();
-        assert!(error.to_string().contains("authority"), "{error}");
+        assert!(error.to_string().contains("CA"), "{error}");
         let (request, later) = (old.request().unwrap(), past + YEAR * 2);
         let late = LastCertificate::read(&cluster, old.certificate(), &request, later);
         let error = late.unwrap_err().to_string();

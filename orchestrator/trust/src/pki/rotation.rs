@@ -74,7 +74,7 @@ pub async fn prove(cluster: &Cluster, asking: &Credentials) -> Result<(), PkiErr
         let believed = tls::verify(root, &issued.certificate, &issued.intermediates, now);
         believed.map_err(|error| {
             PkiError::Unsuitable(format!(
-                "nodes do not believe certificates that it signs: {}",
+                "nodes do not trust certificates that it signs: {}",
                 tls::reason(&error)
             ))
         })?;
@@ -96,7 +96,7 @@ pub fn given(certificate: &str, key: Option<&str>, now: SystemTime) -> Result<Ro
     let der = match &pem::certificates(certificate)?[..] {
         [one] => one.clone(),
         [] => return unsuitable("there is no certificate in it"),
-        _ => return unsuitable("there is more than one certificate in it: give the root alone"),
+        _ => return unsuitable("it contains more than one certificate: provide only the root"),
     };
     let key = key.map(|key| {
         KeyPair::try_from(&pem::private_key(key)?)
@@ -118,7 +118,7 @@ fn check_root(
     let unsuitable = |why: &str| Err(PkiError::Unsuitable(why.to_owned()));
     let parsed = super::parse_certificate("CA certificate", der)?;
     if !parsed.is_ca() {
-        return unsuitable("it is not the certificate of an authority (basic constraint CA)");
+        return unsuitable("it is not a CA certificate (basic constraint CA)");
     }
     let own = &parsed.public_key().subject_public_key.data;
     if key.is_some_and(|key| *own != key.public_key_raw()) {

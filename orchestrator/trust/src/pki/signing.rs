@@ -139,8 +139,8 @@ fn is_authority(certificate: &CertificateDer<'static>) -> Result<(), PkiError> {
     match parse_certificate("certificate that it signed", certificate)?.is_ca() {
         true => Ok(()),
         false => Err(wrong(format!(
-            "it makes no authority of another one: give it a profile \"{AUTHORITY_PROFILE}\" that \
-             does (is_ca)"
+            "it did not issue a CA certificate: give it a profile \"{AUTHORITY_PROFILE}\" with \
+             is_ca"
         ))),
     }
 }
@@ -172,15 +172,15 @@ impl Wanted<'_> {
         let life = valid.end.duration_since(valid.start).unwrap_or_default();
         if life > self.lifetime + BACKDATE {
             return Err(wrong(format!(
-                "its certificate is valid for {} h, and this swarm allows {} h: have it sign for \
-                 less, or allow more with \"swarm update --cert-expiry\"",
+                "its certificate is valid for {} h, and this swarm allows {} h: shorten its \
+                 expiry, or raise the limit with \"swarm update --cert-expiry\"",
                 life.as_secs() / 3600,
                 self.lifetime.as_secs() / 3600
             )));
         }
         tls::verify(self.root, certificate, &[], now).map_err(|error| {
             wrong(format!(
-                "nodes do not believe its certificate: {}",
+                "nodes do not trust its certificate: {}",
                 tls::reason(&error)
             ))
         })

@@ -95,7 +95,7 @@ async fn unsuitable_external_ca_is_refused_with_a_reason() {
             &external,
             &clients[..],
             config(&BOTH[..2], HOURS, false),
-            "do not believe",
+            "do not trust",
         ),
         (
             &other,
@@ -107,7 +107,7 @@ async fn unsuitable_external_ca_is_refused_with_a_reason() {
             &external,
             &clients[1..],
             config(BOTH, HOURS, false),
-            "does not sign",
+            "did not sign",
         ),
     ];
     let mut named = Vec::new();

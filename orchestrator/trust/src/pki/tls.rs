@@ -138,7 +138,7 @@ pub fn shown_root(
         .iter()
         .find(as_expected)
         .or(chain.last())
-        .ok_or_else(|| unusable("the manager showed no certificate"))?;
+        .ok_or_else(|| unusable("the manager presented no certificate"))?;
     RootCertificate::from_der(root.clone().into_owned())
 }
 
@@ -195,7 +195,7 @@ pub fn reason(error: &rustls::Error) -> String {
     } else if matches!(refused, E::NotValidYet | E::NotValidYetContext { .. }) {
         "its certificate is not valid yet: check the clocks of both hosts"
     } else if matches!(refused, E::UnknownIssuer | E::BadSignature) {
-        "its certificate was not issued by this swarm's authority"
+        "its certificate was not issued by this swarm's CA"
     } else {
         return error.to_string();
     };

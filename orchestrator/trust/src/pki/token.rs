@@ -26,7 +26,7 @@ pub enum TokenError {
     #[error("it must begin with \"SWMTKN-1-\"")]
     WrongPrefix,
     /// It is of another version.
-    #[error("it is of version \"{0}\", this cluster software knows version 1")]
+    #[error("it has version \"{0}\", but only version 1 is supported")]
     UnknownVersion(String),
     /// A part has too few characters.
     #[error("the {part} has {found} of {expected} characters: the token is truncated")]
@@ -49,7 +49,7 @@ pub enum TokenError {
         expected: usize,
     },
     /// A character that is not in base 36.
-    #[error("the {part} holds \"{character}\", which is not one of 0-9 and a-z")]
+    #[error("the {part} contains \"{character}\", which is not one of 0-9 and a-z")]
     NotBase36 {
         /// `CA digest` or `secret`.
         part: &'static str,

@@ -42,10 +42,10 @@ pub enum SealError {
     #[error("{0} was written by a newer orchd: install that one again")]
     Newer(PathBuf),
     /// A value was changed, belongs to another context, or was sealed with another key.
-    #[error("a sealed value is damaged or belongs to another key")]
+    #[error("an encrypted value is damaged or belongs to another key")]
     Damaged,
     /// A value cannot be sealed.
-    #[error("a value is too large to be sealed")]
+    #[error("a value is too large to encrypt")]
     TooLarge,
     /// The swarm's unlock key is needed. The message is Docker's.
     #[error(
@@ -56,7 +56,7 @@ pub enum SealError {
     /// The unlock key is wrong. The message begins with Docker's.
     #[error(
         "swarm could not be unlocked: invalid key provided. If the key was changed while this \
-         manager was away, use the previous key"
+         manager was offline, use the previous key"
     )]
     WrongKey,
 }

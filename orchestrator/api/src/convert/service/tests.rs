@@ -134,7 +134,7 @@ fn invalid_service_values_are_refused_with_the_reason() {
         (
             "/EndpointSpec/Ports/0/TargetPort",
             json!(0),
-            "invalid TargetPort: it must be given",
+            "invalid TargetPort: a value is required",
         ),
         (
             "/TaskTemplate/ContainerSpec/Mounts/0/Type",

@@ -30,8 +30,8 @@ impl Api {
             return Ok(plane);
         }
         let why = match self.daemon.membership() {
-            Membership::Inactive => "this host is in no swarm: \"orchctl swarm init\" or \
-                                     \"orchctl swarm join\" brings its data plane up"
+            Membership::Inactive => "this host is not part of a swarm: run \"orchctl swarm init\" \
+                 or \"orchctl swarm join\" to start its data plane"
                 .to_owned(),
             Membership::Locked => SealError::Locked.to_string(),
             Membership::Error(reason) => {

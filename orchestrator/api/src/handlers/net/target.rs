@@ -21,7 +21,7 @@ impl Target {
         let bad = |why: &str| {
             Err(ApiError::bad_request(format!(
                 "invalid destination \"{text}\": {why}; expected ADDRESS or NAME, then :PORT and \
-                 /tcp, /udp or /sctp if it is no ping"
+                 /tcp, /udp or /sctp unless it is a ping"
             )))
         };
         let (rest, protocol) = match text.rsplit_once('/') {
@@ -30,7 +30,7 @@ impl Target {
         };
         let (name, port) = split_port(rest);
         if name.is_empty() {
-            return bad("it names nobody");
+            return bad("the name or address is missing");
         }
         let transport = match (protocol, port) {
             (None | Some("icmp"), None) => Transport::Ping,
@@ -40,7 +40,7 @@ impl Target {
                     None | Some("tcp") => Protocol::Tcp,
                     Some("udp") => Protocol::Udp,
                     Some("sctp") => Protocol::Sctp,
-                    Some(_) => return bad("the protocol is not known"),
+                    Some(_) => return bad("unknown protocol"),
                 };
                 match port.parse() {
                     Ok(port) if port > 0 => Transport::Port(protocol, port),

@@ -95,7 +95,10 @@ impl Known {
         match &store {
             Some(state) => add_cluster(&mut cluster, state),
             None => {
-                notes.push("other hosts as this one knows them; a manager knows more".to_owned());
+                notes.push(
+                    "based on this node's view of the cluster; ask a manager for a full trace"
+                        .to_owned(),
+                );
                 let mut common = DesiredNetwork::clone(&desired);
                 common.peers.insert(node);
                 let common = Arc::new(common);
@@ -128,7 +131,7 @@ impl Known {
             text => Some(self.network(text)?),
         };
         let mut notes = self.notes.clone();
-        notes.push("the packet is the first one of a new conversation".to_owned());
+        notes.push("the packet is the first of a new connection".to_owned());
         let sources = self.task(from, network)?;
         if sources.is_empty() {
             return self.of_host_or_outside(from, to, notes);
@@ -146,7 +149,8 @@ impl Known {
         let Some((vni, source, destination)) = found.or_else(|| sources.iter().find_map(any))
         else {
             return Err(not_found(&format!(
-                "\"{}\" means nothing in the networks of {from}, with an address of its family",
+                "\"{}\" does not resolve to an address of the same IP family in the networks of \
+                 {from}",
                 to.name
             )));
         };
@@ -162,7 +166,8 @@ impl Known {
             transport: to.transport,
         };
         Ok(Question {
-            node: node.ok_or_else(|| not_found(&format!("{from} has no host yet")))?,
+            node: node
+                .ok_or_else(|| not_found(&format!("{from} is not assigned to a node yet")))?,
             sender: Sender::Task(vni),
             packet,
             notes,
@@ -177,7 +182,7 @@ impl Known {
     ) -> Result<Question, ApiError> {
         let destination = self.any_address(&to.name).ok_or_else(|| {
             not_found(&format!(
-                "\"{}\" is no address and no host: only tasks know the names of services",
+                "\"{}\" is not an address or a node: only tasks can resolve service names",
                 to.name
             ))
         })?;
@@ -187,21 +192,21 @@ impl Known {
             (None, Ok(source)) => {
                 let Some(node) = self.cluster.host_of(destination) else {
                     return Err(ApiError::bad_request(format!(
-                        "{source} is outside the cluster and {destination} is no host of it: \
-                         their packets pass no program"
+                        "{source} is outside the cluster and {destination} is not a node: orchd \
+                         does not handle their packets"
                     )));
                 };
                 (node, Sender::Outside, source)
             }
             (None, Err(_)) => {
                 return Err(not_found(&format!(
-                    "\"{from}\" is no task, no host and no address"
+                    "\"{from}\" is not a task, node or address"
                 )));
             }
         };
         if sender == Sender::Outside {
             notes.push(format!(
-                "{source} is taken for an address outside the cluster"
+                "{source} is treated as an address outside the cluster"
             ));
         }
         let packet = Packet {
@@ -242,7 +247,7 @@ impl Known {
             let names = networks.iter().map(|vni| self.cluster.network_name(*vni));
             let names: Vec<_> = names.collect();
             return Err(ApiError::bad_request(format!(
-                "{text} is a task's address in {}: say which with --network",
+                "{text} is a task's address in {}: choose one with --network",
                 names.join(" and in ")
             )));
         }
@@ -302,7 +307,7 @@ impl Known {
         let known = number.filter(|vni| self.desired.networks.contains_key(vni));
         known.ok_or_else(|| {
             ApiError::bad_request(format!(
-                "\"{text}\" is no network number: names of networks are known to managers only"
+                "cannot resolve network \"{text}\" on a worker: use its VNI, or ask a manager"
             ))
         })
     }

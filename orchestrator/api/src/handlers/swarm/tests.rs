@@ -102,5 +102,5 @@ fn invalid_init_requests_are_refused() {
     };
     assert!(refused("DefaultAddrPool", json!(["ten"])).contains("is not ADDRESS"));
     assert!(refused("Availability", json!("asleep")).contains("active, pause, drain"));
-    assert!(refused("ListenAddr", json!("")).contains("it must be given"));
+    assert!(refused("ListenAddr", json!("")).contains("an address is required"));
 }

@@ -26,9 +26,9 @@ export function Hosts({ view: { hosts, services } }) {
   });
   return html`
     <section class="hosts" aria-labelledby="hosts">
-      <header><h2 id="hosts">Hosts <small>${whole(hosts.size)}</small></h2></header>
+      <header><h2 id="hosts">Nodes <small>${whole(hosts.size)}</small></h2></header>
       <div class="columns">${columns}</div>
-      <${Rest} shown=${limit} total=${hosts.size} noun="hosts" hint="Trouble comes first."
+      <${Rest} shown=${limit} total=${hosts.size} noun="nodes" hint="Unhealthy nodes are listed first."
         onMore=${() => setLimit(limit + HOSTS)} />
     </section>
   `;

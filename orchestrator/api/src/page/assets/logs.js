@@ -70,7 +70,7 @@ export function Logs({ service, task }) {
       ${tail.trouble && html`<p class="why bad" role="alert">${tail.trouble}</p>`}
       <div class="log" ref=${box} role="log" aria-live="off" aria-labelledby="logs" tabindex="0"
         onScroll=${onScroll}>
-        ${rows.length > 0 ? rows : html`<p class="empty">No lines so far.</p>`}
+        ${rows.length > 0 ? rows : html`<p class="empty">No logs yet.</p>`}
       </div>
       ${held && resume}
     </section>

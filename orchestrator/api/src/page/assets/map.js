@@ -60,7 +60,7 @@ export function ServiceMap({ view }) {
         ${drawable.length > 0 && toggle}
       </header>
       ${isDrawn && html`<${Drawing} links=${drawable} services=${view.services} />`}
-      <${List} links=${links} empty=${period ? "No service was called." : "Measuring…"} />
+      <${List} links=${links} empty=${period ? "No connections to services." : "Measuring…"} />
     </section>
   `;
 }
@@ -119,7 +119,7 @@ function Drawing({ links, services }) {
         </svg>
       </div>
       <${Rest} shown=${MOST_DRAWN} total=${links.length} noun="links"
-        hint="Refused and busy ones come first, and the list has the others." />
+        hint="Refused and busy connections are shown first. See the list for all." />
     </div>
   `;
 }

@@ -76,7 +76,7 @@ export function Services({ view: { services, rates, silent } }) {
       </header>
       <ul class="card">${rows.length > 0 ? rows : html`<li class="empty">${empty}</li>`}</ul>
       <${Rest} shown=${limit} total=${found.length} noun="services"
-        hint="Trouble comes first, and the filter finds the others."
+        hint="Unhealthy services are listed first. Use the filter to find others."
         onMore=${limit < MOST_ROWS ? () => setLimit(limit + ROWS) : undefined} />
       ${silent.length > 0 && html`<${Silent} hosts=${silent} />`}
     </section>
@@ -88,8 +88,8 @@ export function Services({ view: { services, rates, silent } }) {
  * @returns {Markup}
  */
 function Silent({ hosts }) {
-  const names = hosts.length > 5 ? `${whole(hosts.length)} hosts` : hosts.join(", ");
-  return html`<p class="rest">The traffic is incomplete: no figures come from ${names}.</p>`;
+  const names = hosts.length > 5 ? `${whole(hosts.length)} nodes` : hosts.join(", ");
+  return html`<p class="rest">Traffic data is incomplete: no metrics from ${names}.</p>`;
 }
 
 /**

@@ -28,7 +28,7 @@ export class Refusal extends Error {
   static async of(response) {
     // A proxy in front of orchd may answer with something else than JSON.
     const body = await response.json().catch(() => null);
-    const message = body?.message ?? `The server answers with status ${response.status}.`;
+    const message = body?.message ?? `The server responded with status ${response.status}.`;
     return new Refusal(response.status, String(message));
   }
 }
@@ -93,7 +93,7 @@ export async function* readLines(path, signal) {
   } catch (error) {
     if (signal.aborted) return;
     if (error instanceof Refusal) throw error;
-    if (request.signal.aborted) throw new Error(`orchd was silent for ${SILENCE_MS / 1000} s.`);
+    if (request.signal.aborted) throw new Error(`No data from orchd for ${SILENCE_MS / 1000} s.`);
     throw new Error("The connection to orchd has failed.");
   } finally {
     clearTimeout(silence);

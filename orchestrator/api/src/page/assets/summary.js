@@ -30,7 +30,7 @@ export function Bar({ manager, isOld }) {
  * @returns {Markup}
  */
 export function Summary({ summary: { tone, sentence, warnings }, view }) {
-  // In "2 of 14 services have trouble. web is down: ...", the reason gets a line of its own.
+  // In "2 of 14 services have problems. web is down: ...", the reason gets a line of its own.
   const [, head = sentence, reason] = /^(\d[^:]*?\.)( .+)$/s.exec(sentence) ?? [];
   return html`
     <section class="summary ${tone}">
@@ -67,7 +67,7 @@ function Totals({ view }) {
 }
 
 /**
- * Says that the view is old, since when, and why.
+ * Says that the view is stale, since when, and why.
  * @param {{connection: Connection}} props
  * @returns {Markup}
  */
@@ -82,8 +82,8 @@ export function Stale({ connection: { lastLine, trouble } }) {
     <div class="stale">
       <${Mark} tone="bad" />
       <p role="alert">
-        <b>This view is old: it shows the cluster at ${moment(lastLine)}.</b>
-        <span>${trouble} The page reconnects by itself.</span>
+        <b>This view is stale: it shows the cluster at ${moment(lastLine)}.</b>
+        <span>${trouble} Reconnecting automatically.</span>
       </p>
       <b class="age">${duration(now - lastLine)}</b>
     </div>
@@ -103,8 +103,8 @@ export function Door({ connection: { phase, trouble } }) {
         <h1>Log in with a link</h1>
         ${trouble && html`<p class="why bad" role="alert">${trouble}</p>`}
         <p>Run this command on the manager, and open the link that it prints. A link works once.</p>
-        <pre>orchctl page</pre>
-        <p>To keep a screen on the wall logged in, add <code>--days 30</code>.</p>
+        <pre>orchctl ui</pre>
+        <p>To keep a wall display logged in, add <code>--days 30</code>.</p>
       </main>
     `;
   }
@@ -113,7 +113,7 @@ export function Door({ connection: { phase, trouble } }) {
       <b>orchd</b>
       <h1>${trouble ? "The cluster cannot be shown" : "Connecting…"}</h1>
       ${trouble && html`<p class="why bad" role="alert">${trouble}</p>`}
-      ${trouble && html`<p>The page tries again by itself.</p>`}
+      ${trouble && html`<p>Retrying automatically.</p>`}
     </main>
   `;
 }

@@ -72,10 +72,7 @@ async fn manager_of_another_authority_is_not_trusted_by_members() {
     let error = server.call(worker, TABLE[0].0).await.unwrap_err();
     let words = error.to_string();
     assert!(matches!(error, RpcError::Untrusted { .. }), "{words}");
-    assert!(
-        words.contains("not issued by this swarm's authority"),
-        "{words}"
-    );
+    assert!(words.contains("not issued by this swarm's CA"), "{words}");
 }
 
 #[tokio::test]

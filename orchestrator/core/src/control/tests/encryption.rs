@@ -153,7 +153,7 @@ fn node_below_level_3_gets_no_session_while_a_network_is_prepared_or_encrypted()
         bench.switch(&id, step).unwrap();
         assert_eq!(
             connect(&mut bench, 1, 2).unwrap_err().to_string(),
-            "the orchd of n2 would send the encrypted network front in plain text: install orchd \
+            "orchd on n2 would send the encrypted network front in plain text: install orchd \
              0.3.0 or later there",
             "{step:?}"
         );
@@ -220,7 +220,7 @@ fn assert_switch_refused(reason: &str, disturb: impl FnOnce(&mut Bench)) {
     bench.switch(&id, Switch::Prepare).unwrap();
     disturb(&mut bench);
     let mut tx = Tx::new(&bench.state, bench.now, &mut bench.entropy);
-    let words = format!("network front stays in plain text: {reason}");
+    let words = format!("network front stays unencrypted: {reason}");
     assert_eq!(
         switch_encryption(&mut tx, &id, Switch::On),
         Err(ControlError::FailedPrecondition(words))
@@ -234,7 +234,7 @@ fn assert_switch_refused(reason: &str, disturb: impl FnOnce(&mut Bench)) {
 
 #[test]
 fn switch_is_refused_while_a_host_is_not_ready() {
-    let reason = "host n2 is not ready, so it does not switch: bring it back or remove it";
+    let reason = "host n2 is not ready, so it cannot switch: bring it back or remove it";
     for state in [NodeState::Down, NodeState::Unreachable] {
         assert_switch_refused(reason, |bench| bench.set_node(1, state));
     }
@@ -336,7 +336,7 @@ fn detour_of_a_node_that_is_down_does_not_block_other_nodes() {
 fn closed_port(host: u8) -> String {
     format!(
         "UDP port 4790 of host n{host} is closed, and encrypted networks need it: \"orchctl \
-         doctor\" on another host names the firewall rule"
+         doctor\" on another host shows the firewall rule"
     )
 }
 

@@ -78,7 +78,10 @@ fn service_gets_the_replaced_secret_unless_excluded_and_can_be_rolled_back() {
         ..spec("new")
     };
     let error = refused(version, renamed).to_string();
-    assert!(error.contains("secret password keeps its name"), "{error}");
+    assert!(
+        error.contains("secret password cannot be renamed"),
+        "{error}"
+    );
     let new = replace(&mut bench, &old, spec("new"), "other");
 
     assert_eq!(mounted(&bench, &web), new);

@@ -112,6 +112,6 @@ mod tests {
         let refused = parsed("orch.host-loss-dely", "1s").unwrap_err();
         assert!(refused.contains(HOST_LOSS_DELAY), "{refused}");
         let refused = parsed(HOST_LOSS_DELAY, "soon").unwrap_err();
-        assert!(refused.contains("\"soon\" is not a time"), "{refused}");
+        assert!(refused.contains("\"soon\" is not a duration"), "{refused}");
     }
 }

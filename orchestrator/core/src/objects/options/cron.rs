@@ -197,5 +197,5 @@ fn parse_overlap(text: &str) -> Result<Overlap, &'static str> {
 
 fn parse_window(text: &str) -> Result<Duration, &'static str> {
     let window = orch_units::parse_duration(text).filter(|span| WINDOWS.contains(span));
-    window.ok_or("a time from 10s to 744h, such as 10m")
+    window.ok_or("a duration from 10s to 744h, such as 10m")
 }

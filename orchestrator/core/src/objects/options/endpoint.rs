@@ -248,8 +248,7 @@ fn parse_affinity(value: &str) -> Result<u32, &'static str> {
 }
 
 fn parse_address(value: &str) -> Result<IpAddr, &'static str> {
-    const RIGHT: &str = "an address that a host can have on its network (without this label, \
-                         every address answers)";
+    const RIGHT: &str = "a valid host address (omit this label to publish on all addresses)";
     let address: IpAddr = value.parse().map_err(|_| RIGHT)?;
     let address = address.to_canonical();
     if address.is_unspecified() || address.is_multicast() || address.is_loopback() {
@@ -259,8 +258,7 @@ fn parse_address(value: &str) -> Result<IpAddr, &'static str> {
 }
 
 fn parse_ranges(value: &str) -> Result<BTreeSet<IpNet>, &'static str> {
-    const RIGHT: &str = "a list such as 10.0.0.0/8,192.0.2.7,2001:db8::/32 (no bits set behind a \
-                         prefix)";
+    const RIGHT: &str = "a list such as 10.0.0.0/8,192.0.2.7,2001:db8::/32 (no host bits set)";
     let range = |text: &str| {
         let text = text.trim();
         let alone = || text.parse::<IpAddr>().map(IpNet::from);
@@ -378,10 +376,18 @@ mod tests {
             ("orch.endpoint.drain", "", "such as 500ms"),
             ("orch.endpoint.drain", "25h", "24h at most"),
             ("orch.endpoint.drain", "99999999999999999999h", "24h"),
-            (&format!("{port}.address"), "0.0.0.0", "an address"),
-            (&format!("{port}.address"), "127.0.0.1", "an address"),
-            (&format!("{port}.address"), "n1", "an address"),
-            (&format!("{port}.allow"), "10.0.0.1/8", "no bits set"),
+            (
+                &format!("{port}.address"),
+                "0.0.0.0",
+                "a valid host address",
+            ),
+            (
+                &format!("{port}.address"),
+                "127.0.0.1",
+                "a valid host address",
+            ),
+            (&format!("{port}.address"), "n1", "a valid host address"),
+            (&format!("{port}.allow"), "10.0.0.1/8", "no host bits set"),
             (&format!("{port}.allow"), "", "a list such as"),
             (&format!("{port}.deny"), "10.0.0.0/33", "a list such as"),
         ] {

@@ -36,15 +36,15 @@ const KNOWN: &str = "affinity, balance, dsr, drain, prefer, retired, \
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
     /// There is no such option.
-    #[error("label {label} is not known; labels below \"orch.endpoint.\" are: {KNOWN}")]
+    #[error("label {label} is not known; labels under \"orch.endpoint.\" are: {KNOWN}")]
     Unknown {
         /// The label's key.
         label: String,
     },
     /// There is no such option of a service.
     #[error(
-        "label {label} is not known; a service's labels below \"orch.\" are: {}, {}, {}, \
-         {HOST_LOSS_DELAY}, and those below \"orch.endpoint.\": {KNOWN}",
+        "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, \
+         {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
         update::PROGRESS_DEADLINE
@@ -55,8 +55,8 @@ pub enum OptionError {
     },
     /// There is no such option of a swarm.
     #[error(
-        "label {label} is not known; a swarm's labels below \"orch.\" are: \
-         {HOST_LOSS_DELAY}, {ENCRYPT_NETWORKS}, {CRON_ZONE}"
+        "label {label} is not known; a swarm's labels under \"orch.\" are: {HOST_LOSS_DELAY}, \
+         {ENCRYPT_NETWORKS}, {CRON_ZONE}"
     )]
     UnknownOfSwarm {
         /// The label's key.
@@ -64,8 +64,8 @@ pub enum OptionError {
     },
     /// There is no such option of a node.
     #[error(
-        "label {label} is not known; a node's labels below \"orch.\" are: \
-         {DRAIN_ORDER}, {DRAIN_MAX_UNAVAILABLE}"
+        "label {label} is not known; a node's labels under \"orch.\" are: {DRAIN_ORDER}, \
+         {DRAIN_MAX_UNAVAILABLE}"
     )]
     UnknownOfNode {
         /// The label's key.
@@ -73,8 +73,8 @@ pub enum OptionError {
     },
     /// There is no such option of a container.
     #[error(
-        "label {label} is not known; a container's labels below \"orch.\" are: \
-         {PRIVILEGED}, {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}"
+        "label {label} is not known; a container's labels under \"orch.\" are: {PRIVILEGED}, \
+         {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}"
     )]
     UnknownOfContainer {
         /// The label's key.
@@ -91,7 +91,7 @@ pub enum OptionError {
         expected: &'static str,
     },
     /// The option is about a port that the service does not publish.
-    #[error("label {label}: port {port} of the tasks is not published")]
+    #[error("label {label}: target port {port} is not published")]
     NotPublished {
         /// The label's key.
         label: String,
@@ -127,7 +127,7 @@ fn options_of(labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
 /// Parses the value of an option that is a time.
 fn parse_option_time(value: &str) -> Result<Duration, &'static str> {
     const MAX: Duration = Duration::from_secs(86_400);
-    const RIGHT: &str = "a time such as 500ms, 30s or 1m30s, 24h at most";
+    const RIGHT: &str = "a duration such as 500ms, 30s or 1m30s, 24h at most";
     orch_units::parse_duration(value)
         .filter(|span| *span <= MAX)
         .ok_or(RIGHT)

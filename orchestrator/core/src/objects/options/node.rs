@@ -60,7 +60,7 @@ impl NodeOptions {
             }
             DRAIN_MAX_UNAVAILABLE => {
                 let number = value.parse().ok().filter(|number| *number > 0);
-                let number = number.ok_or_else(|| refuse("a number from 1 on"))?;
+                let number = number.ok_or_else(|| refuse("a positive integer"))?;
                 self.max_unavailable = Some(number);
             }
             _ => {
@@ -111,8 +111,12 @@ mod tests {
     fn misspelled_node_labels_and_values_are_refused() {
         for (label, value, words) in [
             (DRAIN_ORDER, "start", "\"start\" is not \"start-first\" or"),
-            (DRAIN_MAX_UNAVAILABLE, "0", "\"0\" is not a number from 1"),
-            (DRAIN_MAX_UNAVAILABLE, "half", "\"half\" is not a number"),
+            (
+                DRAIN_MAX_UNAVAILABLE,
+                "0",
+                "\"0\" is not a positive integer",
+            ),
+            (DRAIN_MAX_UNAVAILABLE, "half", "\"half\" is not a positive"),
             ("orch.drain", "yes", DRAIN_MAX_UNAVAILABLE),
         ] {
             let refused = parsed(label, value).unwrap_err();

@@ -114,7 +114,7 @@ fn service_whose_tasks_run_all_the_time_keeps_them_despite_the_labels() {
     wait(&mut bench, MINUTE);
     assert_eq!((tasks.len(), working(&bench, &id)), (3, tasks));
     let warning = control::schedule_warning(&bench.state, &bench.service(&id).spec);
-    assert!(warning.unwrap().contains("all the time"));
+    assert!(warning.unwrap().contains("continuously"));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn faulty_labels_are_reported_while_the_add_on_still_runs() {
     install(&mut bench);
     for (label, expected) in [
         ("swarm.cronjob.schedule", "cannot take this schedule over"),
-        ("swarm.cronjob.skip-running", "counts as false"),
+        ("swarm.cronjob.skip-running", "treating it as false"),
     ] {
         let spec = labelled(replicas(0), &[(label, "yes")]);
         let warning = control::schedule_warning(&bench.state, &spec).unwrap();

@@ -235,12 +235,17 @@ fn user_starts_a_run_unless_one_works_and_the_schedule_stays() {
     bench.write(|tx| control::run_service(tx, &id)).unwrap();
     wait(&mut bench, SECOND);
     let refused = bench.write(|tx| control::run_service(tx, &id)).unwrap_err();
-    assert!(refused.to_string().starts_with("job s still runs"));
+    assert!(refused.to_string().starts_with("job s is still running"));
     assert_eq!(finish(&mut bench, &id, TaskState::Complete), 1);
     assert_eq!(bench.wake_at, Some(at(1020)));
     let web = bench.create(service_spec("web", 1));
     let refused = bench.write(|tx| control::run_service(tx, &web));
-    assert!(refused.unwrap_err().to_string().contains("web is no job"));
+    assert!(
+        refused
+            .unwrap_err()
+            .to_string()
+            .contains("web is not a job")
+    );
 }
 
 #[test]
@@ -292,15 +297,18 @@ fn wrong_schedules_are_refused_at_once_with_the_reason() {
     for (spec, words) in [
         (lasting, "with --mode replicated-job"),
         (global, "with --mode global-job"),
-        (job(&[("orch.cron", "0 0 30 2 *")]), "whose day exists"),
+        (
+            job(&[("orch.cron", "0 0 30 2 *")]),
+            "that day does not exist",
+        ),
         (job(&[("orch.cron", "daily")]), "a schedule such as"),
-        (job(&[("orch.cron.zone", "UTC")]), "need --schedule"),
+        (job(&[("orch.cron.zone", "UTC")]), "require --schedule"),
         (with(("orch.cron.zone", "Mars")), "a time zone such as"),
         (
             with(("orch.cron.overlap", "allow")),
             "\"skip\" or \"replace\"",
         ),
-        (with(("orch.cron.window", "1s")), "a time from 10s"),
+        (with(("orch.cron.window", "1s")), "a duration from 10s"),
         (with(("orch.cron.zones", "UTC")), "is not known"),
     ] {
         let refused = bench.write(|tx| control::create_service(tx, spec));

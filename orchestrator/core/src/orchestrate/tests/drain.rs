@@ -119,7 +119,7 @@ fn task_that_must_not_be_replaced_runs_to_its_end_on_a_drained_host() {
     drain(&mut bench, node, START_FIRST);
     assert!(bench.task(&old.id).is_serving());
     let said = progress(&bench, node).unwrap();
-    assert!(said.ends_with("s.1 runs to its end, as its service does not restart it"));
+    assert!(said.ends_with("s.1 runs to completion, because its service does not restart it"));
     bench.report(&old, TaskState::Complete);
     assert_eq!((bench.wanted(&id).len(), progress(&bench, node)), (0, None));
 }

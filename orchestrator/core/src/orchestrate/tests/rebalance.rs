@@ -168,7 +168,7 @@ fn jobs_global_services_and_tasks_with_volumes_are_never_moved() {
     });
     let (mut bench, ids) = crowded(2, specs);
     assert_eq!(rebalance_all(&mut bench), 0);
-    let reasons = ["it is a job", "on every host", "have volumes"];
+    let reasons = ["it is a job", "on every node", "have volumes"];
     for (id, words) in ids.into_iter().zip(reasons) {
         let refused = bench.write(|tx| control::rebalance(tx, &[id]));
         assert!(refused.unwrap_err().to_string().contains(words), "{words}");

@@ -20,11 +20,11 @@ const OPTIONS: [&str; 9] = [
 pub(super) fn check(release: &str) -> Check {
     let found = match build_options::text(release) {
         Some(text) => match lacking(&text).as_slice() {
-            [] => Ok("has all that is needed".to_owned()),
+            [] => Ok("all required options are set".to_owned()),
             lacking => Err(format!("{} not set", lacking.join(", "))),
         },
         None => Err(format!(
-            "neither /proc/config.gz nor /boot/config-{release} is there"
+            "neither /proc/config.gz nor /boot/config-{release} exists"
         )),
     };
     let fix = "if another check fails, use a kernel that is built with these options";

@@ -28,9 +28,9 @@ fn outcome<'a>(ahead: impl Iterator<Item = (&'a str, Vec<String>)>) -> Check {
         true => Ok("none gets packets before orchd's".to_owned()),
         false => Err(format!("{} before orchd's", ahead.join("; "))),
     };
-    let fix = "published ports do not answer if such a program ends with \"ok\" (TCX_PASS) instead \
-               of \"next\" (TCX_NEXT): change that, or start it again, so that it comes after \
-               orchd's";
+    let fix = "published ports are unreachable if such a program returns \"ok\" (TCX_PASS) \
+         instead of \"next\" (TCX_NEXT): change that, or restart it so that it runs after \
+         orchd's";
     Check::new("other BPF programs", found, fix).at_most_warning()
 }
 

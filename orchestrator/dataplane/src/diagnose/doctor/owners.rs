@@ -46,7 +46,7 @@ fn owner(transport: Transport, port: u16) -> String {
     let inode = tables.iter().find_map(|table| inode_of(table, port));
     match inode.and_then(process_with) {
         Some(process) => format!("held by {process}"),
-        None => "held by a tunnel of the kernel, or by a process that cannot be seen".to_owned(),
+        None => "held by a kernel tunnel, or by a process that is not visible".to_owned(),
     }
 }
 

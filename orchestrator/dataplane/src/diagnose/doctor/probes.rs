@@ -65,7 +65,10 @@ fn helpers(kind: ProgramKind, numbers: &BTreeSet<u32>) -> Result<String, String>
         }
     }
     match lacking.is_empty() {
-        true => Ok(format!("all {} that are called are known", numbers.len())),
+        true => Ok(format!(
+            "all {} required helpers are available",
+            numbers.len()
+        )),
         false => Err(lacking.join(", ")),
     }
 }

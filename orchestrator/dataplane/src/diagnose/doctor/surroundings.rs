@@ -24,7 +24,7 @@ pub(super) fn packet_sizes<'a>(uplinks: impl Iterator<Item = &'a Device>) -> Che
     let (found, fix) = match (sizes.first(), sizes.last()) {
         (Some((smallest, _)), _) if *smallest < SMALLEST + OVERHEAD => (
             Err(format!(
-                "{shown}: so small that IPv6 between hosts goes in pieces"
+                "{shown}: so small that IPv6 between hosts is fragmented"
             )),
             "set the MTU of these devices to 1350 at least, with `ip link set DEVICE mtu 1350`",
         ),
@@ -34,7 +34,7 @@ pub(super) fn packet_sizes<'a>(uplinks: impl Iterator<Item = &'a Device>) -> Che
              (`--data-path-addr`); tasks get what fits the tunnel's device",
         ),
         (None, _) | (_, None) => (
-            Err("no device leads to the outside".to_owned()),
+            Err("no external interface found".to_owned()),
             "give this host an address that the other hosts can reach",
         ),
         _ => (Ok(shown), ""),
@@ -58,12 +58,11 @@ pub(super) fn address_ranges(ranges: &[IpNet], routes: &[Route]) -> Check {
         })
         .collect();
     let found = match overlapping.is_empty() {
-        true => Ok("no route of this host leads into the cluster's".to_owned()),
+        true => Ok("no host route overlaps the cluster's address ranges".to_owned()),
         false => Err(format!("this host routes {}", overlapping.join(", "))),
     };
-    let fix = "tasks cannot reach what is behind these routes where a network of the cluster has \
-               the same addresses: choose others with `network create --subnet`, or with \
-               `swarm init --default-addr-pool`";
+    let fix = "tasks cannot reach destinations that overlap a cluster network: choose other \
+         ranges with `network create --subnet`, or with `swarm init --default-addr-pool`";
     Check::new("address ranges", found, fix).at_most_warning()
 }
 
@@ -121,7 +120,7 @@ mod tests {
         assert!(sizes(&[1500, 1500]).fix.is_empty());
         for (mtus, word) in [
             (&[9000, 1500][..], "differ"),
-            (&[1300], "in pieces"),
+            (&[1300], "fragmented"),
             (&[], "no"),
         ] {
             let check = sizes(mtus);

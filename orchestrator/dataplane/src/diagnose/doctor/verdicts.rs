@@ -80,7 +80,7 @@ fn verify_in(bpf_dir: &Path) -> Result<BTreeMap<String, programs::Verdict>, Erro
     fs::remove_dir_all(&dir).map_err(Error::io(format!("remove {}", dir.display())))?;
     if !was_there && let Err(error) = fs::remove_dir(bpf_dir) {
         // A data plane may have begun there meanwhile.
-        tracing::debug!(%error, "the folder for BPF objects stays");
+        tracing::debug!(%error, "the directory for BPF objects stays");
     }
     verdicts
 }

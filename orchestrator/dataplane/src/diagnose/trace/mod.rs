@@ -279,7 +279,7 @@ impl Cluster {
                 self.host_name(*node),
                 packet.destination
             ),
-            Outcome::Host => "given to the host's own stack".to_owned(),
+            Outcome::Host => "passed to the host's network stack".to_owned(),
             Outcome::Outside(packet) => format!(
                 "leaves for {} from {}, by the host's routing table",
                 packet.destination, packet.source

@@ -87,12 +87,12 @@ impl<'a> Decision<'a> {
         } = self.packet;
         let network = self.cluster.network_name(vni);
         if !self.is_attached(vni, source) {
-            let step = format!("no container of this host has {source} in {network}");
+            let step = format!("no container on this host has {source} in {network}");
             return self.drop(step, DropReason::SpoofedSource);
         }
         self.say(format!("{source} is the sender's own address in {network}"));
         if is_to_many(destination) {
-            let step = "overlay networks carry no multicast and no broadcast";
+            let step = "overlay networks do not carry multicast or broadcast";
             return self.drop(step, DropReason::Multicast);
         }
         let vip = Frontend::Vip {
@@ -117,25 +117,25 @@ impl<'a> Decision<'a> {
         let destination = self.packet.destination;
         let (service, count) = (&pool.service, pool.backends.len());
         let what = match pool.retired {
-            true => "was a task's address until lately and leads to its service",
-            false => "is the virtual address of service",
+            true => "belonged to a recently stopped task and is redirected to its service",
+            false => "is the virtual IP of service",
         };
         self.say(format!("{destination} {what} {service}"));
         if self.packet.transport == Transport::Ping {
             return match count {
                 0 => self.end(
-                    "no healthy task stands behind it",
+                    "it has no healthy tasks",
                     Outcome::Answered(Answer::HostUnreachable),
                 ),
                 _ => self.end(
-                    format!("{count} healthy tasks stand behind it"),
+                    format!("it has {count} healthy tasks"),
                     Outcome::Answered(Answer::Echo),
                 ),
             };
         }
         let by = match pool.affinity {
-            Some(seconds) => format!("the same for a client within {seconds} s"),
-            None => "chosen by chance".to_owned(),
+            Some(seconds) => format!("sticky per client for {seconds} s"),
+            None => "chosen at random".to_owned(),
         };
         self.lead_to(pool, &by, self.packet)
     }
@@ -152,18 +152,18 @@ impl<'a> Decision<'a> {
             return self.drop(step, DropReason::Multicast);
         }
         if destination != subnet.gateway {
-            let step = "nobody has this address of the network";
+            let step = "this address is not in use in the network";
             return self.end(step, Outcome::Answered(Answer::HostUnreachable));
         }
-        self.say("it is the network's gateway, which every host is");
+        self.say("it is the network's gateway, which every node serves");
         let Transport::Port(_, port) = self.packet.transport else {
             return vec![Outcome::Answered(Answer::Echo)];
         };
         if self.packet.transport == Transport::Port(Protocol::Udp, 53) && self.is_from_task() {
-            self.say("a question for a name of the cluster is answered here; another goes on");
+            self.say("DNS queries for cluster names are answered here; others are forwarded");
         }
         if port == 53 && self.is_from_task() && !self.is_internal(vni) {
-            return self.end("the daemon's name server answers", Outcome::Host);
+            return self.end("the daemon's DNS server responds", Outcome::Host);
         }
         self.refuse("the gateway serves nothing else")
     }
@@ -183,7 +183,7 @@ impl<'a> Decision<'a> {
     fn egress(&mut self, vni: Vni) -> Vec<Outcome> {
         let destination = self.packet.destination;
         let network = self.cluster.network_name(vni);
-        self.say(format!("{destination} is in no range of {network}"));
+        self.say(format!("{destination} is outside the subnets of {network}"));
         if !self.host.desired.networks.contains_key(&vni) {
             let step = "this host does not know the network";
             return self.drop(step, DropReason::UnknownNetwork);
@@ -193,7 +193,7 @@ impl<'a> Decision<'a> {
             return self.drop(step, DropReason::InternalNetwork);
         }
         if self.is_for_tunnel() {
-            let step = "it is for the tunnel of a host, which only other hosts may speak to";
+            let step = "it targets a node's tunnel port, which only other nodes may use";
             return self.drop(step, DropReason::NoTunnel);
         }
         if !self.is_local(destination) {
@@ -205,7 +205,7 @@ impl<'a> Decision<'a> {
                 source,
                 ..self.packet
             };
-            let step = "the host's address and one of its ports stand for the task";
+            let step = "the source is translated to the host's address and a host port (SNAT)";
             return self.end(step, Outcome::Outside(packet));
         }
         match self.published() {
@@ -263,7 +263,7 @@ impl<'a> Decision<'a> {
             pool.service
         ));
         if !admits(&pool.sources, client) {
-            let step = format!("it does not take clients such as {client}");
+            let step = format!("it does not allow the client {client}");
             return self.drop(step, DropReason::SourceDenied);
         }
         let family = Family::of(self.packet.destination);
@@ -274,24 +274,24 @@ impl<'a> Decision<'a> {
             _ => source,
         };
         let Some(source) = source else {
-            let step = "the host has no address that could stand for the client";
+            let step = "the host has no address to translate the client's to";
             return self.drop(step, DropReason::NoSourceAddress);
         };
         if pool.backends.is_empty() {
             return self.refuse(
-                "no healthy task stands behind it, so only what listens there on the host would \
-                 answer",
+                "it has no healthy tasks, so only a host process listening on that port would \
+                 respond",
             );
         }
         if crosses {
             self.say(format!(
-                "its tasks have no address of this family: {source} and one of the host's ports \
-                 stand for the client"
+                "its tasks have no address of this family: the client is translated to {source} \
+                 and a host port"
             ));
         }
         let by = match pool.affinity {
-            Some(seconds) => format!("the same for a client within {seconds} s"),
-            None if crosses => "chosen by chance".to_owned(),
+            Some(seconds) => format!("sticky per client for {seconds} s"),
+            None if crosses => "chosen at random".to_owned(),
             None => "chosen by a hash that is the same on every host".to_owned(),
         };
         let packet = Packet {
@@ -304,7 +304,7 @@ impl<'a> Decision<'a> {
     /// Sends the packet to each backend that may be chosen.
     fn lead_to(&mut self, pool: &Pool, by: &str, packet: Packet) -> Vec<Outcome> {
         if pool.backends.is_empty() {
-            return self.refuse("no healthy task stands behind it");
+            return self.refuse("it has no healthy tasks");
         }
         self.say(format!(
             "one of {} healthy tasks, {by}",
@@ -352,13 +352,13 @@ impl<'a> Decision<'a> {
     fn overlay(&mut self, vni: Vni, from: IpAddr) -> Vec<Outcome> {
         let sender = self.cluster.host_name(from);
         if !self.host.desired.peers.contains(&from) {
-            let step = format!("{sender} is no host of the cluster to this one");
+            let step = format!("{sender} is not a known cluster node");
             return self.drop(step, DropReason::UnknownPeer);
         }
         let network = self.cluster.network_name(vni);
         self.say(format!("it comes from {sender}, in {network}"));
         if self.host.desired.is_encrypted(vni) {
-            self.say("it was encrypted on the way".to_owned());
+            self.say("it was encrypted in transit".to_owned());
         }
         let Packet {
             source,
@@ -372,12 +372,14 @@ impl<'a> Decision<'a> {
             }
             Some(node) if node == self.node => {}
             None | Some(_) => {
-                let step = format!("no task of this host has {destination}");
+                let step = format!("no task on this host has {destination}");
                 return self.drop(step, DropReason::UnknownEndpoint);
             }
         }
         if self.endpoint(vni, source).is_none() {
-            self.say(format!("{source} is no task: answers go back by {sender}"));
+            self.say(format!(
+                "{source} is not a task: replies return through {sender}"
+            ));
         }
         vec![self.deliver(vni, self.packet)]
     }
@@ -385,11 +387,11 @@ impl<'a> Decision<'a> {
     /// `uplink_ingress`: what comes from the outside.
     fn uplink(&mut self) -> Vec<Outcome> {
         if self.is_for_tunnel() && self.packet.destination != self.node {
-            let step = "hosts use the tunnels' port only at their address for tunnels";
+            let step = "nodes use the tunnel port only on their data path address";
             return self.drop(step, DropReason::NoTunnel);
         }
         if !self.is_local(self.packet.destination) {
-            let step = "it is for no address of this host: its routing table decides";
+            let step = "it is not addressed to this host: its routing table decides";
             return self.end(step, Outcome::Outside(self.packet));
         }
         match self.published() {
@@ -418,7 +420,7 @@ impl<'a> Decision<'a> {
     fn enter_network(&mut self, vni: Vni, subnet: &Subnet) -> Vec<Outcome> {
         let destination = self.packet.destination;
         let network = self.cluster.network_name(vni);
-        self.say(format!("the host's routes lead it into {network}"));
+        self.say(format!("the host routes it into {network}"));
         let vip = Frontend::Vip {
             vni,
             address: destination,
@@ -441,7 +443,7 @@ impl<'a> Decision<'a> {
             return self.enter_network(vni, subnet);
         }
         if !(destination.is_loopback() || self.is_local(destination)) {
-            let step = "it is for another host: no program of this one handles it";
+            let step = "it is for another host: orchd does not handle it here";
             return self.end(step, Outcome::Outside(self.packet));
         }
         match self.published() {

@@ -64,7 +64,7 @@ impl KeyFile {
             let error = format!("{error:#}");
             tracing::warn!(
                 error,
-                "making a new key for encrypted networks: the last one is lost"
+                "generating a new key for encrypted networks: the previous one is lost"
             );
         })
         .ok()

@@ -220,9 +220,7 @@ impl Keeper {
         }
         match key_change::progress(stage, &behind, &tunnel.down, is_overdue) {
             Progress::Wait if is_overdue => {
-                anyhow::bail!(
-                    "the change of the key waits for the orchd of these hosts: {behind:?}"
-                )
+                anyhow::bail!("key rotation is waiting for orchd on these hosts: {behind:?}")
             }
             Progress::Wait => Ok(()),
             Progress::Advance => {

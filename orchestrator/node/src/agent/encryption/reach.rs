@@ -50,7 +50,7 @@ pub async fn test(
     }
     tracing::warn!(
         ?hosts,
-        "the encrypted tunnel to these hosts is silent; starting it again. If that repeats, this \
+        "the encrypted tunnel to these hosts is silent; restarting it. If that repeats, this \
          host's port may be closed: run \"orchctl doctor\" on one of them"
     );
     plane.reset_peers(hosts).await?;

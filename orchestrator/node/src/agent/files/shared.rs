@@ -80,8 +80,8 @@ impl Shared {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "its service would have {} KiB of them on this host, which is more than the {} KiB of \
-             memory that would be left for those of other services",
+            "quota exceeded: the service would use {} KiB on this node, more than the {} KiB of \
+             memory left for other services",
             held.div_ceil(1024),
             left / 1024
         )))

@@ -113,7 +113,7 @@ async fn tls_errors_name_the_missing_or_wrong_option() {
     for (flags, words) in [
         (
             format!("--tlscacert @other.pem {identity}"),
-            "Is --tlscacert the authority",
+            "Is --tlscacert the CA",
         ),
         ("--tlscacert @ca.pem".to_owned(), "see --tlscert"),
         (String::new(), "add --tlsverify"),

@@ -29,7 +29,9 @@ pub async fn run(
     secret: Option<&Value>,
 ) -> Result<()> {
     let program = std::env::current_exe().context("cannot find this program")?;
-    let program = program.to_str().context("this program's path is no text")?;
+    let program = program
+        .to_str()
+        .context("this program's path is not valid UTF-8")?;
     let folders = LIBRARIES.iter().filter(|folder| Path::new(folder).exists());
     let folders: Vec<String> = folders.map(|folder| (*folder).to_owned()).collect();
     let image = image(swarm, node).await?;
@@ -38,7 +40,7 @@ pub async fn run(
     let call = swarm.client.post("/services/create").body(&spec)?;
     let Created { id, .. } = call.json().await?;
     let ended = end_of(swarm.client, &id);
-    let ended = swarm.within("its job does not end", ended).await;
+    let ended = swarm.within("its job did not finish", ended).await;
     if ended.is_ok() {
         relay_warnings(swarm, node, &id).await;
     }

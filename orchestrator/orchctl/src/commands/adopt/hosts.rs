@@ -40,7 +40,7 @@ pub async fn own(orchd: &Client, swarm: &Side<'_>) -> Result<Info> {
     let state = &own.swarm.local_node_state;
     ensure!(
         own.swarm.control_available || state == "inactive",
-        "orchd does not manage its cluster on this host (it is {state}): run this where it does"
+        "this host is not an orchd manager (it is {state}): run this on a manager"
     );
     Ok(own)
 }
@@ -55,7 +55,7 @@ pub async fn bring(orchd: &Client, swarm: &Side<'_>, engine: &Info) -> Result<()
             "DefaultAddrPool": [POOL], "SubnetSize": SUBNET_SIZE, "Spec": {},
         });
         orchd.post("/swarm/init").body(&request)?.done().await?;
-        output::line(&format!("A new cluster begins at {address}"))?;
+        output::line(&format!("Creating a new cluster at {address}"))?;
         member = own(orchd, swarm).await?;
     }
     let manager = manager_address(orchd, &member.swarm.node_id).await?;
@@ -120,7 +120,7 @@ async fn join(orchd: &Client, swarm: &Side<'_>, nodes: &[&Node], manager: &str) 
         }
         let ready = wait_for(orchd, host);
         swarm
-            .within(&format!("{host} has joined, and is not ready"), ready)
+            .within(&format!("{host} has joined, but is not ready"), ready)
             .await?;
         output::line(&format!("{host} has joined as a {}", role.to_lowercase()))?;
     }

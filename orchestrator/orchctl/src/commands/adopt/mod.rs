@@ -22,9 +22,10 @@ use crate::model::{Info, Node};
 use crate::output;
 use crate::stack::NAMESPACE;
 
-const NO_QUORUM: &str = "most of the Swarm's managers do not answer, so it takes no changes. Start \
-    their engines: `docker info` has their addresses. If they are lost, `docker swarm init \
-    --force-new-cluster` lets this manager continue alone";
+const NO_QUORUM: &str = "the Swarm has lost its quorum and accepts no changes. Start the other \
+     managers' engines: `docker info` lists their addresses. If they are \
+     lost, `docker swarm init --force-new-cluster` lets this manager continue \
+     alone";
 
 /// One of the two clusters.
 struct Side<'a> {
@@ -121,15 +122,15 @@ async fn running_swarm(socket: Option<&str>) -> Result<(Client, Info, Cluster)> 
     let info: Info = swarm.get("/info").json().await?;
     ensure!(
         info.swarm.local_node_state != "locked",
-        "the Swarm is locked on this host: `docker swarm unlock` opens it"
+        "the Swarm is locked on this host: run `docker swarm unlock`"
     );
     ensure!(
         info.swarm.control_available,
-        "{socket} is no manager of a Swarm: run this on one of its managers"
+        "{socket} is not a Swarm manager: run this on one of its managers"
     );
     let has = match read(&swarm).await {
         Err(error) if error.to_string().contains("does not have a leader") => bail!(NO_QUORUM),
-        read => read.context("the Swarm does not say what it has")?,
+        read => read.context("cannot list the Swarm's objects")?,
     };
     ensure!(has.has_quorum(), NO_QUORUM);
     Ok((swarm, info, has))

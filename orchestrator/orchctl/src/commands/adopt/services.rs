@@ -34,10 +34,7 @@ pub async fn transfer(from: &mut Side<'_>, to: &mut Side<'_>, names: &[String]) 
     }
     moves.sort_by_key(|(_, stops)| *stops);
     if let Err(error) = start_all(from, to, &moves).await {
-        output::diagnostic(&format!(
-            "{error:#}\nEverything goes back to {}",
-            from.title
-        ));
+        output::diagnostic(&format!("{error:#}\nRolling back to {}", from.title));
         give_back(from, to, &moves).await?;
         bail!("nothing has moved");
     }
@@ -69,7 +66,7 @@ async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -
             let auth = registry_auth(true, &image)?;
             let call = to.client.post("/services/create").registry_auth(auth);
             let made = call.body(&spec)?.json::<Created>().await;
-            made.with_context(|| format!("{name} cannot be made in {}", to.title))?;
+            made.with_context(|| format!("{name} cannot be created in {}", to.title))?;
         }
         if *stops {
             output::line(&format!("{name} stops in {}", from.title))?;
@@ -91,7 +88,7 @@ async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -
             Outcome::Converged => {}
             Outcome::Stopped((), last) => {
                 bail!(
-                    "{name} does not run in {} in time: {}",
+                    "{name} did not start in {} in time: {}",
                     to.title,
                     last.overall
                 )
@@ -107,7 +104,7 @@ async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -
         return Ok(());
     }
     let in_force = in_force(to.client);
-    to.within("some hosts do not have the ports", in_force)
+    to.within("some nodes have not published the ports", in_force)
         .await
 }
 
@@ -155,7 +152,7 @@ async fn stop(side: &Side<'_>, service: &Value) -> Result<()> {
             tokio::time::sleep(POLL).await;
         }
     };
-    side.within("its tasks do not end", ended).await
+    side.within("its tasks did not stop", ended).await
 }
 
 /// Removes the new services, and resumes those that were stopped. Continues with the others after a

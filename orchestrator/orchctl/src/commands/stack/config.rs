@@ -94,7 +94,7 @@ secrets: {key: {file: ./none}}
         for (text, fault) in [
             (
                 "services: {web: {image: x, enviroment: {A: 1}}}",
-                "web.yml:1:28: services.web.enviroment is not known",
+                "web.yml:1:28: services.web.enviroment is not a known key",
             ),
             (
                 "services: {web: {image: x, env_file: none}}",

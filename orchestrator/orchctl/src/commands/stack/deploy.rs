@@ -176,13 +176,13 @@ impl Deployment<'_> {
     /// twice does its work twice.
     async fn remove(&mut self, name: &str, id: &str) -> Result<()> {
         output::line(&format!(
-            "Service {name} gets another mode, and is created again"
+            "Recreating service {name} because its mode changed"
         ))?;
         remove_one(self.client, ("service", "/services"), name, id).await?;
         let is_its = |task: &Task| task.service_id == id;
         tokio::select! {
             ended = until_ended(self.client, &self.args.stack, is_its) => ended,
-            _ = self.stop.as_mut() => bail!("its tasks have not ended yet: deploy again to go on"),
+            _ = self.stop.as_mut() => bail!("its tasks are still stopping: deploy again later"),
         }
     }
 

@@ -88,7 +88,7 @@ pub fn load(files: &ComposeFiles, variables: &Variables, interpolate: bool) -> R
     }
     for (name, place) in &document.unset {
         output::diagnostic(&format!(
-            "{place}: the variable {name} has no value: it is left empty"
+            "{place}: the variable {name} is not set: using an empty string"
         ));
     }
     Ok(document)

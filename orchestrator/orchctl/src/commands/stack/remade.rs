@@ -32,8 +32,8 @@ pub fn check(services: &[Service], there: &BTreeMap<String, Value>) -> Result<()
         let (before, now) = (mode(before)?, &service.spec.mode);
         if has_other_mode(&before, now) && !before.is_job() && !now.is_job() {
             let words = format!(
-                "changes from {} to {}, so it has to be created again: `orchctl service rm {}` \
-                 first, and its clients find nobody until the stack is deployed again",
+                "changes from {} to {}, so it must be recreated: run `orchctl service rm {}` \
+                 first; it is unavailable until the stack is deployed again",
                 mode_name(&before),
                 mode_name(now),
                 service.name

@@ -81,7 +81,7 @@ fn top_highlights_hosts_that_are_not_ready_and_services_with_missing_tasks() {
 #[test]
 fn top_shows_the_reason_of_waiting_and_recently_failed_tasks() {
     let tables = top(&look(), None);
-    assert_eq!(tables[2].summary, "2 running, 1 waiting, 1 failed lately");
+    assert_eq!(tables[2].summary, "2 running, 1 waiting, 1 failed recently");
     assert_eq!(
         cells(&tables[2]),
         [

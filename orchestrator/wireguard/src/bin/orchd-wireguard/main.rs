@@ -63,7 +63,7 @@ fn open() -> Result<Tunnel, Box<dyn Error>> {
         format!("cannot open UDP port {port}: {error}; choose another with --encryption-port")
     })?;
     let tun = Tun::open(name).map_err(|error| {
-        format!("the kernel has no WireGuard, and /dev/net/tun gives no device: {error}")
+        format!("the kernel has no WireGuard, and /dev/net/tun cannot create a device: {error}")
     })?;
     if let Err(error) = merging::allow(name) {
         let effect = "encrypted streams are slower, because their segments are not merged";

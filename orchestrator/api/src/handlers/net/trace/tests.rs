@@ -105,7 +105,7 @@ fn unknown_ends_of_a_trace_are_named_in_the_error() {
         ("nobody", "10.0.10.2", "nobody"),
         ("web.1", "nothing", "nothing"),
         ("198.51.100.5", "203.0.113.1:80", "203.0.113.1"),
-        ("192.0.2.1", "web:80", "names of services"),
+        ("192.0.2.1", "web:80", "service names"),
     ] {
         let error = format!("{:?}", asked(from, to).unwrap_err());
         assert!(error.contains(word), "{from} {to}: {error}");

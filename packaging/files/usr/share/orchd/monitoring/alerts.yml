@@ -17,7 +17,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No task of service {{ $labels.service }} runs.
+          summary: Service {{ $labels.service }} has no running tasks.
           description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
 
       - alert: OrchdTasksMissing
@@ -28,29 +28,29 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Service {{ $labels.service }} lacks {{ $value }} of its tasks.
+          summary: Service {{ $labels.service }} is missing {{ $value }} of its tasks.
           description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
 
-      # Failures within the same 30 seconds count once, so one bad moment of many tasks is no loop.
+      # Failures within the same 30 seconds count once, so one bad moment of many tasks is not a loop.
       - alert: OrchdCrashLoop
         expr: |
           changes(max by (job, service) (orchd_service_last_failure_timestamp_seconds)[15m:30s]) >= 5
         labels: {severity: warning}
         annotations:
-          summary: Tasks of service {{ $labels.service }} fail again and again.
+          summary: Tasks of service {{ $labels.service }} fail repeatedly.
           description: >-
             Run `orchctl why {{ $labels.service }}` on a manager to see the last error, and
-            `orchctl service logs {{ $labels.service }}` to see what the tasks wrote.
+            `orchctl service logs {{ $labels.service }}` to see their output.
 
       - alert: OrchdUpdateStuck
         expr: min by (job, service) (last_over_time(orchd_service_update_unfinished[2m])) == 1
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: The update of service {{ $labels.service }} is paused or does not end.
+          summary: The update of service {{ $labels.service }} is paused or stuck.
           description: >-
             Run `orchctl service ps {{ $labels.service }}` on a manager to see the new tasks.
-            `orchctl service rollback {{ $labels.service }}` goes back.
+            `orchctl service rollback {{ $labels.service }}` reverts it.
 
       - alert: OrchdVolumeSwitched
         expr: max without (instance) (last_over_time(orchd_volume_switched[2m])) == 1
@@ -69,9 +69,9 @@ groups:
         expr: min by (job, service) (last_over_time(orchd_job_failed[2m])) == 1
         labels: {severity: warning}
         annotations:
-          summary: A task of job {{ $labels.service }} has failed and is not started again.
+          summary: A task of job {{ $labels.service }} has failed and will not be restarted.
           description: >-
-            Run `orchctl service logs {{ $labels.service }}` on a manager to see what it wrote.
+            Run `orchctl service logs {{ $labels.service }}` on a manager to see its output.
             Then run the job again, or remove it.
 
       - alert: OrchdJobRunSkipped
@@ -79,7 +79,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Job {{ $labels.service }} has missed a run; its previous run may hang.
+          summary: Job {{ $labels.service }} has missed a run; its previous run may be stuck.
           description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
 
       - alert: OrchdJobWaiting
@@ -89,7 +89,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Tasks of job {{ $labels.service }} wait.
+          summary: Tasks of job {{ $labels.service }} are pending.
           description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
 
   - name: orchd-cluster
@@ -101,8 +101,8 @@ groups:
         annotations:
           summary: The cluster has no leader, so failed tasks are not replaced.
           description: >-
-            Run `orchctl info` on each manager. More than half of the managers must run, be
-            unlocked, and reach each other.
+            Run `orchctl info` on each manager. For a quorum, more than half of them must be
+            running, unlocked and able to reach each other.
 
       # A majority is floor(voters / 2) + 1. A cluster with one manager is taken to be intended.
       - alert: OrchdTooFewManagers
@@ -115,10 +115,10 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: The cluster loses its leader if one more manager fails.
+          summary: The cluster loses its quorum if one more manager fails.
           description: >-
             Run `orchctl node ls` on a manager. Start the missing managers, or replace them with
-            `orchctl node demote` and `orchctl node promote`. Have three or five.
+            `orchctl node demote` and `orchctl node promote`. Use three or five.
 
       - alert: OrchdNodeNotReady
         expr: max by (job, node, node_id) (last_over_time(orchd_node_ready[2m])) == 0
@@ -135,7 +135,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.node }} answers, but cannot run tasks.
+          summary: Node {{ $labels.node }} is reachable, but cannot run tasks.
           description: Run `orchctl node ls` for the cause. Tasks with local data wait for this node.
 
       - alert: OrchdEncryptionFault
@@ -169,7 +169,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Docker Engine on {{ $labels.instance }} does not answer.
+          summary: Docker Engine on {{ $labels.instance }} is not responding.
           description: Run `systemctl status docker` and `orchctl doctor` on that host.
 
       - alert: OrchdHostNotActive
@@ -177,7 +177,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Host {{ $labels.instance }} does not take part in the cluster.
+          summary: Host {{ $labels.instance }} is not active in the cluster.
           description: >-
             Run `orchctl info` on that host to see the reason. A locked manager needs
             `orchctl swarm unlock`.
@@ -193,8 +193,8 @@ groups:
         annotations:
           summary: The node certificate of {{ $labels.instance }} is overdue for renewal.
           description: >-
-            Run `orchctl doctor` on that host to check its clock and its way to the managers. Check
-            the external authority if there is one.
+            Run `orchctl doctor` on that host to check its clock and its connection to the managers. Check
+            the external CA if there is one.
 
       - alert: OrchdTableFilling
         expr: orchd_table_entries / orchd_table_capacity_entries > 0.8
@@ -219,7 +219,7 @@ groups:
         annotations:
           summary: Host {{ $labels.instance }} has no room for new connections ({{ $labels.reason }}).
           description: >-
-            Run `orchctl net drops` on that host to see what is used up, and `orchctl flows` to see
+            Run `orchctl net drops` on that host to see what is exhausted, and `orchctl flows` to see
             the connections that use it.
 
       - alert: OrchdEncryptedTrafficDropped
@@ -242,8 +242,8 @@ groups:
         annotations:
           summary: Prometheus gets no metrics from {{ $labels.instance }}.
           description: >-
-            Run `orchctl info` on that host. If orchd answers, see the error on Prometheus' page of
-            targets.
+            Run `orchctl info` on that host. If orchd responds, see the error on the Prometheus
+            targets page.
 
       - alert: OrchdClusterMetricsMissing
         expr: |

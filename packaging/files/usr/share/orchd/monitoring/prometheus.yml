@@ -1,7 +1,7 @@
-# A configuration of Prometheus that finds all hosts of an orchd cluster and scrapes them.
+# A Prometheus configuration that discovers all nodes of an orchd cluster and scrapes them.
 #
 # Replace manager.example.com, and put these files into /etc/prometheus/orchd:
-#   ca.pem          the authority that has signed each host's --tlscert
+#   ca.pem          the CA that signed each host's --tlscert
 #   read-token      the token in the managers' --read-token-file
 #   metrics-token   the token in the hosts' --metrics-token-file
 
