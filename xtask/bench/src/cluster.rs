@@ -46,7 +46,7 @@ const METRICS: [Metric; 10] = [
     metric("60 tasks run, from their service's creation", "s", None),
     metric("memory of the leader, idle with 60 tasks", "MB", Some(60.0)),
     metric(
-        "processor of the leader, idle with 60 tasks",
+        "CPU of the leader, idle with 60 tasks",
         "% of one",
         Some(0.5),
     ),

@@ -54,7 +54,7 @@ impl Machine {
     /// The description as items of a Markdown list, for the head of a report.
     pub fn markdown(&self) -> String {
         let mut text = format!(
-            "- Commit {}; Linux {}; {} processors: {}; {} GiB\n",
+            "- Commit {}; Linux {}; {} CPUs: {}; {} GiB\n",
             self.commit, self.kernel, self.processors, self.processor, self.memory_gib
         );
         if !self.programs.is_empty() {
@@ -71,7 +71,7 @@ impl Machine {
     pub fn short(&self) -> String {
         let version: Vec<&str> = self.kernel.split('.').take(2).collect();
         format!(
-            "{} processors, {}; Linux {}",
+            "{} CPUs, {}; Linux {}",
             self.processors,
             self.processor,
             version.join(".")
@@ -149,7 +149,7 @@ impl Machine {
     /// A machine for tests of reports.
     pub fn example() -> Self {
         Self {
-            processor: "a processor".to_owned(),
+            processor: "a CPU".to_owned(),
             processors: 2,
             memory_gib: 4.0,
             kernel: "6.1.2-amd64".to_owned(),
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn short_description_of_a_machine_cuts_the_kernel_version_to_major_and_minor() {
         let short = Machine::example().short();
-        assert_eq!(short, "2 processors, a processor; Linux 6.1");
+        assert_eq!(short, "2 CPUs, a CPU; Linux 6.1");
     }
 
     #[test]

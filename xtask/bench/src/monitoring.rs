@@ -71,7 +71,7 @@ pub fn run(rounds: u32) -> Result<Results> {
         machine: machine.short(),
         headline: Ok(format!(
             "metrics and the page change an idle manager's memory by {memory:+.1} MB and its \
-             processor time by {processor:+.2} %; a scrape beside {SERVICES} services takes \
+             CPU time by {processor:+.2} %; a scrape beside {SERVICES} services takes \
              {scrape:.1} ms"
         )),
         page: markdown(&machine, figures)?,
@@ -121,7 +121,7 @@ fn fetch(host: Host, url: &str) -> Result<(String, f64)> {
 }
 
 fn markdown(machine: &Machine, figures: [Summary; 3]) -> Result<String> {
-    let mut text = format!("# Metrics and the page\n\n{}\n", machine.markdown());
+    let mut text = format!("# Metrics and the web UI\n\n{}\n", machine.markdown());
     writeln!(
         text,
         "One manager, built for release. For the first two lines it runs {TASKS} tasks, and is \
@@ -132,7 +132,7 @@ fn markdown(machine: &Machine, figures: [Summary; 3]) -> Result<String> {
     )?;
     let names = [
         "additional memory when idle (MB)".to_owned(),
-        "additional processor time when idle (% of one processor)".to_owned(),
+        "additional CPU time when idle (% of one CPU)".to_owned(),
         format!("a scrape beside {SERVICES} services (ms)"),
     ];
     for ((name, Summary { median, min, max }), aim) in names.iter().zip(figures).zip(AIMS) {

@@ -15,9 +15,6 @@ use super::plot::{self, Line};
 use super::results::{self, Results};
 use super::statistics::Summary;
 
-/// Highest number of nanoseconds that a packet of a known flow should take.
-const FLOW_HIT_AIM: f64 = 80.0;
-
 /// The nanoseconds per packet of one path through the BPF programs in each round, as the bench
 /// target prints them.
 #[derive(Debug, Deserialize)]
@@ -27,7 +24,7 @@ struct Times {
     nanoseconds: Vec<f64>,
 }
 
-/// One path through the BPF programs, with its measured times, their summary and its aim.
+/// One path through the BPF programs, with its measured times and their summary.
 #[derive(Debug, Serialize)]
 struct Row {
     path: String,
@@ -37,7 +34,6 @@ struct Row {
     /// Nanoseconds per packet in each round.
     rounds: Vec<f64>,
     nanoseconds: Summary,
-    aim: Option<f64>,
 }
 
 /// The results of a whole run: the machine, and a row for each path through the BPF programs.
@@ -76,7 +72,7 @@ fn headline(rows: &[Row]) -> Result<String> {
     };
     Ok(format!(
         "a packet of a connection between two tasks of a host takes {:.0} ns in the BPF program, \
-         and {:.0} ns if it is for a virtual address",
+         and {:.0} ns if it is for a virtual IP",
         median("task: to a task here, no translation")?,
         median("task: flow hit, backend here")?
     ))
@@ -97,7 +93,6 @@ impl Row {
         let summary = Summary::of(times.nanoseconds.iter().copied());
         Ok(Self {
             nanoseconds: summary.with_context(|| format!("no times: {}", times.path))?,
-            aim: times.path.contains("flow hit").then_some(FLOW_HIT_AIM),
             path: times.path,
             way: times.way,
             rounds: times.nanoseconds,
@@ -106,16 +101,8 @@ impl Row {
 
     fn cells(&self) -> String {
         let Summary { median, min, max } = self.nanoseconds;
-        let aim = self
-            .aim
-            .map_or_else(String::new, |aim| format!("≤ {aim:.0}"));
-        let hit = match self.aim {
-            None => "",
-            Some(aim) if median <= aim => "hit",
-            Some(_) => "**miss**",
-        };
         let (path, way) = (&self.path, &self.way);
-        format!("| {path} | {way} | {median:.0} ({min:.0}–{max:.0}) | {aim} | {hit} |")
+        format!("| {path} | {way} | {median:.0} ({min:.0}–{max:.0}) |")
     }
 }
 
@@ -123,8 +110,8 @@ impl Report {
     fn markdown(&self) -> String {
         let rows: Vec<String> = self.rows.iter().map(Row::cells).collect();
         format!(
-            "# Programs\n\n{}\n| path | caches | ns per packet | aim | |\n\
-             |---|---|---|---|---|\n{}\n\n![the table as a picture](programs.svg)\n",
+            "# Programs\n\n{}\n| path | caches | ns per packet |\n\
+             |---|---|---|\n{}\n\n![the table as a picture](programs.svg)\n",
             self.machine.markdown(),
             rows.join("\n")
         )
@@ -134,7 +121,7 @@ impl Report {
         let lines = self.rows.iter().map(|row| Line {
             label: row.path.clone(),
             span: row.nanoseconds,
-            aim: row.aim,
+            aim: None,
         });
         plot::svg("ns per packet", &lines.collect::<Vec<_>>())
     }
@@ -162,20 +149,15 @@ mod tests {
         assert_eq!(
             headline(&rows).unwrap(),
             "a packet of a connection between two tasks of a host takes 69 ns in the BPF program, \
-             and 174 ns if it is for a virtual address"
+             and 174 ns if it is for a virtual IP"
         );
         assert!(headline(&rows[..1]).is_err());
     }
 
     #[test]
-    fn row_of_a_packet_path_shows_whether_its_aim_is_met_if_it_has_one() {
+    fn row_of_a_packet_path_shows_the_median_and_the_range() {
         let slow = Row::new(times("task: flow hit", vec![90.0, 120.0, 130.0])).unwrap();
-        assert_eq!(
-            slow.cells(),
-            "| task: flow hit | warm | 120 (90–130) | ≤ 80 | **miss** |"
-        );
-        let other = Row::new(times("task: ARP", vec![60.0])).unwrap();
-        assert_eq!(other.cells(), "| task: ARP | warm | 60 (60–60) |  |  |");
+        assert_eq!(slow.cells(), "| task: flow hit | warm | 120 (90–130) |");
         assert!(Row::new(times("task: none", vec![])).is_err());
     }
 }

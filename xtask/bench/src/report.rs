@@ -156,7 +156,7 @@ impl Report {
             "# Data path\n\n{}\
              - Load average before each measurement: {load}\n\
              - {} comparisons each, {} s per kind of traffic. Client, servers and all hosts share \
-             this machine: Gbit/s is cost in processor time, not wire.\n\n",
+             this machine: Gbit/s is cost in CPU time, not wire.\n\n",
             self.machine.markdown(),
             rounds.unwrap_or_default(),
             self.seconds,

@@ -1,5 +1,5 @@
 //! The results of a benchmark. They are saved as files in docs/benchmarks, and as a row of the
-//! table "Results" in the README.md of that folder.
+//! table "Results" in the README.md of that folder. Raw measurements go to target/bench.
 
 use std::fs;
 use std::path::Path;
@@ -28,12 +28,21 @@ pub struct Results {
 }
 
 impl Results {
-    /// Writes the page and the other files to docs/benchmarks, and then the benchmark's row to the
-    /// README.md there. If `headline` is an error, writes only the files and returns that error.
+    /// Writes the page and the other files, and then the benchmark's row to the benchmarks'
+    /// README.md. If `headline` is an error, writes only the files and returns that error.
     pub fn save(self) -> Result<()> {
-        let folder = workspace::root().join("docs/benchmarks");
+        self.save_in(workspace::root())
+    }
+
+    fn save_in(self, root: &Path) -> Result<()> {
+        let (folder, raw) = (root.join("docs/benchmarks"), root.join("target/bench"));
+        fs::create_dir_all(&raw)?;
         for (extension, text) in self.others.into_iter().chain([("md", self.page)]) {
-            write(&folder.join(self.subject).with_extension(extension), &text)?;
+            let directory = if extension == "json" { &raw } else { &folder };
+            write(
+                &directory.join(self.subject).with_extension(extension),
+                &text,
+            )?;
         }
         let file = folder.join("README.md");
         let text = fs::read_to_string(&file)?;
@@ -108,6 +117,26 @@ mod tests {
             replace_row(PAGE, "shares", "fair", "another").unwrap(),
             PAGE.replace(last, &format!("{last}{row}"))
         );
+    }
+
+    #[test]
+    fn raw_measurements_are_saved_outside_the_docs() -> Result<()> {
+        let root = tempfile::tempdir()?;
+        let docs = root.path().join("docs/benchmarks");
+        fs::create_dir_all(&docs)?;
+        fs::write(docs.join("README.md"), PAGE)?;
+        let results = Results {
+            subject: "cluster",
+            machine: "another".into(),
+            headline: Ok("fast".into()),
+            page: String::new(),
+            others: vec![("json", "[]".into()), ("svg", String::new())],
+        };
+        results.save_in(root.path())?;
+        assert!(root.path().join("target/bench/cluster.json").exists());
+        let saved = ["md", "svg", "json"].map(|kind| docs.join(format!("cluster.{kind}")).exists());
+        assert_eq!(saved, [true, true, false]);
+        Ok(())
     }
 
     #[test]

@@ -14,13 +14,10 @@ use crate::swarm::Swarm;
 
 const SLOWEST: Metric = metric("slowest creation while the cluster grew", "ms");
 pub const LIST: Metric = metric("list all services", "ms");
-pub const LEADER: Metric = metric("processor of the leader for each change", "ms");
-const FOLLOWER: Metric = metric("processor of a follower for each change", "ms");
-pub const WORKER: Metric = metric("processor of the worker for each change", "ms");
-const SINGLE: Metric = metric(
-    "processor of the worker for a change that comes alone",
-    "ms",
-);
+pub const LEADER: Metric = metric("CPU of the leader for each change", "ms");
+const FOLLOWER: Metric = metric("CPU of a follower for each change", "ms");
+pub const WORKER: Metric = metric("CPU of the worker for each change", "ms");
+const SINGLE: Metric = metric("CPU of the worker for a change that comes alone", "ms");
 pub const MEMORY: Metric = metric("memory of the leader", "MB");
 const FOLLOWER_MEMORY: Metric = metric("memory of a follower", "MB");
 const WORKER_MEMORY: Metric = metric("memory of the worker", "MB");
