@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 21] = [
+const PAGES: [&str; 23] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -39,6 +39,8 @@ const PAGES: [&str; 21] = [
     "command-line.md",
     "shells-and-logs.md",
     "service-options.md",
+    "service-discovery.md",
+    "rolling-updates.md",
     "volumes.md",
     "proxies.md",
     "draining-hosts.md",
@@ -55,6 +57,8 @@ const PAGES: [&str; 21] = [
 /// This page is tested last, because it cuts hosts off, which interrupts the connections that the
 /// test watches.
 const LOST_HOSTS: &str = "lost-hosts.md";
+/// This page continues with the two managers that [`LOST_HOSTS`] leaves.
+const BACKUP: &str = "backup-and-restore.md";
 /// The page for readers who move from a Docker Swarm to orchd.
 const MOVING: &str = "moving-from-swarm.md";
 /// These pages are tested by the scenario in `schedules.rs`.
@@ -79,7 +83,8 @@ fn guide_pages_work_from_a_first_cluster_to_lost_hosts() -> Result<()> {
             play(stage, &reader, page)?;
         }
         watch.end()?;
-        play(stage, &reader, LOST_HOSTS)
+        play(stage, &reader, LOST_HOSTS)?;
+        play(stage, &reader, BACKUP)
     })
 }
 
@@ -162,7 +167,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     let played: BTreeSet<&str> = PAGES
         .into_iter()
         .chain(OF_SCHEDULES)
-        .chain([LOST_HOSTS, MOVING])
+        .chain([LOST_HOSTS, BACKUP, MOVING])
         .collect();
     let mut typed = String::new();
     let mut sentences = String::new();

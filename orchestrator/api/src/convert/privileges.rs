@@ -98,7 +98,7 @@ fn profile(base64: &str) -> Result<String, ConvertError> {
     let text = text.and_then(|bytes| String::from_utf8(bytes).ok());
     let is_profile = |text: &String| serde_json::from_str::<Map<String, Value>>(text).is_ok();
     text.filter(is_profile).ok_or_else(|| {
-        let reason = "a custom filter needs its JSON here, in base 64";
+        let reason = "a custom filter needs its JSON here, in base64";
         ConvertError::invalid("Seccomp.Profile", reason)
     })
 }
