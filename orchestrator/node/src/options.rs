@@ -1,4 +1,8 @@
 //! The daemon's command line, parsed into [`Options`].
+#![allow(
+    rustdoc::broken_intra_doc_links,
+    reason = "the comments are help texts"
+)]
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};

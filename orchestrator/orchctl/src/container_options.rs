@@ -7,7 +7,7 @@ use orch_compose::{Diagnostic, Fields};
 
 use crate::flags::{self, CredentialSpec, FlagError, GoDuration};
 
-/// All fields, in the form of [`crate::commands::fields`]. Templates may use those that the daemon
+/// All fields, in the form of `commands::fields`. Templates may use those that the daemon
 /// leaves out because they are empty.
 pub const FIELDS: &str = r#"{
     "Image": "", "Labels": {}, "Command": [], "Args": [], "Hostname": "", "Env": [], "Dir": "",

@@ -29,7 +29,7 @@ fn blocking<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Like [`write`], but does not wait for the disk: a power cut may destroy the file.
+/// Like [`write()`], but does not wait for the disk: a power cut may destroy the file.
 pub fn write_for_now(path: &Path, content: &[u8]) -> io::Result<()> {
     replace(path, content, |_| Ok(()))
 }

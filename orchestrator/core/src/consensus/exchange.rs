@@ -101,7 +101,7 @@ pub struct Effects {
     pub send: Vec<Message>,
     /// To apply to the state.
     pub apply: Vec<Committed>,
-    /// To make durable; then call [`Member::persisted`]. There are no further effects before that.
+    /// To make durable; then call `Member::persisted`. There are no further effects before that.
     pub persist: Option<Batch>,
     /// Tags of proposals that were refused: this member does not lead.
     pub refused: Vec<u64>,

@@ -21,7 +21,7 @@ fn options(state: &State, task: &Task) -> NodeOptions {
 }
 
 /// Makes replacements for running tasks of drained nodes. With start-first, the old task continues
-/// until the new one serves ([`update::hand_over`]). A task that must not be replaced runs to its
+/// until the new one serves (`update::hand_over`). A task that must not be replaced runs to its
 /// end.
 pub(super) fn move_away(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
     let mut missing = missing(tx, slots);

@@ -2,7 +2,7 @@
 //!
 //! If the remaining end sends something, the programs refuse it, with the numbers that make the
 //! sender accept the refusal. If it only waits, it sends nothing, so it gets a segment that it must
-//! answer ([`challenge`]). Connections between two tasks have no flow; they are found among the
+//! answer ([`mod@challenge`]). Connections between two tasks have no flow; they are found among the
 //! containers' sockets.
 
 mod challenge;

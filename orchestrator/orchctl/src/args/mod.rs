@@ -1,4 +1,9 @@
 //! The command line, one file per noun. clap checks words and values; nothing is decided here.
+#![allow(
+    rustdoc::broken_intra_doc_links,
+    rustdoc::invalid_html_tags,
+    reason = "the comments are help texts"
+)]
 
 mod connection;
 mod context;
