@@ -14,50 +14,22 @@
     reason = "a world that cannot be set up is a failed test, and a test may say why"
 )]
 
-mod arp;
-mod choice;
-mod counters;
+mod budget;
+mod conntrack;
 mod datagram;
-mod dns;
 mod egress;
-mod encryption;
-mod flows;
-mod fragments;
 mod frames;
 mod host;
 mod hostile;
 mod icmp_error;
-mod ingress;
 mod ipv6;
-mod lost;
-mod mesh;
+mod lb;
 mod mss;
 mod mtu;
-mod probe;
 mod property;
-mod recent;
-mod refusals;
-mod retired;
+mod respond;
 mod sctp;
-mod shares;
-mod stack;
 mod task;
 mod trace;
-mod tunnel_port;
-mod unwrap;
-mod vip;
+mod tunnel;
 mod world;
-
-use world::World;
-
-/// The largest number of instructions that the kernel's verifier may process for one program. The
-/// kernel itself allows a million. This limit is far lower, because each start of orchd waits for
-/// the verifier, and because older kernels process more instructions for the same program.
-const VERIFIED_MAX: u32 = 150_000;
-
-#[test]
-fn kernel_verifier_processes_a_limited_number_of_instructions_per_program() {
-    let effort = World::new().verified();
-    let most = effort.iter().max_by_key(|(_, instructions)| *instructions);
-    assert!(most.unwrap().1 <= VERIFIED_MAX, "{effort:?}");
-}

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
+use aya::Pod;
 use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::maps::{HashMap, MapData, PerCpuArray, RingBuf};
-use aya::programs::{Program, ProgramError, SchedClassifier};
-use aya::{Ebpf, EbpfLoader, Pod};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use aya::programs::{Program, ProgramError, ProgramInfo, SchedClassifier};
 use nix::sched::{CloneFlags, unshare};
 use nix::time::{ClockId, clock_gettime};
 use orch_ebpf_common::{
@@ -18,55 +17,18 @@ use orch_ebpf_common::{
     MaglevKey, MemberKey, Network, Sandbox, SandboxAddressKey, ServiceCounters, SourceKey, Subnet,
     SubnetKey, Vni,
 };
-use tempfile::TempDir;
 
 mod cast;
 mod config;
 mod encryption;
 mod names;
+mod pool;
 mod run;
 mod tunnel;
 
 pub use cast::*;
 pub use config::entrance;
-
-/// A BPF file system of this test alone, in which the maps are pinned.
-struct PinDirectory(TempDir);
-
-impl PinDirectory {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        mount(
-            Some("bpf"),
-            dir.path(),
-            Some("bpf"),
-            MsFlags::empty(),
-            None::<&str>,
-        )
-        .expect("mounting a BPF file system needs root");
-        Self(dir)
-    }
-}
-
-impl Drop for PinDirectory {
-    fn drop(&mut self) {
-        if let Err(error) = umount2(self.0.path(), MntFlags::MNT_DETACH) {
-            eprintln!("cannot unmount {}: {error}", self.0.path().display());
-        }
-    }
-}
-
-/// One host's data plane.
-pub struct World {
-    ebpf: Ebpf,
-    pins: PinDirectory,
-    /// Whether a program may have run since the last call of `let_forget`. If so, the programs may
-    /// still remember what they found in the maps.
-    has_run: bool,
-}
-
-/// The result of a test run: the verdict and the frame.
-pub type Fate = (i32, Vec<u8>);
+use pool::Lease;
 
 /// The path of the compiled programs.
 pub fn object() -> PathBuf {
@@ -75,6 +37,17 @@ pub fn object() -> PathBuf {
         PathBuf::from,
     )
 }
+
+/// One host's data plane.
+pub struct World {
+    ebpf: Lease,
+    /// Whether a program may have run since the last call of `let_forget`. If so, the programs may
+    /// still remember what they found in the maps.
+    has_run: bool,
+}
+
+/// The result of a test run: the verdict and the frame.
+pub type Fate = (i32, Vec<u8>);
 
 /// Loads a program, if it is not loaded yet.
 fn load(name: &str, program: &mut Program) {
@@ -116,34 +89,19 @@ impl World {
     fn with_sizes(sizes: &[(&'static str, u32)]) -> Self {
         // Moves the test into a new network namespace with only a loopback device and no routes.
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace needs root");
-        let pins = PinDirectory::new();
-        let object = object();
-        let mut loader = EbpfLoader::new();
-        for (map, entries) in sizes {
-            loader.map_max_entries(map, *entries);
-        }
-        let ebpf = loader
-            .default_map_pin_directory(pins.0.path())
-            .load_file(&object)
-            .unwrap_or_else(|error| panic!("{}: {error:?}", object.display()));
         Self {
-            ebpf,
-            pins,
+            ebpf: Lease::new(sizes),
             has_run: false,
         }
     }
 
-    /// Loads all programs, and returns the number of instructions that the verifier processed for
-    /// each.
-    pub fn verified(&mut self) -> Vec<(String, u32)> {
-        let effort = |program: &Program| program.info().unwrap().verified_instruction_count();
-        let programs = self.ebpf.programs_mut();
-        programs
-            .map(|(name, program)| {
-                load(name, program);
-                (name.to_owned(), effort(program).unwrap_or_default())
-            })
-            .collect()
+    /// Loads all programs, and returns what the kernel reports about each.
+    pub fn load_all(&mut self) -> BTreeMap<String, ProgramInfo> {
+        let loaded = self.ebpf.programs_mut().map(|(name, program)| {
+            load(name, program);
+            (name.to_owned(), program.info().unwrap())
+        });
+        loaded.collect()
     }
 
     fn fill(&mut self) {
@@ -208,7 +166,7 @@ impl World {
 
     /// The folder in which the maps are pinned.
     pub fn pins(&self) -> &Path {
-        self.pins.0.path()
+        self.ebpf.pins()
     }
 
     /// Adds an address range of the tasks' network to the map `SUBNETS`: once for packets of tasks,

@@ -34,6 +34,7 @@ impl World {
         ip(&format!("address add {OTHER_NODE}/32 dev lo"));
         ip("link add orch-vx type vxlan external dstport 4789");
         ip("link set orch-vx up");
+        self.ebpf.never_return();
         // Loads the program.
         self.program("overlay_ingress");
         let program = self.ebpf.program_mut("overlay_ingress").unwrap();

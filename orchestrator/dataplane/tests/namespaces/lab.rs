@@ -22,7 +22,7 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use crate::namespace::Namespace;
 use crate::namespace::shell;
-use crate::sweep::{BpfFs, NETNS_DIR, PREFIX, prepare};
+use crate::upkeep::sweep::{BpfFs, NETNS_DIR, PREFIX, prepare};
 
 /// The network that tests use.
 pub const VNI: Vni = Vni(4096);

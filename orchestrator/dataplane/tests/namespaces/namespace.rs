@@ -8,7 +8,7 @@ use std::thread;
 
 use nix::sched::{CloneFlags, setns};
 
-use crate::sweep::{NETNS_DIR, PREFIX, remove_namespace};
+use crate::upkeep::sweep::{NETNS_DIR, PREFIX, remove_namespace};
 
 /// A network namespace, which is removed with its last copy.
 #[derive(Clone)]

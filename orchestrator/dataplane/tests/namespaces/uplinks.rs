@@ -11,7 +11,7 @@ use orch_core::network::Protocol;
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Host, Lab, Namespace, underlay, underlay_v6};
 use crate::sockets::{PATIENCE, Server, connect, greeting, talk};
-use crate::wire::{Cable, Header, Wire};
+use crate::tunnel::wire::{Cable, Header, Wire};
 
 /// A machine on the Internet.
 const FAR: &str = "203.0.113.9";

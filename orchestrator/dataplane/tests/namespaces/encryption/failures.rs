@@ -13,8 +13,8 @@ use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, TWIN_VNI, overlay, underlay, underlay_v6};
 use crate::sockets::{PATIENCE, Server, connect, greeting};
-use crate::tunnel_port::dropped;
-use crate::upgrade::layout_dir;
+use crate::tunnel::tunnel_port::dropped;
+use crate::upkeep::upgrade::layout_dir;
 
 /// Sends datagrams with the secret text from one task to another: a small one, and one that needs
 /// fragments.

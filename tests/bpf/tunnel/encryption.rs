@@ -15,11 +15,12 @@ use crate::frames::{
     FROM_CLIENT, Link, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment, syn, udp,
     udp_without_checksum, wrapped,
 };
+use crate::mss;
+use crate::tunnel::unwrap;
 use crate::world::{
     CLIENT, ENCRYPTION_PORT, Fate, GATEWAY_MAC, INNER, LOCAL, LOCAL_MAC, LOOPBACK, NODE,
     OTHER_INNER, OTHER_NODE, OUTSIDE, PASS, REDIRECT, REMOTE, SHOT, VNI, World,
 };
-use crate::{mss, unwrap};
 
 const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);

@@ -1,0 +1,7 @@
+//! Virtual IPs and published ports.
+
+pub mod loopback;
+pub mod mesh;
+pub mod published;
+pub mod shared_ports;
+pub mod to_v4;

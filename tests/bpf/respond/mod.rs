@@ -1,0 +1,5 @@
+//! Responses that the programs build themselves.
+
+pub mod arp;
+pub mod dns;
+pub mod refusals;

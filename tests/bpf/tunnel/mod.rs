@@ -1,0 +1,7 @@
+//! The tunnels between nodes.
+
+pub mod encryption;
+pub mod lost;
+pub mod probe;
+pub mod tunnel_port;
+pub mod unwrap;
