@@ -216,6 +216,11 @@ impl Flow {
     pub const BRANCH: u8 = 4;
     /// The sender of this direction has ended it, or has aborted the connection.
     pub const ENDED: u8 = 8;
+    /// For replies: they may bypass this node, which chose the backend, by direct server return.
+    pub const BYPASSED: u8 = 16;
+    /// For replies of a balanced connection: it began with a SYN, and the response passes this
+    /// node.
+    pub const SAW_SYN: u8 = 32;
 
     /// Whether one side or both have ended the connection.
     #[inline(always)]

@@ -33,6 +33,8 @@
 //! | `FLOWS` | LRU hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |
 //! | `OPENING` | LRU hash | [`FlowKey`] → [`Flow`] | programs |
 //! | `AFFINITY` | LRU hash | [`AffinityKey`] → [`Affinity`] | programs |
+//! | `TARGETS` | LRU hash | [`Backend`] → [`Target`] | programs; the loader corrects the counts |
+//! | `EJECTIONS` | array of 1 | 0 → `u64`, how often a healthy target was ejected | programs; the loader reads |
 //! | `FRAGMENTS` | LRU hash | [`FragmentKey`] → [`FragmentPorts`] | programs |
 //! | `ORIGINAL_DESTINATIONS` | LRU hash | [`SocketKey`] → [`OriginalDestination`] | programs |
 //! | `SHARING` | array of 1 | 0 → [`Sharing`] | loader: every second |
@@ -55,28 +57,30 @@
 //! | `FLOWS` | 262144, two per conversation | owners with many conversations cannot open more, see [`share`]. While no loader runs, the least recently used entries are evicted |
 //! | `OPENING` | 65536, two per conversation | the least recently used entries are evicted; a conversation whose first answer comes late is lost |
 //! | `AFFINITY` | 65536 | the same; such a client may get another backend |
+//! | `TARGETS` | 32768 | the same; such a target counts as idle and healthy |
 //! | `FRAGMENTS` | 8192 | the same; later fragments of such a datagram are dropped |
 //! | `ORIGINAL_DESTINATIONS` | 65536 | the same; such a socket sees the mesh address as its peer |
 //! | `BACKENDS`, `MEMBERS` | 262144 | the loader's change fails; the loader reports that and tries again |
-//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `NAMES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
+//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
 //! | `INNER_ADDRESSES` | 8192 | as for `BACKENDS` |
 //! | all other hashes and tries | 4096 | as for `BACKENDS` |
 //!
 //! If the entries of a conversation are evicted, its next packet decides what happens: a connection
-//! to a virtual address is refused with a reset, one to a published port gets the same backend
-//! again, and all others get a new decision. A conversation from a task to another task's own
-//! address needs no entry.
+//! to a virtual address is refused with a reset, one to a published port gets the backend of the
+//! Maglev table, and all others get a new decision. A conversation from a task to another task's
+//! own address needs no entry.
 //!
 //! Maps that evict entries allocate all their memory at the start: `FLOWS` 50 MB, `OPENING` 13,
-//! `AFFINITY` 8, `ORIGINAL_DESTINATIONS` 5, `FRAGMENTS` 1. The loader can be configured to use
-//! other sizes, except for `ORIGINAL_DESTINATIONS`. Each of these maps has at least 256 entries for
-//! each processor that the host may have. A published port takes 32 KiB of `MAGLEV` while it has a
-//! backend.
+//! `AFFINITY` 8, `ORIGINAL_DESTINATIONS` 5, `TARGETS` 3, `FRAGMENTS` 1. The loader can be
+//! configured to use other sizes, except for `ORIGINAL_DESTINATIONS` and `TARGETS`. Each of these
+//! maps has at least 256 entries for each processor that the host may have. A published port takes
+//! 32 KiB of `MAGLEV` while it has a backend.
 #![no_std]
 
 pub mod address;
+pub mod balance;
 pub mod bytes;
 pub mod checksum;
 pub mod config;
@@ -95,6 +99,7 @@ pub mod socket;
 pub mod topology;
 
 pub use address::{Address, MacAddress, Vni};
+pub use balance::{Health, Load, Target};
 pub use bytes::{Be16, Be32};
 pub use config::Config;
 pub use drops::DropReason;
@@ -103,8 +108,8 @@ pub use event::{Decision, FlowEvent};
 pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phase};
 pub use names::{NameAddresses, NameKey, WireName};
 pub use service::{
-    Affinity, AffinityKey, Backend, BackendKey, Frontend, FrontendKey, Maglev, MaglevKey,
-    MemberKey, ServiceCounters, SourceKey,
+    Affinity, AffinityKey, Algorithm, Backend, BackendKey, Frontend, FrontendKey, Group, Maglev,
+    MaglevKey, MemberKey, ServiceCounters, SourceKey,
 };
 pub use share::{Opened, Sharing};
 pub use socket::{OriginalDestination, SocketKey};
@@ -115,7 +120,7 @@ pub use topology::{
 
 /// To be raised with every change of a map's layout. The directory of the pinned maps has this
 /// number in its name, so a loader never takes over maps that it would misread.
-pub const LAYOUT_VERSION: u32 = 5;
+pub const LAYOUT_VERSION: u32 = 6;
 
 #[cfg(test)]
 mod tests {
@@ -138,7 +143,8 @@ mod tests {
         assert_eq!(size_of::<SandboxAddressKey>(), 8 + 16);
         assert_eq!(size_of::<Sandbox>(), 4 + 8 * 4);
         assert_eq!(size_of::<FrontendKey>(), 4 + 16 + 2 + 1 + 1);
-        assert_eq!(size_of::<Frontend>(), 5 * 4);
+        assert_eq!(size_of::<Frontend>(), 9 * 4);
+        assert_eq!(size_of::<Target>(), 8 + 4 + 2 + 1 + 1);
         assert_eq!(size_of::<BackendKey>(), 24 + 4 + 4);
         assert_eq!(size_of::<Backend>(), 4 + 16 + 2 + 2);
         assert_eq!(size_of::<MemberKey>(), 24 + 24);

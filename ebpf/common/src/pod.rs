@@ -6,7 +6,7 @@ use crate::{
     Endpoint, EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey, FragmentPorts,
     Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey,
     Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters, Sharing,
-    SocketKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
+    SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName,
 };
 
 macro_rules! plain_data {
@@ -57,6 +57,7 @@ plain_data!(
     SourceKey,
     Subnet,
     SubnetKey,
+    Target,
     Uplink,
     Vni,
     WireName,

@@ -4,8 +4,7 @@
 //!
 //! 1. takes a new generation, one higher than that of the [`Frontend`] it replaces (1 if none),
 //! 2. writes `BACKENDS` {frontend, new generation, slot 0..count},
-//! 3. writes `MAGLEV` {frontend, new generation} if the frontend is a published port whose backends
-//!    all have its address family,
+//! 3. writes `MAGLEV` {frontend, new generation} if the frontend has [`Frontend::MAGLEV`],
 //! 4. writes `MEMBERS` {frontend, backend} → new generation for each backend of the new set,
 //! 5. writes `FRONTENDS`: from this instant new flows go to the new set,
 //! 6. deletes the slots and the table of the old generation, and the members that are not in the
@@ -93,10 +92,46 @@ pub struct Frontend {
     /// Seconds after its last new conversation for which a client gets the same backend again; 0 if
     /// the frontend has no session affinity.
     pub affinity: u32,
+    /// The backends in the first slots, which run the new spec of a held update.
+    pub canary: Group,
+    /// The backends in the next slots, which are near this node. The remaining backends have the
+    /// remaining weight.
+    pub near: Group,
+}
+
+/// Backends of a frontend that share a fixed part of its new connections.
+#[repr(C)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Group {
+    /// The number of backends.
+    pub count: u32,
+    /// Their share, out of [`Self::TOTAL_WEIGHT`].
+    pub weight: u32,
+}
+
+impl Group {
+    /// The weight of all backends of a frontend together.
+    pub const TOTAL_WEIGHT: u32 = 10_000;
+    /// A group without backends.
+    pub const NONE: Self = Self {
+        count: 0,
+        weight: 0,
+    };
+}
+
+/// How the backend of a new connection is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Algorithm {
+    /// The one with the fewest open connections, and ties in turn.
+    LeastConnections,
+    /// In turn.
+    RoundRobin,
+    /// By the Maglev table.
+    Hash,
 }
 
 impl Frontend {
-    /// `MAGLEV` has a table for this generation. Without it, backends are chosen at random.
+    /// `MAGLEV` has a table for this generation.
     pub const MAGLEV: u32 = 1;
     /// Replies go from the backend's host directly to the client.
     pub const DIRECT_RETURN: u32 = 2;
@@ -107,6 +142,46 @@ impl Frontend {
     /// A task had this address until recently. Its existing conversations continue as long as its
     /// endpoint exists; only new ones go to the backends.
     pub const RETIRED: u32 = 16;
+    /// The user has asked for [`Algorithm::LeastConnections`].
+    pub const LEAST_CONNECTIONS: u32 = 32;
+    /// The user has asked for [`Algorithm::RoundRobin`].
+    pub const ROUND_ROBIN: u32 = 64;
+    /// The user has asked for [`Algorithm::Hash`].
+    pub const HASH: u32 = 128;
+
+    /// The algorithm for a new connection. `may_move` says whether the address that the client has
+    /// used can move to another node, which must then choose the same backend. A client with
+    /// affinity, too, must get the same one on every node.
+    #[inline(always)]
+    pub const fn algorithm(&self, may_move: bool, is_tcp: bool) -> Algorithm {
+        let is_default = self.flags & (Self::LEAST_CONNECTIONS | Self::ROUND_ROBIN) == 0;
+        let hashes = self.flags & Self::HASH != 0 || self.affinity != 0 || is_default && may_move;
+        if hashes && self.flags & Self::MAGLEV != 0 {
+            Algorithm::Hash
+        } else if is_tcp && self.flags & Self::ROUND_ROBIN == 0 {
+            Algorithm::LeastConnections
+        } else {
+            Algorithm::RoundRobin
+        }
+    }
+
+    /// The group for a number below [`Group::TOTAL_WEIGHT`]: 0 for the canary, 1 for the near
+    /// backends and 2 for the rest.
+    #[inline(always)]
+    pub const fn group_of(&self, draw: u32) -> u32 {
+        (draw >= self.canary.weight) as u32 + (draw >= self.canary.weight + self.near.weight) as u32
+    }
+
+    /// The first slot of a group, and the number of its backends.
+    #[inline(always)]
+    pub const fn slots(&self, group: u32) -> (u32, u32) {
+        let leading = self.canary.count + self.near.count;
+        match group {
+            0 => (0, self.canary.count),
+            1 => (self.canary.count, self.near.count),
+            _ => (leading, self.count.saturating_sub(leading)),
+        }
+    }
 }
 
 /// Entries of `AFFINITY`, one per client and frontend, unless the loader is configured otherwise.

@@ -47,6 +47,7 @@ pub use diagnose::shown::protocol_name;
 pub use diagnose::trace;
 pub use error::Error;
 pub use maps::shares::FlowShares;
+pub use maps::targets::{Ejection, Targets};
 pub use netlink::{AddressKind, Changes, HostAddress, host_addresses};
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
 pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};

@@ -32,6 +32,7 @@ use crate::maps::diff::repairs;
 use crate::maps::pins::Pins;
 use crate::maps::services::{Names, ServiceNumbers};
 use crate::maps::tables::Tables;
+use crate::maps::targets::Targets;
 use crate::netlink::{Changes, Netlink};
 use crate::programs::links::Links;
 use crate::programs::{Programs, realtime};
@@ -315,6 +316,7 @@ impl DataPlane {
         let mut inspection = Inspection::new(&found, &self.held, &repairs);
         let config = self.host_config()?;
         inspection.add_config(&self.maps.config()?, &config);
+        inspection.add_targets(&self.targets().read()?, Targets::now());
         if heal && !inspection.differences.is_empty() {
             for repair in &repairs {
                 self.maps.change(repair)?;

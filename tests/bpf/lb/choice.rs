@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use orch_ebpf_common::{
     Affinity, AffinityKey, Backend, Be16, DropReason, EndpointKey, Flow, FlowKey, Frontend,
-    FrontendKey, Maglev, SourceKey, Vni,
+    FrontendKey, Group, Maglev, SourceKey, Vni,
 };
 
 use crate::frames::{FROM_CLIENT, Link, reset, segment, syn, udp};
@@ -21,7 +21,9 @@ const BACKENDS: [(Ipv4Addr, Option<u16>); 3] =
 const BY_TABLE: Frontend = Frontend {
     generation: 0,
     count: 0,
-    flags: Frontend::MAGLEV,
+    flags: Frontend::MAGLEV | Frontend::HASH,
+    canary: Group::NONE,
+    near: Group::NONE,
     service: 0,
     affinity: 0,
 };
@@ -307,6 +309,9 @@ fn port_published_at_the_loopback_address_serves_only_the_host() {
     assert_eq!(world.run("host_ingress", &frame).0, REDIRECT);
     let outside = syn(FROM_OUTSIDE, (OUTSIDE, 50000), NODE_SIDE);
     assert_eq!(world.run("uplink_ingress", &outside).0, PASS);
+    let (from, to) = ((OUTSIDE, 50002), (MESH, 8080));
+    let (_, forwarded) = world.run("host_ingress", &syn(from_host, from, to));
+    assert_eq!(forwarded, reset(from_host, to, from, 0, Some(1001)));
 }
 
 #[test]

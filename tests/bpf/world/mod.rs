@@ -179,7 +179,8 @@ impl World {
         }
     }
 
-    fn task(&mut self, address: impl Into<Address>, ifindex: u32, mac: [u8; 6]) {
+    /// Adds a task on this host.
+    pub fn task(&mut self, address: impl Into<Address>, ifindex: u32, mac: [u8; 6]) {
         let endpoint = Endpoint {
             node: NODE.into(),
             ifindex,
@@ -205,6 +206,12 @@ impl World {
         self.let_forget();
         let mut map: HashMap<_, K, V> = self.ebpf.map_mut(map).unwrap().try_into().unwrap();
         map.insert(key, value, 0).unwrap();
+    }
+
+    /// Reads one entry of a hash map.
+    pub fn get<K: Pod, V: Pod>(&self, map: &str, key: K) -> Option<V> {
+        let map: HashMap<_, K, V> = self.ebpf.map(map).unwrap().try_into().unwrap();
+        map.get(&key, 0).ok()
     }
 
     /// Deletes one entry of a hash map.

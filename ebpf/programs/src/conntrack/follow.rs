@@ -8,7 +8,7 @@ use crate::conntrack::flow::{self, REPLY, count, set_other_key};
 use crate::conntrack::ingress;
 use crate::conntrack::recent::Way;
 use crate::kernel::clock::now;
-use crate::lb::{frontend, service};
+use crate::lb::{frontend, service, targets};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::rewrite::{family, icmp_error};
 use crate::route::decision::Outcome;
@@ -103,7 +103,9 @@ pub fn goes_on(
     if way.is_none()
         && scratch.forward.origin != REPLY
         && may_move(packet)
-        && (scratch.forward.is_closing() || !frontend::still_serves(packet.config, scratch, entry))
+        && (scratch.forward.is_closing()
+            || !frontend::still_serves(packet.config, scratch, entry)
+            || !proven && packet.opens() && targets::gives_up(scratch))
     {
         return false;
     }
@@ -116,7 +118,7 @@ pub fn goes_on(
     } else {
         flow.origin == REPLY
     };
-    let closes = packet.closes() && flow.flags & Flow::ENDED == 0;
+    let closes = packet.closes() && (flow.flags & Flow::ENDED == 0 || packet.aborts());
     let is_settled = !closes && (proven || !may_prove);
     if is_settled && (way.is_some() || flow.last_seen == now()) {
         return true;
@@ -203,9 +205,17 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
         // device can change, for example when a VPN device is removed and created again.
         field!(other.ifindex).set(packet.skb.ifindex());
     }
+    if packet.kind == Kind::Tcp && scratch.forward.service != 0 {
+        match is_reply {
+            true => targets::follow(packet, &scratch.key, entry, true),
+            false => targets::follow(packet, &scratch.reply_key, other, false),
+        }
+    }
     if packet.closes() {
         field!(entry.flags).set(scratch.forward.flags | Flow::ENDED);
-        let is_over = packet.aborts() || field!(other.flags).get() & Flow::ENDED != 0;
+        let is_over = packet.aborts()
+            || scratch.forward.phase == Phase::Closed as u8
+            || field!(other.flags).get() & Flow::ENDED != 0;
         let phase = if is_over {
             Phase::Closed
         } else {

@@ -11,6 +11,7 @@ use crate::conntrack::{find_socket, recent, share};
 use crate::kernel::clock::now;
 use crate::kernel::numbers;
 use crate::kernel::skb::Skb;
+use crate::lb::targets;
 use crate::parse::packet::Packet;
 use crate::route::decision::{FORWARD, OPEN, Outcome, verdict};
 use crate::route::exit::ReplyPath;
@@ -103,6 +104,7 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         service: forward.service,
         ..Flow::default()
     };
+    targets::mark(packet, scratch);
     claim_source_port(packet, scratch)?;
     scratch.forward.packets = 1;
     scratch.forward.bytes = packet.frame_len().into();
@@ -118,6 +120,7 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     // An earlier conversation may have left a flow with the same key in the table `FLOWS`. It is
     // removed, because look-ups search that table first and would find the old flow.
     _ = FLOWS.remove(&scratch.key);
+    targets::begin(packet, scratch);
     maps::count_conversation();
     if let Some(counters) = maps::service_counters(scratch.forward.service) {
         counters.flows += 1;

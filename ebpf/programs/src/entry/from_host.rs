@@ -70,6 +70,13 @@ fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     }
     let (protocol, port) = (ip.protocol, packet.destination_port);
     match frontend::at_mesh(config, &mut scratch.frontend, ip.is_v4, protocol, port) {
+        // The host also forwards packets of containers and of other machines to the mesh address.
+        Some(_)
+            if frontend::is_on_loopback(&scratch.frontend)
+                && !(is_local(packet) && packet.skb.has_socket()) =>
+        {
+            service::refuse(packet, scratch, 0)
+        }
         Some(_) => {
             scratch.reply_path = ReplyPath::HOST;
             Ok(PUBLISHED)
@@ -121,7 +128,7 @@ fn enter_network(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Out
 /// Whether the packet's source is an address of this host. The host also forwards packets of
 /// containers and other machines, which must not enter an overlay network. The result is `false`
 /// for these packets, unless the host has replaced their source by its own address.
-#[inline(always)]
+#[inline(never)]
 fn is_local(packet: &Packet) -> bool {
     let source = packet.ip.source;
     let local = EndpointKey {

@@ -1,23 +1,26 @@
 //! Chooses the backend for a new conversation: one of the tasks that serve a frontend, that is, a
 //! virtual address or a published port.
 
+use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{
-    Affinity, AffinityKey, BackendKey, Be16, DropReason, Frontend, Maglev, MaglevKey, MemberKey,
-    SourceKey,
+    Address, Affinity, AffinityKey, Algorithm, Be16, DropReason, Frontend, Maglev, MaglevKey,
+    MemberKey, SourceKey,
 };
 
 use crate::kernel::clock::now;
-use crate::kernel::numbers;
+use crate::kernel::numbers::opaque;
+use crate::lb::search::{self, search_backends};
 use crate::parse::packet::Packet;
 use crate::state::maps;
-use crate::state::scratch::Scratch;
+use crate::state::scratch::{Scratch, scratch};
 use crate::state::shared::field;
 
-/// The result of [`try_choose`] if it has written a backend to `scratch.backend`. `NO_BACKEND`
-/// means that the frontend has no backend, and `DROPPED` that the choice failed twice.
+/// Results of [`choose_directly`]: `scratch.backend` is set, the set of backends has just been
+/// replaced, or a search is needed, in turn or by least connections.
 const CHOSEN: u32 = 0;
-const NO_BACKEND: u32 = 1;
-const DROPPED: u32 = 2;
+const REPLACED: u32 = 1;
+const IN_TURN: u32 = 2;
+const LEAST: u32 = 3;
 
 /// Chooses a backend of the frontend `scratch.frontend` for the client `scratch.client`, and writes
 /// it to `scratch.backend`. With session affinity, the choice is also remembered. `false` if the
@@ -28,47 +31,71 @@ pub fn choose(
     scratch: &mut Scratch,
     frontend: &Frontend,
 ) -> Result<bool, DropReason> {
-    match try_choose(packet, scratch, frontend) {
-        CHOSEN => {
-            if frontend.affinity != 0 {
+    scratch.choice.frontend = *frontend;
+    for _ in 0..2 {
+        if scratch.choice.frontend.count == 0 {
+            return Ok(false);
+        }
+        let is_mid_stream = packet.is_stateful() && !packet.opens();
+        let is_node = packet.ip.destination.is(&packet.config.node);
+        scratch.lend();
+        let is_chosen = match choose_directly(is_node, is_mid_stream) {
+            CHOSEN => true,
+            REPLACED => false,
+            search => search_backends(search == LEAST),
+        };
+        if is_chosen {
+            if scratch.choice.frontend.affinity != 0 {
                 remember(scratch);
             }
-            Ok(true)
+            return Ok(true);
         }
-        NO_BACKEND => Ok(false),
-        _ => Err(DropReason::NoBackend),
+        let Some(replaced) = maps::frontend(&scratch.frontend) else {
+            return Ok(false);
+        };
+        scratch.choice.frontend = *replaced;
     }
+    Err(DropReason::NoBackend)
 }
 
+/// Chooses by affinity or by hash, or else prepares a search. `is_node` says whether the packet
+/// goes to the node's own address. Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
 #[inline(never)]
-fn try_choose(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> u32 {
-    if frontend.count == 0 {
-        return NO_BACKEND;
-    }
-    if frontend.affinity != 0 && recall(scratch, frontend) {
+extern "C" fn choose_directly(is_node: bool, is_mid_stream: bool) -> u32 {
+    let Ok(scratch) = scratch() else {
+        return REPLACED;
+    };
+    if scratch.choice.frontend.affinity != 0 && recall(scratch) {
         return CHOSEN;
     }
-    if !pick(packet, scratch, frontend) {
-        // The daemon has replaced the frontend's set of backends in the maps while this program was
-        // using the old one. Read the frontend again, and choose from the new set.
-        let Some(frontend) = maps::frontend(&scratch.frontend) else {
-            return NO_BACKEND;
-        };
-        if frontend.count == 0 {
-            return NO_BACKEND;
-        }
-        if !pick(packet, scratch, frontend) {
-            return DROPPED;
-        }
+    let (choice, to) = (&mut scratch.choice, &scratch.key.destination);
+    choice.search.now = now();
+    choice.backend.frontend = scratch.frontend;
+    choice.backend.generation = choice.frontend.generation;
+    let may_move = !(is_node || to.is(&Address::MESH) || to.is(&Address::MESH_V6));
+    match choice
+        .frontend
+        .algorithm(may_move, scratch.key.protocol == TCP)
+    {
+        _ if is_mid_stream && choice.frontend.flags & Frontend::MAGLEV != 0 => {}
+        Algorithm::Hash => {}
+        Algorithm::RoundRobin => return IN_TURN,
+        Algorithm::LeastConnections => return LEAST,
     }
-    CHOSEN
+    match by_hash(scratch) {
+        false => REPLACED,
+        true if !is_mid_stream && search::is_ejected(scratch) => IN_TURN,
+        true => CHOSEN,
+    }
 }
 
 /// Writes the backend that the client had last to `scratch.backend`, for session affinity. `false`
 /// if no backend is remembered for the client, if the time for which the client keeps its backend
 /// has run out, or if that backend is not in the frontend's set any more.
-#[inline(always)]
-fn recall(scratch: &mut Scratch, frontend: &Frontend) -> bool {
+#[inline(never)]
+fn recall(scratch: &mut Scratch) -> bool {
+    let frontend = &scratch.choice.frontend;
     scratch.choice.affinity_key = AffinityKey {
         frontend: scratch.frontend,
         client: scratch.client,
@@ -106,50 +133,29 @@ pub fn is_current(member: &MemberKey, frontend: &Frontend) -> bool {
     maps::member(member).is_some_and(|generation| *generation >= frontend.generation)
 }
 
-/// Chooses a backend by the frontend's Maglev table, or at random if the frontend uses no such
-/// table, and writes it to `scratch.backend`. `false` if the daemon has meanwhile removed the table
-/// or the chosen backend's entry from the maps.
-#[inline(always)]
-fn pick(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> bool {
-    let generation = frontend.generation;
-    let slot = if frontend.flags & Frontend::MAGLEV != 0 {
-        scratch.choice.maglev = MaglevKey {
-            frontend: scratch.frontend,
-            generation,
-        };
-        let Some(table) = maps::maglev(&scratch.choice.maglev) else {
-            return false;
-        };
-        // With session affinity, the client's port and protocol are left out of the hash. So all
-        // conversations of a client lead to the same backend while the set of backends stays the
-        // same.
-        let entry = if frontend.affinity != 0 {
-            Maglev::entry(&scratch.client, Be16::ZERO, 0)
-        } else {
-            Maglev::entry(&scratch.client, packet.source_port, scratch.key.protocol)
-        };
-        // `entry` is the remainder of a division by the table's size, so the compiler would see
-        // that the bounds check always succeeds, and remove it. But the verifier does not know the
-        // range of a remainder and requires the check. `black_box` keeps it.
-        match table.0.get(core::hint::black_box(entry)) {
-            Some(slot) => u32::from(*slot),
-            None => return false,
-        }
-    } else {
-        numbers::random() % frontend.count
-    };
-    scratch.choice.backend = BackendKey {
+/// Writes the backend that the frontend's Maglev table names to `scratch.backend`. `false` if the
+/// set has just been replaced.
+#[inline(never)]
+fn by_hash(scratch: &mut Scratch) -> bool {
+    let (choice, key) = (&mut scratch.choice, &scratch.key);
+    choice.maglev = MaglevKey {
         frontend: scratch.frontend,
-        generation,
-        slot,
+        generation: choice.frontend.generation,
     };
-    match maps::backend(&scratch.choice.backend) {
-        Some(backend) => {
-            scratch.backend = *backend;
-            true
-        }
-        None => false,
-    }
+    let Some(table) = maps::maglev(&choice.maglev) else {
+        return false;
+    };
+    // With session affinity, all conversations of a client must have the same hash.
+    let (port, protocol) = match choice.frontend.affinity {
+        0 => (key.source_port, key.protocol),
+        _ => (Be16::ZERO, 0),
+    };
+    // The verifier does not know the range of a remainder.
+    let entry = opaque(Maglev::entry(&scratch.client, port, protocol));
+    table
+        .0
+        .get(entry)
+        .is_some_and(|slot| search::take(scratch, (*slot).into()))
 }
 
 /// Whether the frontend's rules for source addresses allow the client `scratch.client`. `true` if

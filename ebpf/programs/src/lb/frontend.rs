@@ -59,6 +59,12 @@ pub fn at_mesh(
     at_address(key, &host, FrontendKey::HAS_OWN_PORTS, protocol, port)
 }
 
+/// Whether a port is published on a loopback address, and so only for the host's own processes.
+#[inline(always)]
+pub fn is_on_loopback(key: &FrontendKey) -> bool {
+    key.address.is(&LOOPBACK_V4) || key.address.is(&LOOPBACK_V6)
+}
+
 /// Whether the backend of the flow `scratch.forward` is still in the set of backends of its
 /// frontend. `true` for flows without a backend.
 ///

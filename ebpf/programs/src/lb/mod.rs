@@ -2,4 +2,6 @@
 
 pub mod backend;
 pub mod frontend;
+pub mod search;
 pub mod service;
+pub mod targets;

@@ -81,10 +81,6 @@ fn begins(packet: &Packet) -> bool {
 /// a backend, prepares `scratch.forward` and returns [`OPEN`]; replies will be delivered as
 /// `scratch.reply_path` says. Returns [`REFUSED`] if there is no backend, and a reason to drop the
 /// packet if the port does not accept this client.
-///
-/// If the frontend has a Maglev table, the same client address and port get the same backend again,
-/// as long as the set of backends is unchanged. So a connection can then continue even if its flow
-/// was lost.
 #[inline(never)]
 pub fn published(packet: &Packet, scratch: &mut Scratch) -> i32 {
     verdict(try_published(packet, scratch))

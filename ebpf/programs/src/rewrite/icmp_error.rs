@@ -13,6 +13,7 @@ use orch_ebpf_common::headers::{
 use orch_ebpf_common::{Be16, Config, DropReason, Flow, FlowKey, Vni, checksum, headers};
 
 use crate::conntrack::flow;
+use crate::lb::targets;
 use crate::parse::ip::Ip;
 use crate::parse::packet::{Headers, Packet};
 use crate::rewrite::family;
@@ -86,7 +87,10 @@ fn try_follow(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
         reserved: 0,
         branch: Be16::ZERO,
     };
-    flow::find(&scratch.reply_key)?.copy_to(&mut scratch.forward);
+    let reply = flow::find(&scratch.reply_key)?;
+    reply.copy_to(&mut scratch.forward);
+    // A firewall in a task may refuse a connection with ICMP.
+    targets::fail_if_unanswered(&scratch.reply_key, reply);
     if !translate(packet, scratch, &quote) {
         return Some(Err(DropReason::RewriteFailed));
     }

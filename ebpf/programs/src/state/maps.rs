@@ -5,6 +5,7 @@ use aya_ebpf::bindings::BPF_F_NO_PREALLOC;
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::ring_buf::RingBufEntry;
 use aya_ebpf::maps::{Array, HashMap, LpmTrie, LruHashMap, PerCpuArray, RingBuf, lpm_trie};
+use orch_ebpf_common::balance::TARGET_ENTRIES;
 use orch_ebpf_common::flow::{FLOW_ENTRIES, FRAGMENT_ENTRIES, OPENING_ENTRIES};
 use orch_ebpf_common::service::{AFFINITY_ENTRIES, SERVICE_COUNTERS};
 use orch_ebpf_common::share::PLACES;
@@ -13,7 +14,7 @@ use orch_ebpf_common::{
     EncryptedPath, Endpoint, EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey,
     FragmentPorts, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
     NameKey, Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters,
-    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
+    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName,
 };
 
 use crate::state::shared::{Shared, field};
@@ -64,7 +65,7 @@ static BACKENDS: HashMap<BackendKey, Backend> = HashMap::pinned(4 * MANY, BPF_F_
 #[map]
 static MEMBERS: HashMap<MemberKey, u32> = HashMap::pinned(4 * MANY, BPF_F_NO_PREALLOC);
 #[map]
-static MAGLEV: HashMap<MaglevKey, Maglev> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
+static MAGLEV: HashMap<MaglevKey, Maglev> = HashMap::pinned(MANY, BPF_F_NO_PREALLOC);
 #[map]
 static SOURCES: LpmTrie<SourceKey, u32> = LpmTrie::pinned(MANY, BPF_F_NO_PREALLOC);
 #[map]
@@ -97,6 +98,12 @@ static EVENTS: RingBuf = RingBuf::pinned(RING_BYTES, 0);
 #[map]
 static DROPS: PerCpuArray<u64> = PerCpuArray::pinned(DropReason::COUNT, 0);
 
+/// The open connections and the health of each port of a task to which this node has balanced.
+#[map]
+pub static TARGETS: LruHashMap<Backend, Target> = LruHashMap::pinned(TARGET_ENTRIES, 0);
+/// How often a healthy target was ejected.
+#[map]
+pub static EJECTIONS: Array<u64> = Array::pinned(1, 0);
 /// The flows of proven conversations: packets have shown that both sides take part in them.
 #[map]
 pub static FLOWS: LruHashMap<FlowKey, Flow> = LruHashMap::pinned(FLOW_ENTRIES, 0);

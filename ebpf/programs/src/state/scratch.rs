@@ -6,7 +6,7 @@ use aya_ebpf::maps::PerCpuArray;
 use orch_ebpf_common::headers::{IcmpHeader, TunnelHeaders};
 use orch_ebpf_common::{
     Address, Affinity, AffinityKey, Backend, BackendKey, Be16, DropReason, EncryptedPath, Flow,
-    FlowKey, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Vni,
+    FlowKey, Frontend, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Vni,
 };
 
 use crate::parse::quoted::{ErrorV4, ErrorV6, QUOTED_MAX};
@@ -86,6 +86,39 @@ pub struct Choice {
     pub maglev: MaglevKey,
     /// Key of `BACKENDS`, the map that lists the backends of each frontend.
     pub backend: BackendKey,
+    /// A copy of the frontend's value.
+    pub frontend: Frontend,
+    /// The state of the search for a backend.
+    pub search: Search,
+    /// Whether the packet is a retransmitted SYN that the task `unanswering` has not answered.
+    pub is_retry: bool,
+    pub unanswering: Address,
+}
+
+/// The state of a search among backends. In a map, so that the verifier follows one path for it.
+#[repr(C)]
+pub struct Search {
+    pub now: u32,
+    /// The first slot of the group, and the number of its backends.
+    pub first: u32,
+    pub count: u32,
+    /// The backend to look at next, from 0 to `count` − 1.
+    pub position: u32,
+    /// How many more backends may be looked at, and how many more of them may be healthy.
+    pub steps: u32,
+    pub candidates: u32,
+    /// The first backend with the fewest open connections.
+    pub by_total: Best,
+    /// The same without long-lived connections.
+    pub by_recent: Best,
+}
+
+/// The best backend so far.
+#[repr(C)]
+pub struct Best {
+    pub position: u32,
+    /// `u32::MAX` if none was found.
+    pub connections: u32,
 }
 
 impl Scratch {
@@ -216,6 +249,7 @@ static SCRATCH: PerCpuArray<Scratch> = PerCpuArray::with_max_entries(1, 0);
 pub fn clear() {
     if let Ok(scratch) = scratch() {
         scratch.key.protocol = 0;
+        scratch.choice.is_retry = false;
     }
 }
 
@@ -227,6 +261,6 @@ pub fn scratch() -> Result<&'static mut Scratch, DropReason> {
     let scratch = SCRATCH.get_ptr_mut(0).ok_or(DropReason::NotConfigured)?;
     // SAFETY: the memory belongs to this CPU, a program never uses two references to it at a time,
     // and programs on one CPU do not interrupt each other. It holds integers, for which any content
-    // is valid, and a boolean that is only written as one.
+    // is valid, and booleans that are only written as such.
     Ok(unsafe { &mut *scratch })
 }

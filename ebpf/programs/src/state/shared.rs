@@ -14,6 +14,8 @@ use core::arch::asm;
 use aya_ebpf::maps::{Array, LruHashMap};
 use orch_ebpf_common::Flow;
 
+use crate::kernel::numbers::opaque;
+
 /// A pointer to a value in a map, or to a field of such a value, see [`field`]. The value consists
 /// of integers, so any content is valid.
 ///
@@ -97,11 +99,37 @@ impl<T: Copy> Shared<T> {
     }
 }
 
+impl<T, const N: usize> Shared<[T; N]> {
+    /// One element of an array; `None` if the index is out of range.
+    #[inline(always)]
+    pub fn element(self, index: u32) -> Option<Shared<T>> {
+        let index = opaque(index as usize);
+        // SAFETY: the index is within the array.
+        (index < N).then(|| Shared(unsafe { self.0.cast::<T>().add(index) }))
+    }
+}
+
 impl Shared<u64> {
+    /// Atomically writes `new` if the value is still `old`, and returns whether it was.
+    #[inline(always)]
+    pub fn replace(self, old: u64, new: u64) -> bool {
+        let found: u64;
+        // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the
+        // program ends.
+        unsafe {
+            asm!(
+                "r0 = cmpxchg_64(r1 + 0, r0, r2)",
+                inout("r0") old => found,
+                in("r1") self.0,
+                in("r2") new,
+                options(nostack),
+            );
+        }
+        found == old
+    }
+
     /// Adds `number` to a counter that other CPUs may change at the same time. No addition is lost.
-    /// This is written in assembly, because Rust has no atomic addition for BPF. Every supported
-    /// kernel has the instruction that is used here. Only the variant that also returns the old
-    /// value needs a newer instruction set (`-C target-cpu=v3`).
+    /// This is written in assembly, because Rust has no atomic addition for BPF.
     #[inline(always)]
     pub fn add(self, number: u64) {
         // SAFETY: the pointer leads to integers in a map, whose memory stays valid until the

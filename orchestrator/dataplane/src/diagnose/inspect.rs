@@ -3,7 +3,9 @@
 //! Pure. Only this daemon may write the maps, so another program or a user has changed an entry
 //! that differs.
 
-use orch_ebpf_common::Config;
+use std::collections::BTreeMap;
+
+use orch_ebpf_common::{Backend, Config, Load, Target};
 
 use crate::diagnose::shown::Shown;
 use crate::maps::tables::{Change, Operation, Tables, with_maps};
@@ -99,6 +101,28 @@ impl Inspection {
                 .map(|repair| difference(repair, found))
                 .collect(),
         }
+    }
+
+    /// Adds `TARGETS`, which the programs fill, as it is in the second `now`.
+    pub(crate) fn add_targets(&mut self, targets: &BTreeMap<Backend, Target>, now: u32) {
+        let entries = targets.iter().map(|(key, Target { load, health })| {
+            let state = match (health.ejections, health.until.saturating_sub(now)) {
+                (0, _) => String::new(),
+                (_, 0) => ", ejected until a trial connection succeeds".to_owned(),
+                (_, seconds) => format!(", ejected for {seconds}s"),
+            };
+            let load = Load::at(*load, now);
+            let (total, long_lived) = (load.total(), load.long_lived);
+            (
+                key.shown(),
+                format!("{total} open, {long_lived} long-lived{state}"),
+            )
+        });
+        self.maps.push(MapContent {
+            map: "TARGETS",
+            wanted: targets.len(),
+            entries: entries.collect(),
+        });
     }
 
     /// Adds the one entry of `CONFIG`.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, Config, EncryptedPath, Endpoint, EndpointKey,
-    EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
-    NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
-    WireName,
+    EntranceKey, Frontend, FrontendKey, Group, InnerHost, Maglev, MaglevKey, MemberKey,
+    NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey,
+    Uplink, Vni, WireName,
 };
 
 use crate::devices::RangePrefix;
@@ -29,6 +29,14 @@ pub fn protocol_name(number: u8) -> String {
         132 => "sctp".into(),
         other => format!("protocol {other}"),
     }
+}
+
+/// The weight of a group of backends, as a percentage.
+pub(crate) fn percent(weight: u32) -> String {
+    format!(
+        "{}%",
+        f64::from(weight) * 100.0 / f64::from(Group::TOTAL_WEIGHT)
+    )
 }
 
 fn ip(address: Address) -> String {
@@ -283,13 +291,21 @@ impl Shown for Frontend {
             (Self::SOURCES, "sources"),
             (Self::SOURCES_ONLY, "sources-only"),
             (Self::RETIRED, "retired"),
+            (Self::LEAST_CONNECTIONS, "least-connections"),
+            (Self::ROUND_ROBIN, "round-robin"),
+            (Self::HASH, "hash"),
         ];
+        let groups = [("canary", self.canary), ("near", self.near)].into_iter();
+        let groups: String = groups
+            .filter(|(_, group)| group.count != 0)
+            .map(|(name, group)| format!(", {} {name} with {}", group.count, percent(group.weight)))
+            .collect();
         let affinity = match self.affinity {
             0 => String::new(),
             seconds => format!(" affinity {seconds}s"),
         };
         format!(
-            "{} backends, generation {} service {}{affinity}{}",
+            "{} backends, generation {} service {}{affinity}{}{groups}",
             self.count,
             self.generation,
             self.service,

@@ -36,8 +36,9 @@ mod tests {
 
     use super::*;
     use crate::maps::diff::diff;
+    use crate::maps::sets::Set;
     use crate::maps::tables::Tables;
-    use crate::maps::wanted::{Set, Wanted};
+    use crate::maps::wanted::Wanted;
 
     fn vip(last: u8) -> FrontendKey {
         FrontendKey::vip(Vni::new(4096), address(last))
@@ -62,7 +63,14 @@ mod tests {
                 ..Frontend::default()
             };
             let backends = BTreeSet::from([backend]);
-            (vip(*service), Set { backends, frontend })
+            (
+                vip(*service),
+                Set {
+                    backends,
+                    frontend,
+                    ..Set::default()
+                },
+            )
         });
         Wanted {
             sets: sets.collect(),

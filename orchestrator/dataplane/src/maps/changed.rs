@@ -93,7 +93,7 @@ impl ChangedEntries {
             }
         }
         let has_same_flags = with_own_ports(&old, host) == with_own_ports(&new, host);
-        has_same_flags.then(|| Self {
+        (has_same_flags && !moves_preferred(&old, &new, now)).then(|| Self {
             before: old,
             now: new,
             old_networks: old_networks.into_iter().collect(),
@@ -107,16 +107,18 @@ impl ChangedEntries {
     pub fn operations(
         &self,
         held: &Tables,
-        lost: &BTreeSet<IpAddr>,
+        desired: &DesiredNetwork,
+        host: &Host<'_>,
         numbers: &ServiceNumbers,
     ) -> Option<Vec<Operation>> {
         let [before, mut now] = [&self.before, &self.now].map(|entries| {
-            let mut wanted = Wanted::of_entries(entries, lost, numbers);
+            let mut wanted = Wanted::of_entries(entries, host.lost, numbers);
             // This host's containers have their addresses even if the desired state differs.
             let endpoints = &mut wanted.tables.endpoints;
             endpoints.retain(|key, _| held.endpoints.get(key).is_none_or(|held| held.ifindex == 0));
             wanted
         });
+        now.group(&self.now, desired, host.node);
         let mut concerned = Tables::default();
         copy_entries(held, &before, &mut concerned);
         copy_entries(held, &now, &mut concerned);
@@ -188,6 +190,15 @@ pub(crate) fn host_operations(
     let endpoints = local.iter().chain(wanted.tables.endpoints.keys());
     copy(&held.endpoints, endpoints, &mut concerned.endpoints);
     diff(&concerned, &wanted)
+}
+
+/// Whether an address has moved to another node, which may change the groups of an unchanged pool.
+/// `old` and `new` have the changed entries.
+fn moves_preferred(old: &DesiredNetwork, new: &DesiredNetwork, whole: &DesiredNetwork) -> bool {
+    old.endpoints
+        .keys()
+        .any(|at| new.endpoints.contains_key(at))
+        && whole.frontends.values().any(|pool| pool.prefer.is_some())
 }
 
 /// Whether one of `others` has a range of one of `networks`. The host reaches only one of the two.

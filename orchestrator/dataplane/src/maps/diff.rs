@@ -4,13 +4,14 @@
 //! refer to are added first and removed last, one write of `FRONTENDS` swaps a frontend's set, and
 //! correct entries are never touched.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use orch_ebpf_common::{Backend, BackendKey, Frontend, FrontendKey, MaglevKey, MemberKey};
 
 use crate::maps::maglev;
+use crate::maps::sets::Set;
 use crate::maps::tables::{Change, Operation, Tables, with_maps};
-use crate::maps::wanted::{Set, Wanted};
+use crate::maps::wanted::Wanted;
 
 macro_rules! define_repairs {
     ($($field:ident, $variant:ident, $name:literal, $kind:ident, $key:ty => $value:ty;)*) => {
@@ -149,7 +150,7 @@ impl<'a> Services<'a> {
         } else {
             value.generation = self.next_generation(held);
             value.count = u32::try_from(wanted.backends.len()).unwrap_or(u32::MAX);
-            self.put_set(frontend, &value, &wanted.backends);
+            self.put_set(frontend, &value, wanted);
         }
         if held != Some(&value) {
             self.steps
@@ -159,9 +160,9 @@ impl<'a> Services<'a> {
     }
 
     /// Writes the backends of a new generation.
-    fn put_set(&mut self, frontend: FrontendKey, value: &Frontend, backends: &BTreeSet<Backend>) {
+    fn put_set(&mut self, frontend: FrontendKey, value: &Frontend, set: &Set) {
         let generation = value.generation;
-        for (slot, backend) in (0..value.count).zip(backends) {
+        for (slot, backend) in (0..value.count).zip(set.slots()) {
             let key = BackendKey {
                 frontend,
                 generation,
@@ -171,7 +172,7 @@ impl<'a> Services<'a> {
                 .put(Operation::Backend(Change::Put(key, *backend)));
         }
         if value.flags & Frontend::MAGLEV != 0
-            && let Some(table) = maglev::table(backends)
+            && let Some(table) = maglev::weighted_table(set)
         {
             let key = MaglevKey {
                 frontend,
@@ -179,7 +180,7 @@ impl<'a> Services<'a> {
             };
             self.steps.put(Operation::Maglev(Change::Put(key, table)));
         }
-        for backend in backends {
+        for backend in &set.backends {
             let key = MemberKey {
                 frontend,
                 backend: *backend,
@@ -207,7 +208,6 @@ impl<'a> Services<'a> {
                 slot,
             })
         });
-        let backends: Option<BTreeSet<Backend>> = slots.map(Option::<&_>::cloned).collect();
         let is_member = |backend: &Backend| {
             let member = self.held.members.get(&MemberKey {
                 frontend,
@@ -222,9 +222,10 @@ impl<'a> Services<'a> {
             generation,
         };
         held.count as usize == wanted.backends.len()
-            && backends.as_ref() == Some(&wanted.backends)
+            && (held.canary, held.near) == (wanted.frontend.canary, wanted.frontend.near)
+            && slots.eq(wanted.slots().map(Some))
             && wanted.backends.iter().all(is_member)
-            && (!needs_table || self.held.maglev.contains_key(&table))
+            && needs_table == self.held.maglev.contains_key(&table)
     }
 
     /// Removes slots and tables of other generations, and backends that are no members any more.

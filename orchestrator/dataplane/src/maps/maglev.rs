@@ -10,13 +10,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_ebpf_common::service::{MAGLEV_SLOTS, mix};
-use orch_ebpf_common::{Backend, Maglev};
+use orch_ebpf_common::{Backend, Group, Maglev};
+
+use crate::maps::sets::Set;
 
 /// Marks an entry that no backend has taken yet; the slots of sets are below it.
 const FREE: u16 = u16::MAX;
 
-/// The table of a set; its values are the positions in `backends`. `None` for an empty set.
-pub(crate) fn table(backends: &BTreeSet<Backend>) -> Option<Arc<Maglev>> {
+/// The table of a set with groups; its values are slots. Each group gets a range of the entries by
+/// its weight, and fills it from its own table. So a new canary moves only its share.
+pub(crate) fn weighted_table(set: &Set) -> Option<Arc<Maglev>> {
+    if set.canary.is_empty() && set.near.is_empty() {
+        return table(&set.backends);
+    }
+    let rest = &(&set.backends - &set.canary) - &set.near;
+    let tables = [&set.canary, &set.near, &rest].map(table);
+    let mut entries = [0; MAGLEV_SLOTS];
+    for (entry, slot) in entries.iter_mut().enumerate() {
+        let draw = entry * Group::TOTAL_WEIGHT as usize / MAGLEV_SLOTS;
+        let group = set.frontend.group_of(draw as u32);
+        let (first, _) = set.frontend.slots(group);
+        let within = tables[group as usize].as_ref()?.0[entry];
+        *slot = u16::try_from(first + u32::from(within)).unwrap_or(within);
+    }
+    Some(Arc::new(Maglev(entries)))
+}
+
+/// The table of one group; its values are the positions in `backends`. `None` for an empty set.
+fn table(backends: &BTreeSet<Backend>) -> Option<Arc<Maglev>> {
     if backends.is_empty() {
         return None;
     }
@@ -110,6 +131,27 @@ mod tests {
             .iter()
             .map(|slot| backends[usize::from(*slot)])
             .collect()
+    }
+
+    #[test]
+    fn canary_gets_its_share_of_the_table_and_moves_no_other_connection() {
+        let mut held = Set {
+            backends: set(0..6),
+            canary: set([5]),
+            ..Set::default()
+        };
+        held.frontend.canary = Group {
+            count: 1,
+            weight: 1000,
+        };
+        let slots: Vec<_> = held.slots().copied().collect();
+        let table = weighted_table(&held).unwrap();
+        let now = table.0.iter().map(|slot| slots[usize::from(*slot)]);
+        let moved = now
+            .zip(choices(&set(0..5)))
+            .filter(|(now, before)| now != before);
+        let moved: Vec<_> = moved.map(|(now, _)| now).collect();
+        assert_eq!(moved, vec![backend(5); MAGLEV_SLOTS.div_ceil(10)]);
     }
 
     #[test]

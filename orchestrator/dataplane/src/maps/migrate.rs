@@ -12,7 +12,9 @@ use std::path::Path;
 use aya::Pod;
 use aya::maps::{HashMap, MapData, MapError, MapInfo};
 use aya_obj::generated::BPF_NOEXIST;
-use orch_ebpf_common::{Affinity, AffinityKey, Flow, FlowKey, OriginalDestination, SocketKey};
+use orch_ebpf_common::{
+    Affinity, AffinityKey, Backend, Flow, FlowKey, OriginalDestination, SocketKey, Target,
+};
 
 use crate::Error;
 use crate::maps::pins::pinned;
@@ -29,6 +31,7 @@ pub(crate) fn carry(from: &Path, to: &Path) -> Result<usize, Error> {
     carried += copy_equal::<AffinityKey, Affinity>(from, to, "AFFINITY", |_| 0)?;
     carried +=
         copy_equal::<SocketKey, OriginalDestination>(from, to, "ORIGINAL_DESTINATIONS", |_| 0)?;
+    carried += copy_equal::<Backend, Target>(from, to, "TARGETS", |_| 0)?;
     Ok(carried)
 }
 

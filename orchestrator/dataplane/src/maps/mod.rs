@@ -8,8 +8,10 @@ pub(crate) mod maglev;
 pub(crate) mod migrate;
 pub(crate) mod pins;
 pub(crate) mod services;
+pub(crate) mod sets;
 pub(crate) mod shares;
 pub(crate) mod tables;
+pub(crate) mod targets;
 pub(crate) mod wanted;
 
 use std::collections::BTreeMap;

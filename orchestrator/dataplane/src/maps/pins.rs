@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 
 use aya::maps::{MapInfo, MapType};
@@ -20,9 +21,9 @@ use aya_obj::Object;
 use orch_ebpf_common::LAYOUT_VERSION;
 
 use crate::Error;
-use crate::system::mounts;
+use crate::system::{kernel, mounts};
 use aya::Pod;
-use aya::maps::{HashMap, Map, MapData};
+use aya::maps::{Array, HashMap, Map, MapData};
 
 /// Directory of the maps, within that of a layout.
 const MAPS: &str = "maps";
@@ -233,4 +234,36 @@ pub(crate) fn pinned<K: Pod, V: Pod>(
     MapData::from_pin(dir.join(map))
         .and_then(|data| HashMap::try_from(Map::LruHashMap(data)))
         .map_err(Error::map("open", map))
+}
+
+/// The array that is pinned in `maps` as `name`.
+pub(crate) fn pinned_array<V: Pod>(
+    maps: &Path,
+    name: &'static str,
+) -> Result<Array<MapData, V>, Error> {
+    MapData::from_pin(maps.join(name))
+        .and_then(|data| Array::try_from(Map::Array(data)))
+        .map_err(Error::map("open", name))
+}
+
+/// Reads a pinned hash table in batches. `K` and `V` must be its key and value.
+pub(crate) fn for_each_entry<K: Pod + Default, V: Pod + Default>(
+    dir: &Path,
+    map: &'static str,
+    mut visit: impl FnMut(&K, &V),
+) -> Result<(), Error> {
+    const BATCH: usize = 1024;
+    let table = MapData::from_pin(dir.join(map)).map_err(Error::map("open", map))?;
+    let (mut keys, mut values) = (vec![K::default(); BATCH], vec![V::default(); BATCH]);
+    let mut position = None;
+    loop {
+        let read = kernel::read_entries(table.fd().as_fd(), &mut position, &mut keys, &mut values);
+        let count = read.map_err(Error::io(format!("read the map {map}")))?;
+        for (key, value) in keys.iter().zip(&values).take(count) {
+            visit(key, value);
+        }
+        if position.is_none() {
+            return Ok(());
+        }
+    }
 }

@@ -7,16 +7,14 @@
 //! short does it matter which user has many: a proxy may have most of the table until then.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::AsFd as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use aya::Pod;
 use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray};
 use orch_ebpf_common::share::{PLACES, counts_for_service};
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
 use crate::Error;
-use crate::maps::pins::pinned;
+use crate::maps::pins::{for_each_entry, pinned, pinned_array};
 use crate::system::kernel;
 
 /// Seconds for which the programs use the last numbers that they got.
@@ -25,8 +23,6 @@ const VALID_SECONDS: u32 = 10;
 const COUNT_SECONDS: u32 = 30;
 /// They are counted earlier when this part of the table may have been filled.
 const COUNT_PART: u64 = 64;
-/// Entries that are read from the kernel at once.
-const BATCH: usize = 4096;
 /// Most entries that are removed after one count, to limit the memory for their keys.
 const REMOVED_MAX: usize = 1 << 16;
 
@@ -34,9 +30,8 @@ const REMOVED_MAX: usize = 1 << 16;
 /// full.
 pub struct FlowShares {
     flows: HashMap<MapData, FlowKey, Flow>,
-    /// The same table, for reading many entries at once.
-    table: MapData,
-    /// Conversations that fit into it.
+    maps: PathBuf,
+    /// Conversations that fit into the table.
     room: u32,
     sharing: Array<MapData, Sharing>,
     held: Array<MapData, u32>,
@@ -49,7 +44,7 @@ pub struct FlowShares {
 
 /// The entries of the connection table that were free a moment ago. `None` before the first count.
 pub(crate) fn free_entries(maps: &Path) -> Result<Option<u64>, Error> {
-    let sharing: Array<MapData, Sharing> = array(maps, "SHARING")?;
+    let sharing: Array<MapData, Sharing> = pinned_array(maps, "SHARING")?;
     let sharing = sharing.get(&0, 0).map_err(Error::map("read", "SHARING"))?;
     // A conversation has an entry for each direction.
     Ok((sharing.until > 0).then(|| 2 * u64::from(sharing.free)))
@@ -73,8 +68,8 @@ impl FlowShares {
     pub fn open(maps: &Path, random: u32) -> Result<Self, Error> {
         let table = MapData::from_pin(maps.join("FLOWS")).map_err(Error::map("open", "FLOWS"))?;
         let size = table.info().map_err(Error::map("open", "FLOWS"))?;
-        let sharing: Array<MapData, Sharing> = array(maps, "SHARING")?;
-        let held: Array<MapData, u32> = array(maps, "HELD")?;
+        let sharing: Array<MapData, Sharing> = pinned_array(maps, "SHARING")?;
+        let held: Array<MapData, u32> = pinned_array(maps, "HELD")?;
         let before = sharing.get(&0, 0).map_err(Error::map("read", "SHARING"))?;
         let named = (0..PLACES).filter(|place| held.get(place, 0).is_ok_and(|held| held != 0));
         let services = MapData::from_pin(maps.join("SERVICES"))
@@ -82,7 +77,7 @@ impl FlowShares {
             .map_err(Error::map("open", "SERVICES"))?;
         Ok(Self {
             flows: pinned(maps, "FLOWS")?,
-            table,
+            maps: maps.to_owned(),
             room: size.max_entries() / 2,
             named: named.collect(),
             sharing,
@@ -140,20 +135,7 @@ impl FlowShares {
     /// many conversations there is room.
     fn count(&mut self, now: u32) -> Result<u32, Error> {
         let mut census = Census::new(self.seed, now);
-        let mut position = None;
-        let mut keys = vec![FlowKey::default(); BATCH];
-        let mut flows = vec![Flow::default(); BATCH];
-        loop {
-            let table = self.table.fd().as_fd();
-            let read = kernel::read_entries(table, &mut position, &mut keys, &mut flows);
-            let count = read.map_err(Error::io("read the connection table"))?;
-            for (key, flow) in keys.iter().zip(&flows).take(count) {
-                census.add(key, flow);
-            }
-            if position.is_none() {
-                break;
-            }
-        }
+        for_each_entry(&self.maps, "FLOWS", |key, flow| census.add(key, flow))?;
         if census.entries > self.room {
             for key in census.removable() {
                 // It may be in use again.
@@ -268,12 +250,6 @@ fn is_over(key: &FlowKey, flow: &Flow, now: u32) -> bool {
     };
     let protocol = key.protocol;
     flow.is_over(protocol, now) || answers.is_over(protocol, now) || flow.is_stale(protocol, now)
-}
-
-fn array<V: Pod>(maps: &Path, name: &'static str) -> Result<Array<MapData, V>, Error> {
-    MapData::from_pin(maps.join(name))
-        .and_then(|data| Array::try_from(Map::Array(data)))
-        .map_err(Error::map("open", name))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use ipnet::IpNet;
 use orch_core::network::{self, DesiredNetwork, Pool};
 use orch_core::objects::encryption::Encryption;
 use orch_ebpf_common::{
-    Address, Attachment, Backend, Be16, Endpoint, EndpointKey, Frontend, FrontendKey, MacAddress,
-    NameAddresses, NameKey, Network, PEER, PEER_LOST, SandboxAddressKey, SourceKey, Subnet,
-    SubnetKey, Uplink, Vni, WireName,
+    Address, Attachment, Endpoint, EndpointKey, FrontendKey, MacAddress, NameAddresses, NameKey,
+    Network, PEER, PEER_LOST, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
+    WireName,
 };
 
 use crate::attachment;
@@ -20,6 +20,7 @@ use crate::devices::Paths;
 use crate::devices::outside::Outside;
 use crate::maps::keys::{common_vni, frontend_key};
 use crate::maps::services::ServiceNumbers;
+use crate::maps::sets::Set;
 use crate::maps::tables::{SourcePrefix, SubnetPrefix, Tables};
 use crate::sandbox::{Cookies, NamespaceNumbers};
 use crate::wireguard::plan::Entries;
@@ -57,22 +58,27 @@ pub(crate) struct Wanted {
     pub version: u64,
 }
 
-/// The backends and options of a frontend.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Set {
-    pub backends: BTreeSet<Backend>,
-    /// The options; `generation` and `count` are zero here.
-    pub frontend: Frontend,
-}
-
 impl Wanted {
     /// Computes the wanted content of one host's maps.
     pub fn new(desired: &DesiredNetwork, host: &Host<'_>, numbers: &ServiceNumbers) -> Self {
         let mut wanted = Self::of_entries(desired, host.lost, numbers);
+        wanted.group(desired, desired, host.node);
         for (vni, network) in &desired.networks {
             add_network(&mut wanted.tables, *vni, network);
         }
         wanted.with_host(desired, host)
+    }
+
+    /// Splits the sets of the frontends in `entries` into their groups. These depend on the `whole`
+    /// desired state, and on the underlay address of this `node`.
+    pub fn group(&mut self, entries: &DesiredNetwork, whole: &DesiredNetwork, node: IpAddr) {
+        for (frontend, pool) in &entries.frontends {
+            if (pool.canary.is_some() || pool.prefer.is_some())
+                && let Some(set) = self.sets.get_mut(&frontend_key(frontend))
+            {
+                set.group(&whole.groups(pool, node));
+            }
+        }
     }
 
     /// Adds the entries about hosts, and about the devices and containers of this one. Their number
@@ -131,7 +137,7 @@ impl Wanted {
         for (frontend, pool) in &desired.frontends {
             let key = frontend_key(frontend);
             tables.sources.extend(sources(key, pool));
-            sets.insert(key, set(key, pool, numbers.number(&pool.service)));
+            sets.insert(key, Set::new(key, pool, numbers.number(&pool.service)));
         }
         Self {
             tables,
@@ -263,34 +269,6 @@ fn resolvers(desired: &DesiredNetwork, host: &Host<'_>) -> BTreeMap<u64, Address
     resolvers
 }
 
-/// The backends and options of one frontend.
-fn set(key: FrontendKey, pool: &Pool, service: u32) -> Set {
-    let is_published = key.vni == Vni::HOST;
-    let sources = match (pool.sources.allow.is_empty(), pool.sources.deny.is_empty()) {
-        (true, true) => 0,
-        (true, false) => Frontend::SOURCES,
-        (false, _) => Frontend::SOURCES | Frontend::SOURCES_ONLY,
-    };
-    let flag = |set: bool, flag| if set { flag } else { 0 };
-    // Clients of the other family get a random source port, so a table that is the same on every
-    // host would not bring them back to the same task.
-    let crosses = |backend: &network::Backend| backend.address.is_ipv4() != key.address.is_v4();
-    let by_table = is_published && !pool.backends.iter().any(crosses);
-    let flags = flag(by_table, Frontend::MAGLEV)
-        | flag(is_published && pool.direct_return, Frontend::DIRECT_RETURN)
-        | flag(is_published, sources)
-        | flag(pool.retired, Frontend::RETIRED);
-    Set {
-        backends: pool.backends.iter().map(backend).collect(),
-        frontend: Frontend {
-            flags,
-            service,
-            affinity: pool.affinity.unwrap_or_default(),
-            ..Frontend::default()
-        },
-    }
-}
-
 /// The allowed and denied client ranges of one published port, of its family.
 fn sources(key: FrontendKey, pool: &Pool) -> impl Iterator<Item = (SourcePrefix, u32)> {
     let named = |ranges: &'_ BTreeSet<IpNet>, value| {
@@ -316,15 +294,6 @@ fn sources(key: FrontendKey, pool: &Pool) -> impl Iterator<Item = (SourcePrefix,
     let allow = named(&pool.sources.allow, SourceKey::ALLOW);
     let deny = named(&pool.sources.deny, SourceKey::DENY);
     allow.into_iter().chain(deny)
-}
-
-fn backend(backend: &network::Backend) -> Backend {
-    Backend {
-        vni: common_vni(backend.vni),
-        address: backend.address.into(),
-        port: Be16::new(backend.port.unwrap_or_default()),
-        ..Backend::default()
-    }
 }
 
 impl Tables {

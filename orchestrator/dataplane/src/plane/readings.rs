@@ -13,6 +13,7 @@ use crate::diagnose::events::FlowEvents;
 use crate::diagnose::flows::FlowTables;
 use crate::diagnose::trace;
 use crate::maps::shares::{self, FlowShares};
+use crate::maps::targets::Targets;
 
 /// How full a table is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +91,11 @@ impl DataPlane {
         FlowShares::open(&self.pins.maps(), random)
     }
 
+    /// The load balancer's targets, which outlive this value and can be used on another thread.
+    pub fn targets(&self) -> Targets {
+        Targets::new(&self.pins.maps())
+    }
+
     /// The events of connections from now on. There may be only one reader. Events come while
     /// [`Self::switch_events`] has switched them on.
     ///
@@ -130,6 +136,7 @@ impl DataPlane {
             addresses: self.outside.addresses.clone(),
             tunnel_port: self.vxlan_port,
             attached: Some(attached.collect()),
+            ejections: self.targets().ejections().ok(),
         };
         (self.node, host)
     }

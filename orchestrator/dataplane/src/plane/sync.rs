@@ -105,10 +105,12 @@ impl DataPlane {
         let operations = match compared {
             Compared::Everything => diff(held, &Wanted::new(&desired, &host, numbers)),
             Compared::Host => host_operations(held, &desired, &host, numbers),
-            Compared::Entries(entries) => match entries.operations(held, &self.lost, numbers) {
-                Some(operations) => operations,
-                None => return Ok(false),
-            },
+            Compared::Entries(entries) => {
+                match entries.operations(held, &desired, &host, numbers) {
+                    Some(operations) => operations,
+                    None => return Ok(false),
+                }
+            }
         };
         // Until the desired state is known, what an earlier daemon wrote of it stays.
         let is_known = self.desired.is_some();

@@ -13,8 +13,8 @@ mod inspection;
 mod lost;
 mod names;
 mod owner;
-mod shares;
 mod thread;
+mod upkeep;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,8 +24,8 @@ use std::time::Duration;
 use orch_core::network::{DesiredNetwork, Vni};
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
-    Attachment, Barriers, Config, DataPlane, EncryptedTunnel, Error, FlowEvent, FlowTables,
-    NameServer, Trial,
+    Attachment, Barriers, Config, DataPlane, Ejection, EncryptedTunnel, Error, FlowEvent,
+    FlowTables, NameServer, Trial,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
@@ -121,7 +121,7 @@ impl NetPlane {
         let (shown, tunnel) = watch::channel(Arc::default());
         let barriers = plane.barriers();
         let flows = Arc::new(plane.flow_tables()?);
-        let shares = plane.flow_shares(rand::random())?;
+        let upkeep = upkeep::run(plane.flow_shares(rand::random())?, plane.targets());
         let owner = Owner {
             plane,
             commands: commands.downgrade(),
@@ -144,7 +144,7 @@ impl NetPlane {
             action: "start the data plane's thread".to_owned(),
             source,
         })?;
-        tokio::spawn(stop.clone().run_until_cancelled_owned(shares::keep(shares)));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(upkeep));
         Ok(Self {
             stop,
             commands,
@@ -256,6 +256,16 @@ impl NetPlane {
             }))
         })
         .await
+    }
+
+    /// The ports of tasks that this node has ejected, including those that await their trial.
+    pub async fn ejections(&self) -> Result<Vec<Ejection>, NetPlaneError> {
+        self.look(|plane| plane.targets().ejections()).await
+    }
+
+    /// How often this node has ejected a port that was healthy.
+    pub async fn ejections_total(&self) -> Result<u64, NetPlaneError> {
+        self.look(|plane| plane.targets().ejections_total()).await
     }
 
     /// Events of the first packets of connections, from now on. They slow down each new connection

@@ -4,6 +4,7 @@
 //! works for every host of the cluster, and sends nothing. The fixtures' `trace` checks that both
 //! decide in the same way. Flows of existing connections are not considered.
 
+mod balance;
 mod programs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,8 @@ use std::sync::Arc;
 
 use orch_core::network::{Backend, DesiredNetwork, Family, Frontend, Pool, Protocol, Vni};
 use orch_ebpf_common::{Address, DropReason};
+
+use crate::maps::targets::Ejection;
 
 /// A trace ends after this many hosts. No packet passes more.
 const MAX_HOPS: usize = 256;
@@ -75,6 +78,8 @@ pub struct Host {
     /// The addresses of containers that are attached there. `None` if they are not known: then
     /// those that should be attached count as attached.
     pub attached: Option<BTreeSet<(Vni, IpAddr)>>,
+    /// The ports of tasks that it avoids; `None` if they are not known.
+    pub ejections: Option<Vec<Ejection>>,
 }
 
 /// The hosts of a cluster, by their addresses for tunnels, and the names that users know.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use orch_core::network::{Family, Frontend, Pool, Protocol, Sources, Subnet, Vni};
 use orch_ebpf_common::{Address, DropReason};
 
+use super::balance::{self, Asked};
 use super::{Answer, Cluster, Entry, Host, Outcome, Packet, Transport, to_backend};
 
 /// What a host's program decides about a packet: the steps and the outcomes.
@@ -19,6 +20,7 @@ pub(super) fn decide(
         cluster,
         node,
         host,
+        entry,
         packet,
         steps: Vec::new(),
     };
@@ -35,6 +37,7 @@ struct Decision<'a> {
     cluster: &'a Cluster,
     node: IpAddr,
     host: &'a Host,
+    entry: Entry,
     packet: Packet,
     steps: Vec<String>,
 }
@@ -133,11 +136,7 @@ impl<'a> Decision<'a> {
                 ),
             };
         }
-        let by = match pool.affinity {
-            Some(seconds) => format!("sticky per client for {seconds} s"),
-            None => "chosen at random".to_owned(),
-        };
-        self.lead_to(pool, &by, self.packet)
+        self.lead_to(pool, Asked::VirtualIp, self.packet)
     }
 
     /// An address of the network that is neither a service's nor a task's.
@@ -289,29 +288,26 @@ impl<'a> Decision<'a> {
                  and a host port"
             ));
         }
-        let by = match pool.affinity {
-            Some(seconds) => format!("sticky per client for {seconds} s"),
-            None if crosses => "chosen at random".to_owned(),
-            None => "chosen by a hash that is the same on every host".to_owned(),
+        let is_fixed = matches!(self.entry, Entry::Process) || self.packet.destination == self.node;
+        let asked = match is_fixed {
+            true => Asked::FixedAddress,
+            false => Asked::FloatingAddress,
         };
         let packet = Packet {
             source,
             ..self.packet
         };
-        self.lead_to(pool, &by, packet)
+        self.lead_to(pool, asked, packet)
     }
 
     /// Sends the packet to each backend that may be chosen.
-    fn lead_to(&mut self, pool: &Pool, by: &str, packet: Packet) -> Vec<Outcome> {
+    fn lead_to(&mut self, pool: &Pool, asked: Asked, packet: Packet) -> Vec<Outcome> {
         if pool.backends.is_empty() {
             return self.refuse("it has no healthy tasks");
         }
-        self.say(format!(
-            "one of {} healthy tasks, {by}",
-            pool.backends.len()
-        ));
-        let outcomes = pool
-            .backends
+        let (steps, backends) = balance::choose(self.node, self.host, pool, self.packet, asked);
+        self.steps.extend(steps);
+        let outcomes = backends
             .iter()
             .map(|backend| self.deliver(backend.vni, to_backend(packet, backend)));
         outcomes.collect()

@@ -65,6 +65,7 @@ fn cluster() -> Cluster {
         addresses: [node(last)].into(),
         tunnel_port: 4789,
         attached: None,
+        ejections: None,
     };
     Cluster {
         hosts: [1, 2].map(|last| (node(last), host(last))).into(),

@@ -147,6 +147,7 @@ impl Cluster {
             // Two frontends can have the same service.
             service: format!("service{}", number / 2),
             affinity: service.affinity,
+            prefer: (number == 0).then_some(network::Locality::Node),
             ..Pool::default()
         };
         pool.backends = serving
@@ -192,7 +193,7 @@ impl Plane {
         self.numbers.follow(now, &self.held.frontends);
         let changed = before.and_then(|before| ChangedEntries::between(before, now, host.outside));
         let operations = match changed {
-            Some(changed) => changed.operations(&self.held, host.lost, &self.numbers),
+            Some(changed) => changed.operations(&self.held, now, host, &self.numbers),
             None => None,
         };
         let operations =

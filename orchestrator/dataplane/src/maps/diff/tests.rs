@@ -1,5 +1,6 @@
 //! Tests of the order and the content of the writes that repair the maps.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use orch_ebpf_common::{Address, Be16, Endpoint, EndpointKey, Vni};
@@ -27,7 +28,7 @@ fn set(lasts: &[u8]) -> BTreeSet<Backend> {
 fn of(backends: BTreeSet<Backend>) -> Set {
     Set {
         backends,
-        frontend: Frontend::default(),
+        ..Set::default()
     }
 }
 
@@ -115,6 +116,7 @@ fn published(version: u64, backends: &[u8], options: Frontend) -> Wanted {
             flags: options.flags | Frontend::MAGLEV,
             ..options
         },
+        ..Set::default()
     };
     Wanted {
         sets: BTreeMap::from([(FrontendKey::published(true, 6, Be16::new(80)), set)]),

@@ -1,5 +1,6 @@
 //! Virtual IPs and published ports.
 
+mod balance;
 pub mod loopback;
 pub mod mesh;
 pub mod published;
