@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
 
+mod balance;
 mod cluster;
 mod curves;
 mod fixed_tunnel;
@@ -52,6 +53,8 @@ const LEAST_PAIRS: u32 = 5;
 pub enum Subject {
     /// Routes of the data path, compared with plain networks and with Docker's
     Datapath,
+    /// Load balancing of a virtual IP, compared with HAProxy
+    Balance,
     /// Nanoseconds per packet of the BPF programs
     Programs,
     /// Managers, compared with Docker Swarm's
@@ -83,8 +86,8 @@ pub struct Options {
     /// Seconds to measure each kind of traffic
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     pub seconds: u32,
-    /// Measure only comparisons with a route whose name contains this text; for `growth`, only
-    /// `docker` or `orchd`. Results are not saved
+    /// Measure only comparisons with a route or a metric whose name contains this text; for
+    /// `growth`, only `docker` or `orchd`. Results are not saved
     #[arg(long)]
     pub only: Option<String>,
     /// Largest number of services for `growth`; results of fewer than 10,000 are not saved
@@ -107,6 +110,11 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let results = match options.subject {
         Subject::Datapath => datapath(options),
+        Subject::Balance => {
+            setup::bench()?;
+            prepare(workspace::build)?;
+            balance::run(options.pairs)
+        }
         Subject::Programs => programs::run(),
         Subject::Cluster => {
             prepare(workspace::build_released)?;
@@ -151,14 +159,15 @@ fn datapath(options: &Options) -> Result<Results> {
     setup::bench()?;
     prepare(workspace::build)?;
     let implementation = kernel::wireguard()?;
-    if implementation == Implementation::Userspace {
+    let wanted = || PAIRS.iter().filter(|pair| is_wanted(pair, options));
+    let routes = wanted().flat_map(|pair| [pair.baseline, pair.measured]);
+    let routes: Vec<Route> = routes.collect();
+    if implementation == Implementation::Userspace && routes.iter().any(Route::is_encrypted) {
         wireguard::build_program()?;
     }
     let machine = Machine::look(&["dockerd"])?;
     println!("bench: starting the hosts and the plain networks to compare with");
-    let wanted = || PAIRS.iter().filter(|pair| is_wanted(pair, options));
-    let routes = wanted().flat_map(|pair| [pair.baseline, pair.measured]);
-    let scene = Scene::build(&routes.collect::<Vec<Route>>(), implementation)?;
+    let scene = Scene::build(&routes, implementation)?;
     let (mut pairs, mut not_measured) = (Vec::new(), Vec::new());
     for pair in wanted() {
         match scene.lack(pair.measured).or(scene.lack(pair.baseline)) {
@@ -212,7 +221,8 @@ fn play(scene: &Scene, pairs: Vec<&Pair>, options: &Options) -> Result<Vec<PairR
 }
 
 fn is_wanted(pair: &Pair, options: &Options) -> bool {
-    let names = [pair.measured.title(), pair.baseline.title()];
+    let mut names = vec![pair.measured.title(), pair.baseline.title()];
+    names.extend(pair.metrics.iter().map(ToString::to_string));
     options
         .only
         .as_ref()

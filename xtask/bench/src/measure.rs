@@ -30,11 +30,14 @@ pub struct Round {
 }
 
 /// The kinds of traffic that `probe compare` can measure, and the metrics that it prints for each.
-const RUNS: [(&str, &[Metric]); 4] = [
+const RUNS: [(&str, &[Metric]); 7] = [
     ("round-trips", &[Metric::P50, Metric::P99]),
     ("path", &[Metric::PathP50, Metric::PathP99]),
     ("stream", &[Metric::Throughput]),
     ("connections", &[Metric::Rate]),
+    ("datagrams", &[Metric::Datagrams]),
+    ("segments", &[Metric::Segments]),
+    ("redis", &[Metric::Redis]),
 ];
 
 /// Measures two routes alternately, and returns each metric's values and their ratio. Each kind of

@@ -96,6 +96,18 @@ pub enum Route {
 }
 
 impl Route {
+    /// Whether the route needs an encrypted network or tunnel.
+    pub fn is_encrypted(&self) -> bool {
+        matches!(
+            self,
+            Self::WireGuard(_)
+                | Self::FixedTunnel(_)
+                | Self::EncryptedTask(_)
+                | Self::EncryptedVip(_)
+                | Self::DockerEncrypted
+        )
+    }
+
     /// The route's name in reports.
     pub fn title(self) -> String {
         let fixed = match self {
@@ -149,11 +161,17 @@ pub enum Metric {
     Throughput,
     /// Number of connections per second that one client can open, use once and close.
     Rate,
+    /// Thousands of UDP datagrams of 64 bytes that arrive per second.
+    Datagrams,
+    /// Throughput of UDP with segmentation offload, as QUIC sends it, in Gbit/s.
+    Segments,
+    /// Thousands of `GET` requests per second of `redis-benchmark`.
+    Redis,
 }
 
 impl Metric {
     fn less_is_better(self) -> bool {
-        !matches!(self, Self::Throughput | Self::Rate)
+        matches!(self, Self::P50 | Self::P99 | Self::PathP50 | Self::PathP99)
     }
 
     /// Whether a ratio to the baseline is as good as `aim` or better.
@@ -181,6 +199,9 @@ impl fmt::Display for Metric {
             Self::PathP99 => "p99 µs, path alone",
             Self::Throughput => "Gbit/s",
             Self::Rate => "connections/s",
+            Self::Datagrams => "small UDP, 1000 packets/s",
+            Self::Segments => "bulk UDP, Gbit/s",
+            Self::Redis => "Redis, 1000 requests/s",
         })
     }
 }
@@ -215,6 +236,14 @@ const PATH: &[Metric] = &[
 
 /// Metrics: round trips between two threads, and the rate of new connections.
 const RATES: &[Metric] = &[Metric::P50, Metric::P99, Metric::Rate];
+
+const WORKLOADS: &[Metric] = &[Metric::Datagrams, Metric::Segments, Metric::Redis];
+/// Aims, as ratios to Docker's overlay: no workload is slower.
+const NOT_BEHIND: &[(Metric, f64)] = &[
+    (Metric::Datagrams, 1.00),
+    (Metric::Segments, 1.00),
+    (Metric::Redis, 1.00),
+];
 
 /// Aim, as a ratio to a bare veth: the median round trip is hardly longer.
 const SAME_HOST: &[(Metric, f64)] = &[(Metric::P50, 1.05)];
@@ -293,6 +322,13 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::DockerOverlay, Route::Underlay, PATH, &[]),
     pair(Route::TaskThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
     pair(Route::VipThere, Route::DockerOverlay, PLAIN, THAN_DOCKER),
+    pair(
+        Route::TaskThere,
+        Route::DockerOverlay,
+        WORKLOADS,
+        NOT_BEHIND,
+    ),
+    pair(Route::VipThere, Route::DockerOverlay, WORKLOADS, NOT_BEHIND),
     against_wireguard(Route::EncryptedTask(Userspace), Userspace),
     against_wireguard(Route::EncryptedVip(Userspace), Userspace),
     fixed_tunnel(Userspace),

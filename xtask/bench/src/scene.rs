@@ -97,16 +97,21 @@ pub struct Scene {
     implementation: Implementation,
     /// The route through Docker's encrypted overlay, or the reason why there is none.
     docker_encrypted: Result<Probe, String>,
-    _tunnels: Tunnels,
+    _tunnels: Option<Tunnels>,
     _many: Option<Many>,
 }
 
 impl Scene {
     /// Starts the lab, and makes the clients and servers between which the benchmark measures. The
-    /// hosts with many services take long to make, so they are made only if `routes` needs them.
+    /// encrypted routes and the hosts with many services take long to make, so they are made only
+    /// if `routes` needs them.
     pub fn build(routes: &[Route], implementation: Implementation) -> Result<Self> {
-        let fixed_programs = fixed_tunnel::build()?;
-        let lack_of_esp = kernel::lack_of_esp()?;
+        let encrypts = routes.iter().any(Route::is_encrypted);
+        let fixed_programs = encrypts.then(fixed_tunnel::build).transpose()?;
+        let lack_of_esp = match encrypts {
+            true => kernel::lack_of_esp()?,
+            false => Some("it was not asked for".to_owned()),
+        };
         let bystanders = if lack_of_esp.is_some() { 2 } else { 4 };
         let lab = Lab::up(Options {
             bystanders,
@@ -115,13 +120,15 @@ impl Scene {
         let &[first, second, third, fourth, ref further @ ..] = lab.hosts() else {
             bail!("the lab should have at least four hosts");
         };
-        if implementation == Implementation::Userspace {
+        if encrypts && implementation == Implementation::Userspace {
             wireguard::use_release_build(first)?;
             wireguard::use_release_build(second)?;
         }
         plain::create()?;
         create_services(first, second)?;
-        create_encrypted_services(first, second)?;
+        if encrypts {
+            create_encrypted_services(first, second)?;
+        }
         create_containers(second)?;
         let docker = [third, fourth];
         create_container(third, BRIDGED_CLIENT, Vec::new())?;
@@ -141,7 +148,9 @@ impl Scene {
             docker,
             implementation,
             docker_encrypted,
-            _tunnels: wireguard::create(implementation, &fixed_programs)?,
+            _tunnels: fixed_programs
+                .map(|programs| wireguard::create(implementation, &programs))
+                .transpose()?,
             _many: routes
                 .iter()
                 .any(needs_many)

@@ -11,10 +11,13 @@ mod ask;
 mod echo;
 mod hold;
 mod load;
+mod queue;
 mod serve;
 mod stream;
 mod target;
+mod threads;
 mod turns;
+mod workloads;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -62,6 +65,9 @@ enum Args {
         #[arg(required = true)]
         targets: Vec<Target>,
     },
+    /// Send requests to servers that handle one at a time; print the requests per second, their
+    /// 99th percentile in ms, and the percentage that failed
+    Queue(queue::Queue),
     /// Compare two routes in alternating turns; print a line `FIGURE RATIO BASELINE MEASURED` for
     /// each figure
     Compare {
@@ -92,6 +98,7 @@ fn main() -> Result<()> {
             limit,
             targets,
         } => load::all(&targets, per_second, Duration::from_secs(limit)),
+        Args::Queue(queue) => queue.run(),
         Args::Compare {
             what,
             seconds,

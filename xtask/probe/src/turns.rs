@@ -2,7 +2,6 @@
 //! affects both alike. A turn lasts 5 ms for round trips, and 50 ms for a stream or for
 //! connections.
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -14,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
-use nix::sched::{CloneFlags, CpuSet, sched_setaffinity, setns};
-use nix::unistd::Pid;
 
 use crate::ask::{LIMIT, reset_when_dropped};
+use crate::threads::{enter, on_last_processor, pin, within};
+use crate::workloads::{Datagrams, Redis};
 
 /// Bytes of a request, and of its answer.
 const MESSAGE: usize = 64;
@@ -35,6 +34,12 @@ pub enum What {
     Stream,
     /// Connections per second, each made, used once and reset
     Connections,
+    /// Thousands of UDP datagrams of 64 bytes per second, as received
+    Datagrams,
+    /// Gbit/s of UDP with segmentation offload, as received
+    Segments,
+    /// Thousands of requests per second of redis-benchmark
+    Redis,
 }
 
 impl What {
@@ -42,7 +47,9 @@ impl What {
     fn turn(self) -> Duration {
         match self {
             Self::RoundTrips | Self::Path => Duration::from_millis(5),
-            Self::Stream | Self::Connections => Duration::from_millis(50),
+            Self::Stream | Self::Connections | Self::Datagrams | Self::Segments | Self::Redis => {
+                Duration::from_millis(50)
+            }
         }
     }
 }
@@ -130,10 +137,25 @@ enum Client {
     /// has received.
     Stream(TcpStream, u64, Arc<AtomicU64>),
     Connections(Route),
+    Datagrams(Datagrams),
+    Redis(Redis),
 }
 
 impl Client {
     fn new(what: What, route: &Route) -> Result<Self> {
+        let (client, server) = ((&*route.client, route.target), (&*route.server, route.port));
+        match what {
+            What::Datagrams | What::Segments => {
+                Datagrams::new(client, server, what == What::Segments).map(Self::Datagrams)
+            }
+            What::Redis => Redis::new(client, server).map(Self::Redis),
+            What::RoundTrips | What::Path | What::Stream | What::Connections => {
+                Self::tcp(what, route)
+            }
+        }
+    }
+
+    fn tcp(what: What, route: &Route) -> Result<Self> {
         let port = route.port;
         let listener = within(&route.server, || {
             Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?)
@@ -146,23 +168,21 @@ impl Client {
         let client = within(&route.client, || connect(target))?;
         let (mut server, _) = listener.accept()?;
         server.set_nodelay(true)?;
-        match what {
-            What::Path => return Ok(Self::Trips(client, Some(server))),
-            What::Stream => {
-                let received = Arc::new(AtomicU64::new(0));
-                let count = Arc::clone(&received);
-                on_last_processor(move || {
-                    let mut room = vec![0; BLOCK];
-                    while let Ok(length @ 1..) = server.read(&mut room) {
-                        count.fetch_add(length as u64, Ordering::Release);
-                    }
-                });
-                return Ok(Self::Stream(client, 0, received));
-            }
-            What::RoundTrips | What::Connections => {
-                on_last_processor(move || while echo(&mut server).is_ok() {});
-            }
+        if what == What::Path {
+            return Ok(Self::Trips(client, Some(server)));
         }
+        if what == What::Stream {
+            let received = Arc::new(AtomicU64::new(0));
+            let count = Arc::clone(&received);
+            on_last_processor(move || {
+                let mut room = vec![0; BLOCK];
+                while let Ok(length @ 1..) = server.read(&mut room) {
+                    count.fetch_add(length as u64, Ordering::Release);
+                }
+            });
+            return Ok(Self::Stream(client, 0, received));
+        }
+        on_last_processor(move || while echo(&mut server).is_ok() {});
         Ok(Self::Trips(client, None))
     }
 
@@ -175,6 +195,11 @@ impl Client {
             trips: Vec::new(),
         };
         match self {
+            Self::Datagrams(datagrams) => Ok(per_second(datagrams.send_for(length)?)),
+            Self::Redis(redis) => Ok(Turn {
+                figure: redis.measure()?,
+                trips: Vec::new(),
+            }),
             Self::Trips(client, server) => {
                 let mut trips = Vec::new();
                 while started.elapsed() < length {
@@ -238,39 +263,8 @@ fn echo(stream: &mut TcpStream) -> std::io::Result<()> {
     stream.write_all(&message)
 }
 
-/// Runs `work` on its own thread in a network namespace, and waits for its result. Sockets that
-/// `work` opens stay in that namespace.
-fn within<T: Send>(network: &PathBuf, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let ended = thread::scope(|scope| {
-        let inside = scope.spawn(|| enter(network).and_then(|()| work()));
-        inside.join()
-    });
-    ended.unwrap_or_else(|_| bail!("the work in {} panicked", network.display()))
-}
-
-fn enter(network: &PathBuf) -> Result<()> {
-    let entered = File::open(network).map(|file| setns(file, CloneFlags::CLONE_NEWNET));
-    entered?.with_context(|| format!("cannot enter {}", network.display()))
-}
-
-/// Starts a server on the last processor. It ends with the process.
-fn on_last_processor(work: impl FnOnce() + Send + 'static) {
-    let last = thread::available_parallelism().map_or(0, |count| count.get() - 1);
-    thread::spawn(move || {
-        // If pinning is not allowed, the kernel chooses the processor.
-        _ = pin(last);
-        work();
-    });
-}
-
-fn pin(processor: usize) -> Result<()> {
-    let mut set = CpuSet::new();
-    set.set(processor)?;
-    Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
-}
-
 /// The percentile `share` (0 to 99) of the values: 50 gives the median. NaN without values.
-fn percentile(values: impl Iterator<Item = f64>, share: usize) -> f64 {
+pub fn percentile(values: impl Iterator<Item = f64>, share: usize) -> f64 {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);
     let at = sorted.len() * share / 100;

@@ -3,8 +3,8 @@
 
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{
-    Address, Affinity, AffinityKey, Algorithm, Be16, DropReason, Frontend, Maglev, MaglevKey,
-    MemberKey, SourceKey,
+    Address, Affinity, Algorithm, Be16, DropReason, Frontend, Maglev, MaglevKey, MemberKey,
+    SourceKey,
 };
 
 use crate::kernel::clock::now;
@@ -12,7 +12,7 @@ use crate::kernel::numbers::opaque;
 use crate::lb::search::{self, search_backends};
 use crate::parse::packet::Packet;
 use crate::state::maps;
-use crate::state::scratch::{Scratch, scratch};
+use crate::state::scratch::{Scratch, copy, scratch};
 use crate::state::shared::field;
 
 /// Results of [`choose_directly`]: `scratch.backend` is set, the set of backends has just been
@@ -31,7 +31,7 @@ pub fn choose(
     scratch: &mut Scratch,
     frontend: &Frontend,
 ) -> Result<bool, DropReason> {
-    scratch.choice.frontend = *frontend;
+    copy(&mut scratch.choice.frontend, frontend);
     for _ in 0..2 {
         if scratch.choice.frontend.count == 0 {
             return Ok(false);
@@ -53,7 +53,7 @@ pub fn choose(
         let Some(replaced) = maps::frontend(&scratch.frontend) else {
             return Ok(false);
         };
-        scratch.choice.frontend = *replaced;
+        copy(&mut scratch.choice.frontend, replaced);
     }
     Err(DropReason::NoBackend)
 }
@@ -96,30 +96,22 @@ extern "C" fn choose_directly(is_node: bool, is_mid_stream: bool) -> u32 {
 #[inline(never)]
 fn recall(scratch: &mut Scratch) -> bool {
     let frontend = &scratch.choice.frontend;
-    scratch.choice.affinity_key = AffinityKey {
-        frontend: scratch.frontend,
-        client: scratch.client,
-    };
+    copy(&mut scratch.choice.affinity_key.frontend, &scratch.frontend);
+    copy(&mut scratch.choice.affinity_key.client, &scratch.client);
     let Some(last) = maps::affinity(&scratch.choice.affinity_key) else {
         return false;
     };
     let is_over = now().saturating_sub(field!(last.last_used).get()) > frontend.affinity;
     scratch.backend = field!(last.backend).get();
-    scratch.choice.member = MemberKey {
-        frontend: scratch.frontend,
-        backend: scratch.backend,
-    };
+    copy(&mut scratch.choice.member.frontend, &scratch.frontend);
+    copy(&mut scratch.choice.member.backend, &scratch.backend);
     !is_over && is_current(&scratch.choice.member, frontend)
 }
 
-/// Remembers `scratch.backend` as the last backend of the client `scratch.client`.
+/// Remembers `scratch.backend` under the key that [`recall`] has set.
 #[inline(never)]
 fn remember(scratch: &mut Scratch) {
     let choice = &mut scratch.choice;
-    choice.affinity_key = AffinityKey {
-        frontend: scratch.frontend,
-        client: scratch.client,
-    };
     choice.affinity = Affinity {
         backend: scratch.backend,
         last_used: now(),

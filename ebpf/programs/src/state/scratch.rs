@@ -1,5 +1,7 @@
 //! Per-CPU memory for data that does not fit on a program's stack of 512 bytes.
 
+use core::mem::MaybeUninit;
+
 use aya_ebpf::bindings::{bpf_fib_lookup as FibLookup, bpf_sock_tuple as SocketTuple};
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::PerCpuArray;
@@ -182,6 +184,19 @@ pub fn reread<T: Copy>(value: &T) -> T {
     // SAFETY: `value` is a reference, so it is aligned and valid for the volatile read. `T` is
     // `Copy`, so the value may be duplicated.
     unsafe { core::ptr::read_volatile(value) }
+}
+
+/// Copies a key or value of a map word by word. An assignment would load all words first, and keep
+/// them on the stack.
+#[inline(always)]
+pub fn copy<T: Copy>(to: &mut T, from: &T) {
+    const { assert!(align_of::<T>() == align_of::<u32>()) };
+    let to = core::ptr::from_mut(to).cast::<MaybeUninit<u32>>();
+    let from = core::ptr::from_ref(from).cast::<MaybeUninit<u32>>();
+    for word in 0..size_of::<T>() / size_of::<u32>() {
+        // SAFETY: both point to a `T`, which is aligned to words and has this many of them.
+        unsafe { to.add(word).write_volatile(from.add(word).read_volatile()) };
+    }
 }
 
 /// More working memory, mainly for the functions that [`crate::route::deliver`] calls. These cannot

@@ -51,9 +51,9 @@ impl ChangedEntries {
             awaited,
             packet_bytes,
             uses_encryption,
+            zones,
             // The caller follows these by itself.
             encrypting: _,
-            zones: _,
             // The maps do not have these.
             swarm_names: _,
             draining: _,
@@ -62,7 +62,9 @@ impl ChangedEntries {
         if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {
             return None;
         }
-        if (awaited_hosts, awaited) != (&before.awaited_hosts, &before.awaited) {
+        if (awaited_hosts, awaited, zones)
+            != (&before.awaited_hosts, &before.awaited, &before.zones)
+        {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);
