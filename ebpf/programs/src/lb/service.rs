@@ -1,7 +1,8 @@
 //! Handles packets to frontends, that is, to services' virtual addresses and to published ports.
 
 use orch_ebpf_common::{
-    Address, Decision, Delivery, DropReason, EndpointKey, Flow, Frontend, FrontendKey, Origin,
+    Address, Decision, Delivery, DropReason, Endpoint, EndpointKey, Flow, Frontend, FrontendKey,
+    Origin,
 };
 
 use crate::lb::backend;
@@ -23,23 +24,31 @@ const EPHEMERAL: u16 = 32768;
 ///
 /// If the address is a retired one and its task is still known, packets that do not begin a
 /// conversation are delivered to that task instead.
-#[inline(never)]
+#[inline(always)]
 pub fn virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> i32 {
-    verdict(try_virtual_address(packet, scratch, frontend))
+    if frontend.flags & Frontend::RETIRED != 0
+        && let Some(task) = retired_task(packet, scratch)
+    {
+        return verdict(deliver::unchanged(packet, scratch.key.vni, task));
+    }
+    balance(packet, scratch, frontend)
+}
+
+/// The task that had a retired address, if the packet continues a conversation with it.
+#[inline(never)]
+fn retired_task(packet: &Packet, scratch: &Scratch) -> Option<&'static Endpoint> {
+    let (vni, address) = (scratch.key.vni, scratch.key.destination);
+    maps::endpoint(&EndpointKey { vni, address }).filter(|_| !begins(packet))
+}
+
+#[inline(never)]
+fn balance(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> i32 {
+    verdict(try_balance(packet, scratch, frontend))
 }
 
 #[inline(always)]
-fn try_virtual_address(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> Outcome {
+fn try_balance(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> Outcome {
     let key = &scratch.key;
-    if frontend.flags & Frontend::RETIRED != 0
-        && !begins(packet)
-        && let Some(endpoint) = maps::endpoint(&EndpointKey {
-            vni: key.vni,
-            address: key.destination,
-        })
-    {
-        return deliver::unchanged(packet, key.vni, endpoint);
-    }
     if packet.kind == Kind::EchoRequest {
         return Ok(if frontend.count > 0 {
             ECHOED

@@ -28,6 +28,10 @@ use crate::state::maps;
 use crate::state::scratch::Scratch;
 use response::{respond, respond_name};
 
+/// The query's own network, and those of the container. Loops use an exclusive range up to this,
+/// because the verifier needs a second pass to see that an inclusive one ends.
+const SEARCHED_NETWORKS: usize = 1 + Sandbox::NETWORKS;
+
 /// Turns a DNS query into the response and sends it back, if one of the container's networks knows
 /// the queried name. `None` if no network knows the name, if the name is too long, if the query is
 /// for another record type or another server, or if it is not a plain query with one question. The
@@ -158,7 +162,7 @@ fn look_up(
     sandbox: Option<&Sandbox>,
     vni: Vni,
 ) -> Option<&'static NameAddresses> {
-    for index in 0..=Sandbox::NETWORKS {
+    for index in 0..SEARCHED_NETWORKS {
         scratch.name.vni = network(sandbox, vni, index)?;
         if let Some(addresses) = maps::name(&scratch.name) {
             return Some(addresses);
@@ -176,7 +180,7 @@ fn look_up_reverse(
     sandbox: Option<&Sandbox>,
     vni: Vni,
 ) -> Option<&'static WireName> {
-    for index in 0..=Sandbox::NETWORKS {
+    for index in 0..SEARCHED_NETWORKS {
         scratch.name.vni = network(sandbox, vni, index)?;
         if let Some(name) = maps::reverse_name(&scratch.name) {
             return Some(name);
@@ -194,7 +198,7 @@ fn look_up_shortened(
     sandbox: Option<&Sandbox>,
     vni: Vni,
 ) -> Option<&'static NameAddresses> {
-    for index in 0..=Sandbox::NETWORKS {
+    for index in 0..SEARCHED_NETWORKS {
         let vni = network(sandbox, vni, index)?;
         if shorten(packet, scratch, vni)
             && let Some(addresses) = maps::name(&scratch.name)

@@ -3,6 +3,7 @@
 use orch_core::network::Protocol;
 use orch_core::network::{Backend as CoreBackend, Frontend as CoreFrontend, OverlayNetwork, Pool};
 use orch_ebpf_common::Sandbox;
+use orch_ebpf_common::{Be16, Frontend};
 
 use super::*;
 

@@ -38,6 +38,7 @@ fn known() -> Known {
         ..DesiredNetwork::default()
     };
     let local = Host {
+        ejections: None,
         desired: Arc::new(desired),
         published: BTreeMap::new(),
         addresses: BTreeSet::from([node(1)]),
