@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use orch_ebpf_common::{Address, DropReason, EndpointKey};
 
-use crate::frames::{FROM_CLIENT, Link, TUNNEL, segment, syn, wrapped};
+use crate::frames::{FROM_CLIENT, Link, TUNNEL, segment, syn, udp, wrapped};
 use crate::world::{
     CLIENT, CLIENT_MAC, GATEWAY_MAC, LOCAL, LOCAL_MAC, NODE, OTHER_NODE, OUTSIDE, PASS, REDIRECT,
     REMOTE, VIP, VNI, World, vip,
@@ -83,4 +83,19 @@ fn removed_task_gets_no_segments_of_earlier_connections_after_one_tick_of_the_ke
         answer,
         segment(TO_LOCAL, (CLIENT, 40_000), (LOCAL, 80), b"more")
     );
+}
+
+#[test]
+fn repeated_datagrams_to_a_vip_are_all_translated_and_counted_and_move_with_the_backend() {
+    let mut world = World::new();
+    let frame = |link, to| udp(link, (CLIENT, 40_000), (to, 443), b"more");
+    for (generation, link, task) in [(1, TO_LOCAL, LOCAL), (2, TUNNEL, REMOTE)] {
+        world.serve(vip(), generation, &[(task, None)]);
+        for _ in 0..MANY {
+            let sent = world.run("task_ingress", &frame(FROM_CLIENT, VIP));
+            assert_eq!(sent, (REDIRECT, frame(link, task)));
+        }
+        let packets: u64 = world.flows().iter().map(|(_, flow)| flow.packets).sum();
+        assert_eq!(packets, MANY as u64);
+    }
 }

@@ -23,14 +23,14 @@ const INTERFACES: u32 = 16;
 /// answers, which also gives the packet the right source. `attachment` is the interface by which
 /// the packet has left the container.
 #[inline(always)]
-pub fn correct_key(packet: &Packet, scratch: &mut Scratch, attachment: &Attachment) {
-    if attachment.next_ifindex != 0 {
-        choose_asked_address(scratch, packet.skb.ifindex());
+pub fn correct_key(packet: &mut Packet, scratch: &mut Scratch, attachment: &Attachment) {
+    if attachment.next_ifindex != 0 && choose_asked_address(scratch, packet.skb.ifindex()) {
+        packet.gets_other_key();
     }
 }
 
-/// Does the work of [`correct_key`] for the container that has the interface `first`. Exported, so
-/// that the verifier checks the loop only once.
+/// Does the work of [`correct_key`] for the container that has the interface `first`, and returns
+/// whether the key may have changed. Exported, so that the verifier checks the loop only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn choose_asked_address(scratch: *mut Scratch, first: u32) -> bool {
@@ -48,7 +48,9 @@ fn try_choose(scratch: &mut Scratch, first: u32) -> Option<()> {
     }
     let (mut best, mut ifindex) = (rank(&scratch.key), first);
     for _ in 0..INTERFACES {
-        let attachment = maps::attachment(&ifindex)?;
+        let Some(attachment) = maps::attachment(&ifindex) else {
+            break;
+        };
         let key = &mut scratch.reply_key;
         *key = scratch.key;
         key.vni = attachment.vni;

@@ -22,7 +22,7 @@ pub fn look_up(scratch: &mut Scratch) -> Option<(Shared<Flow>, bool)> {
         Some(flow) => (flow, true),
         None => (Shared::of_table(&OPENING, &scratch.key)?, false),
     };
-    flow.copy_to(&mut scratch.forward);
+    flow.copy_without_counters(&mut scratch.forward);
     Some((flow, proven))
 }
 

@@ -1,4 +1,4 @@
-//! A cache of the last decisions about active TCP connections.
+//! A cache of the last decisions about active TCP connections. UDP flows count as such here.
 //!
 //! To find out where a packet goes takes five or more look-ups in maps. For the next packet of the
 //! same TCP connection, the result is the same. So the result is remembered for one tick of the
@@ -124,7 +124,7 @@ pub fn remember_host(packet: &Packet) {
 }
 
 /// Writes a decision to this CPU's cache, in place of any other one with the same index. Skips SYN
-/// segments, fragments, other protocols than TCP, and packets from the VXLAN device or the
+/// segments, fragments, DNS queries, other protocols, and packets from the VXLAN device or the
 /// splitter. Not inlined, to save stack.
 #[inline(never)]
 fn note(packet: &Packet, named: Vni, course: Course, endpoint: &Endpoint) {
@@ -167,9 +167,14 @@ pub fn note_begin(key: &FlowKey) {
     }
 }
 
-/// Whether the packet is a TCP segment without the SYN bit, and not a fragment. Such a packet
-/// counts as part of an existing connection; no table is searched.
+/// Whether the decision about a packet may be remembered: it is a TCP segment without the SYN bit
+/// or a UDP datagram, and not a fragment. The decision about a DNS query depends on its content.
 #[inline(always)]
 fn is_within_connection(packet: &Packet) -> bool {
-    packet.kind == Kind::Tcp && !packet.synchronizes() && packet.ip.part == Part::Whole
+    packet.ip.part == Part::Whole
+        && match packet.kind {
+            Kind::Tcp => !packet.synchronizes(),
+            Kind::Udp => !packet.asks_dns() && !packet.has_other_key(),
+            _ => false,
+        }
 }

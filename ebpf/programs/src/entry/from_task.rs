@@ -66,7 +66,7 @@ fn send(mut packet: Packet) -> Outcome {
             }
             fragment::follow_first(&mut packet, vni);
             packet.note_key(&mut scratch.key, vni);
-            asked_address::correct_key(&packet, scratch, attachment);
+            asked_address::correct_key(&mut packet, scratch, attachment);
         }
     }
     let outcome = match follow::follow(&packet, scratch, way) {

@@ -121,6 +121,7 @@ impl Packet {
     const ABORTS: u8 = 8;
     const OF_TASK: u8 = 16;
     const MARKED: u8 = 32;
+    const OTHER_KEY: u8 = 64;
 
     /// A packet whose headers have not been read yet. [`Self::read`] reads them. That step is
     /// separate, so that `new` need not return a `Result`: when the compiler moves a `Result` that
@@ -247,6 +248,18 @@ impl Packet {
     #[inline(always)]
     pub fn is_of_task(&self) -> bool {
         self.signs & Self::OF_TASK != 0
+    }
+
+    /// Records that the key of the packet's flow may not have the packet's addresses.
+    #[inline(always)]
+    pub fn gets_other_key(&mut self) {
+        self.note(Self::OTHER_KEY, true);
+    }
+
+    /// Whether [`Self::gets_other_key`] was called.
+    #[inline(always)]
+    pub fn has_other_key(&self) -> bool {
+        self.signs & Self::OTHER_KEY != 0
     }
 
     #[inline(always)]

@@ -15,6 +15,10 @@ use crate::rewrite::sctp;
 #[inline(always)]
 pub fn rewrite(packet: &Packet, flow: &Flow) -> bool {
     let ip = &packet.ip;
+    if ip.is_v4 && ip.part == Part::Whole && matches!(packet.kind, Kind::Tcp | Kind::Udp) {
+        return rewrite_plain_v4(packet, flow)
+            && (has_ports(packet, flow) || rewrite_ports(packet, flow));
+    }
     let has_addresses = flow.source.is(&ip.source) && flow.destination.is(&ip.destination);
     if !has_addresses && !rewrite_addresses(packet, flow) {
         return false;
@@ -27,9 +31,28 @@ pub fn rewrite(packet: &Packet, flow: &Flow) -> bool {
     if packet.kind == Kind::Sctp {
         return sctp::rewrite_ports(packet, flow).is_ok();
     }
-    let has_ports =
-        packet.source_port == flow.source_port && packet.destination_port == flow.destination_port;
-    has_ports || rewrite_ports(packet, flow)
+    has_ports(packet, flow) || rewrite_ports(packet, flow)
+}
+
+#[inline(always)]
+fn has_ports(packet: &Packet, flow: &Flow) -> bool {
+    packet.source_port == flow.source_port && packet.destination_port == flow.destination_port
+}
+
+/// The usual case of [`rewrite_addresses`]: a whole TCP or UDP packet in IPv4.
+#[inline(never)]
+fn rewrite_plain_v4(packet: &Packet, flow: &Flow) -> bool {
+    let from = [packet.ip.source.v4(), packet.ip.destination.v4()];
+    let to = [flow.source.v4(), flow.destination.v4()];
+    if from[0] == to[0] && from[1] == to[1] {
+        return true;
+    }
+    let (difference, is_udp) = (checksum::difference_v4(from, to), packet.kind == Kind::Udp);
+    store_v4(packet, &flow.source, &flow.destination, difference).is_ok()
+        && packet
+            .skb
+            .replace_l4_pseudo_header(checksum_at(packet), difference, is_udp, true)
+            .is_ok()
 }
 
 #[inline(never)]

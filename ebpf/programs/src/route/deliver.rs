@@ -52,7 +52,7 @@ extern "C" fn deliver_by_flow(
 }
 
 /// Rewrites a packet as its flow says, and delivers it to `task`, which runs on this host. This is
-/// the shortest path. It is for TCP packets whose task [`crate::conntrack::recent`] remembers.
+/// the shortest path. It is for packets whose task [`crate::conntrack::recent`] remembers.
 #[inline(always)]
 pub fn to_known(packet: &Packet, flow: &Flow, task: &Endpoint) -> Outcome {
     if !rewrite(packet, flow) {

@@ -150,11 +150,21 @@ impl Shared<Flow> {
     /// because a whole flow does not fit into registers.
     #[inline(always)]
     pub fn copy_to(self, to: &mut Flow) {
-        const WORDS: usize = size_of::<Flow>() / size_of::<u64>();
+        self.copy_bytes::<{ size_of::<Flow>() }>(to);
+    }
+
+    /// Like [`Self::copy_to`], but without the counters, which every packet writes.
+    #[inline(always)]
+    pub fn copy_without_counters(self, to: &mut Flow) {
+        self.copy_bytes::<{ core::mem::offset_of!(Flow, packets) }>(to);
+    }
+
+    #[inline(always)]
+    fn copy_bytes<const BYTES: usize>(self, to: &mut Flow) {
         let (from, to) = (self.0.cast::<u64>(), core::ptr::from_mut(to).cast::<u64>());
-        for word in 0..WORDS {
+        for word in 0..BYTES / size_of::<u64>() {
             // SAFETY: `from` and `to` each point to a whole `Flow`, which is aligned to 8 bytes and
-            // has `WORDS` words of that size.
+            // has at least `BYTES` bytes.
             unsafe { to.add(word).write(from.add(word).read_volatile()) };
         }
     }
