@@ -1,7 +1,9 @@
 //! UDP and Redis traffic for `probe compare`.
 
+use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -9,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::socket::{setsockopt, sockopt};
-use xtask_base::cmd::{Background, Cmd};
 
 use crate::threads::{enter, on_last_processor, within};
 
@@ -82,25 +83,29 @@ impl Datagrams {
 pub struct Redis {
     client: PathBuf,
     target: SocketAddr,
-    _server: Background,
+    server: Child,
 }
 
 impl Redis {
     pub fn new((client, target): Client, (server, port): Server) -> Result<Self> {
         let cpu = thread::available_parallelism()?.get() - 1;
         let words = format!("-c {cpu} redis-server --port {port} --protected-mode no --save");
-        let mut server = within(server, || {
-            Cmd::new("taskset").words(&words).arg("").background()
-        })?;
-        while !server
-            .line()?
-            .context("redis-server has ended")?
-            .contains("Ready to accept")
-        {}
+        let mut command = Command::new("taskset");
+        command
+            .args(words.split(' '))
+            .arg("")
+            .stdout(Stdio::piped());
+        let mut server = within(server, || Ok(command.spawn()?))?;
+        let log = BufReader::new(server.stdout.as_mut().context("its output is piped")?);
+        let is_ready = log
+            .lines()
+            .map_while(Result::ok)
+            .any(|line| line.contains("Ready to accept"));
+        ensure!(is_ready, "redis-server has not started");
         Ok(Self {
             client: client.to_owned(),
             target,
-            _server: server,
+            server,
         })
     }
 
@@ -108,11 +113,20 @@ impl Redis {
     pub fn measure(&self) -> Result<f64> {
         enter(&self.client)?;
         let (host, port) = (self.target.ip(), self.target.port());
-        let csv = Cmd::new("redis-benchmark")
-            .words(&format!("-h {host} -p {port} -t get -n 5000 --csv"))
-            .ok()?;
+        let words = format!("-h {host} -p {port} -t get -n 5000 --csv");
+        let output = Command::new("redis-benchmark")
+            .args(words.split(' '))
+            .output()?;
+        let csv = String::from_utf8_lossy(&output.stdout);
         let fields: Vec<_> = csv.lines().last().unwrap_or_default().split(',').collect();
-        ensure!(fields.len() > 1, "redis-benchmark printed {csv:?}");
+        ensure!(fields.len() > 1, "redis-benchmark failed: {output:?}");
         Ok(fields[1].trim_matches('"').parse::<f64>()? / 1e3)
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        // Fails only if the server has ended already.
+        _ = self.server.kill().and_then(|()| self.server.wait());
     }
 }
