@@ -110,48 +110,42 @@ fn clear(map: &mut Map) {
 fn clear_entries(map: &MapData) {
     let info = map.info().unwrap();
     let fd = u64::try_from(map.fd().as_fd().as_raw_fd()).unwrap();
-    let call = |command: bpf_cmd, key: *const u8, value: *mut u8| {
-        let attribute = [fd, key as u64, value as u64, 0];
-        // SAFETY: on little-endian CPUs, this is `union bpf_attr` for commands on one entry. The
+    let call = |command: bpf_cmd, attribute: &mut [u64]| {
+        // SAFETY: on little-endian CPUs, the words are `union bpf_attr` for the command. The
         // buffers below have the sizes that the kernel reports for this map.
         Errno::result(unsafe {
             libc::syscall(
                 libc::SYS_bpf,
                 command as u32,
-                &attribute,
-                size_of_val(&attribute),
+                attribute.as_mut_ptr(),
+                size_of_val(attribute),
             )
         })
     };
     if let MapType::Array | MapType::PerCpuArray = info.map_type().unwrap() {
         let cpus = aya::util::nr_cpus().unwrap();
-        let mut zeros = vec![0; info.value_size().next_multiple_of(8) as usize * cpus];
-        for index in (0..info.max_entries()).map(u32::to_ne_bytes) {
-            call(
-                bpf_cmd::BPF_MAP_UPDATE_ELEM,
-                index.as_ptr(),
-                zeros.as_mut_ptr(),
-            )
-            .unwrap();
-        }
+        let indices: Vec<u32> = (0..info.max_entries()).collect();
+        let zeros =
+            vec![0_u8; info.value_size().next_multiple_of(8) as usize * cpus * indices.len()];
+        let (keys, values) = (indices.as_ptr() as u64, zeros.as_ptr() as u64);
+        let mut batch = [0, 0, keys, values, fd << 32 | indices.len() as u64];
+        call(bpf_cmd::BPF_MAP_UPDATE_BATCH, &mut batch).unwrap();
         return;
     }
     let mut keys: Vec<Vec<u8>> = Vec::new();
     loop {
         let last = keys.last().map_or(std::ptr::null(), Vec::as_ptr);
         let mut key = vec![0; info.key_size() as usize];
-        match call(bpf_cmd::BPF_MAP_GET_NEXT_KEY, last, key.as_mut_ptr()) {
+        match call(
+            bpf_cmd::BPF_MAP_GET_NEXT_KEY,
+            &mut [fd, last as u64, key.as_mut_ptr() as u64],
+        ) {
             Err(Errno::ENOENT) => break,
             found => found.map(|_| keys.push(key)).unwrap(),
         }
     }
     for key in keys {
-        call(
-            bpf_cmd::BPF_MAP_DELETE_ELEM,
-            key.as_ptr(),
-            std::ptr::null_mut(),
-        )
-        .unwrap();
+        call(bpf_cmd::BPF_MAP_DELETE_ELEM, &mut [fd, key.as_ptr() as u64]).unwrap();
     }
 }
 
