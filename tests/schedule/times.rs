@@ -215,6 +215,7 @@ fn task(number: u32, service: &Service) -> Task {
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         runs_once: false,
         attachments: vec![NetworkAttachment {

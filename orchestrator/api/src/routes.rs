@@ -87,6 +87,7 @@ fn of_the_cluster() -> Router<Api> {
         .route("/orch/why", get(plan::why))
         .route("/orch/containers/{id}", get(remote::find))
         .route("/orch/page/links", post(page::link))
+        .route("/orch/services/{id}/promote", post(services::promote))
         .route("/orch/services/{id}/run", post(schedules::run))
         .route(
             "/orch/rebalance",

@@ -96,6 +96,7 @@ fn task(bits: u128, owner: TaskOwner, desired: DesiredState) -> Task {
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         runs_once: false,
         claimed: GenericResources::default(),

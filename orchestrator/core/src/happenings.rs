@@ -155,7 +155,7 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
         ),
         1 => (0..2_usize).prop_map(|number| H::Network { number }),
         5 => encryption::event().prop_map(H::Encryption),
-        9 => options::event().prop_map(H::Options),
+        12 => options::event().prop_map(H::Options),
         4 => (0..8_000_u64).prop_map(|millis| H::Pass { millis }),
     ]
 }

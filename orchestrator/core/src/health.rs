@@ -111,7 +111,7 @@ impl<'a> Health<'a> {
         match self.lacking() {
             _ if self.wanted == 0 => Condition::Stopped,
             Some(lacking) => lacking,
-            None if is_paused => Condition::Paused,
+            None if is_paused && service.canary().is_none() => Condition::Paused,
             None if service.is_updating() => Condition::Updating,
             None if self.running < self.wanted => Condition::Starting,
             None => Condition::Healthy,
@@ -147,7 +147,12 @@ type Slots<'a> = BTreeMap<&'a SlotId, Vec<&'a Task>>;
 
 fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     let mut slots = Slots::new();
-    for task in tasks.iter().filter(|t| t.desired != DesiredState::Remove) {
+    // A canary says nothing about its slot, but users must see why it does not start.
+    let counts = |task: &Task| !task.is_canary || (task.is_wanted() && !task.has_started());
+    for task in tasks
+        .iter()
+        .filter(|t| t.desired != DesiredState::Remove && counts(t))
+    {
         if let Some(slot) = task.slot() {
             slots.entry(slot).or_default().push(task);
         }

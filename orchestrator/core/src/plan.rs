@@ -172,7 +172,8 @@ fn simulate_nodes(tx: &mut Tx<'_>) {
     }
 }
 
-type Slots<'a> = BTreeMap<(&'a str, &'a SlotId), &'a Arc<Task>>;
+/// By service, slot, and whether the task is a canary.
+type Slots<'a> = BTreeMap<(&'a str, &'a SlotId, bool), &'a Arc<Task>>;
 
 /// The task of each slot: the one that serves, if there are several.
 fn slots(state: &State) -> Slots<'_> {
@@ -182,7 +183,7 @@ fn slots(state: &State) -> Slots<'_> {
         .filter(|task| task.is_wanted() && !task.is_done());
     for task in wanted {
         if let TaskOwner::Service { name, slot, .. } = &task.owner {
-            let known = slots.entry((name, slot)).or_insert(task);
+            let known = slots.entry((name, slot, task.is_canary)).or_insert(task);
             // A task that waits to take over says more than the one that it cannot replace.
             let waits =
                 |task: &Task| task.takeover.is_some() && task.desired == DesiredState::Ready;

@@ -94,7 +94,7 @@ fn check_slots(bench: &Bench) {
             here && t.node.as_ref() == Some(&start_first_node)
         })
     };
-    for task in state.tasks().filter(|t| t.is_wanted()) {
+    for task in state.tasks().filter(|t| t.is_wanted() && !t.is_canary) {
         let Some(service) = task.service().and_then(|id| state.service(id)) else {
             continue;
         };
@@ -105,7 +105,7 @@ fn check_slots(bench: &Bench) {
         let start_first = service.spec.name.ends_with("true");
         // After a move that was given up, both tasks stay until one of them serves.
         let is_moved = service.balance.is_some() && {
-            let in_slot = |t: &&Arc<Task>| t.is_wanted() && t.slot() == task.slot();
+            let in_slot = |t: &&Arc<Task>| t.is_wanted() && !t.is_canary && t.slot() == task.slot();
             state.tasks_of(Some(&service.id)).filter(in_slot).count() == 2
         };
         assert!(
@@ -117,6 +117,18 @@ fn check_slots(bench: &Bench) {
             "slot {:?} is wanted twice",
             task.slot()
         );
+    }
+}
+
+/// Checks that a held update's spec runs in one task at most, and that no canary outlives its hold.
+fn check_canaries(state: &State) {
+    for service in state.services() {
+        let wanted = || state.tasks_of(Some(&service.id)).filter(|t| t.is_wanted());
+        assert!(wanted().filter(|task| task.is_canary).count() <= 1);
+        for task in wanted() {
+            let is_new = task.spec_version == service.spec_version;
+            assert_eq!(task.is_canary, is_new && service.canary().is_some());
+        }
     }
 }
 
@@ -155,6 +167,7 @@ proptest! {
             check_addresses(&bench.state);
             check_families(&bench.state);
             check_slots(&bench);
+            check_canaries(&bench.state);
             check_index(&bench.state);
             make_room(&mut bench);
             let again = reconcile::step(&bench.state, bench.now, &mut bench.entropy);

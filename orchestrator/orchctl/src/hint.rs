@@ -51,7 +51,7 @@ fn equivalent(noun: &str, verb: &str) -> Option<String> {
         ("service", "exec") => "exec SERVICE COMMAND",
         ("service", "cp") => "cp SERVICE:PATH PATH",
         ("service", "attach" | "stats" | "top" | "why") => return Some(format!("{verb} SERVICE")),
-        ("service", "inspect" | "logs" | "rollback") => {
+        ("service", "inspect" | "logs" | "promote" | "rollback") => {
             return Some(format!("service {verb} SERVICE"));
         }
         ("stack", "create" | "start" | "update") => "stack deploy -c FILE STACK",

@@ -22,7 +22,7 @@ use super::{Violation, clockwork, ensure};
 /// Two kinds of tasks are not checked. Outdated tasks are stopped by an update, which has its own
 /// order and pace. Tasks that can run on no other node get no replacement.
 pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Violation> {
-    for task in before.tasks().filter(|t| t.is_serving()) {
+    for task in before.tasks().filter(|t| t.is_serving() && !t.is_canary) {
         let later = after.task(&task.id);
         // Leaves out tasks that ended by themselves, because these do not wait for a replacement.
         let is_stopping = later.is_some_and(|t| {
@@ -93,7 +93,9 @@ fn missing(state: &State, service: &ServiceId) -> usize {
     let drained =
         |t: &Task| node_of(state, t).is_some_and(|n| n.spec.availability == Availability::Drain);
     let moving = state.service(service).and_then(|s| clockwork::moving(s));
-    let of_service = state.tasks().filter(|t| t.service() == Some(service));
+    let of_service = state
+        .tasks()
+        .filter(|t| t.service() == Some(service) && !t.is_canary);
     let of_service = of_service.filter(|t| moving.is_none_or(|moving| moving.new != t.id));
     let to_come = of_service.filter(|t| t.is_wanted() && !drained(t) && !is_settled(state, t));
     to_come

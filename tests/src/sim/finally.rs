@@ -138,6 +138,10 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
         .copied()
         .filter(|t| t.is_wanted() && !t.is_done())
         .collect();
+    // A canary neither fills a slot nor belongs to its history.
+    slots
+        .values_mut()
+        .for_each(|tasks| tasks.retain(|task| !task.is_canary));
     let blocked: Vec<&Task> = wanted
         .iter()
         .copied()

@@ -70,7 +70,7 @@ fn predecessors_have_stopped(
             continue;
         };
         let same_slot = other.service() == task.service() && other.slot() == task.slot();
-        let stopping = !other.is_wanted() && !other.status.state.is_terminal();
+        let stopping = !other.is_canary && !other.is_wanted() && !other.status.state.is_terminal();
         let node = other.node.as_ref().and_then(|id| after.node(id));
         let alive = !other.is_given_up && node.is_some_and(|n| n.unfit.is_none());
         ensure!(
@@ -126,6 +126,7 @@ pub(super) fn anytime(state: &State) -> Result<(), Violation> {
         task_is_whole(state, task)?;
     }
     one_wanted_task_per_slot(state)?;
+    held_spec_runs_in_one_canary(state)?;
     what_is_done_does_not_run(state)?;
     addresses_are_unique(state)?;
     ports_are_unique(state)?;
@@ -166,7 +167,7 @@ fn task_is_whole(state: &State, task: &Task) -> Result<(), Violation> {
 /// A task that takes over is prepared beside its predecessor.
 fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
     let mut wanted = BTreeMap::<(&ServiceId, &SlotId), u64>::new();
-    for task in state.tasks().filter(|t| t.desired <= DesiredState::Running) {
+    for task in state.tasks().filter(|t| t.is_wanted() && !t.is_canary) {
         if let (Some(service), Some(slot)) = (task.service(), task.slot()) {
             *wanted.entry((service, slot)).or_default() += 1;
         }
@@ -184,6 +185,21 @@ fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
         ensure!(
             count == 1 || overlapping(),
             "slot {slot} of service {id} has {count} wanted tasks"
+        );
+    }
+    Ok(())
+}
+
+/// Checks that only one canary runs the new spec of an update that is not promoted.
+fn held_spec_runs_in_one_canary(state: &State) -> Result<(), Violation> {
+    for service in state.services().filter(|of| of.canary().is_some()) {
+        let wanted = state.tasks_of(Some(&service.id)).filter(|t| t.is_wanted());
+        let new: Vec<_> = wanted
+            .filter(|t| t.spec_version == service.spec_version)
+            .collect();
+        ensure!(
+            new.len() <= 1 && new.iter().all(|task| task.is_canary),
+            "a held update has spread: {new:#?}"
         );
     }
     Ok(())

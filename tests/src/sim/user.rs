@@ -32,7 +32,7 @@ use super::dice::Dice;
 
 /// Makes a random request. Many of these requests are invalid, so that the leader must refuse them.
 pub(super) fn act(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
-    if let Some(result) = options::rebalance(tx, dice) {
+    if let Some(result) = options::rebalance(tx, dice).or_else(|| options::promote(tx, dice)) {
         return result;
     }
     match (dice.number(0..=99), any_service(tx, dice)) {

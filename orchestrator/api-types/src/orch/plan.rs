@@ -15,6 +15,9 @@ pub struct Reasons {
     pub is_job: bool,
     pub exhausted: Vec<String>,
     pub volume_switches: Vec<String>,
+    /// The status message of an update in its canary phase.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<String>,
 }
 
 /// A task that waits or has failed.

@@ -164,6 +164,9 @@ fn render_update_status(status: &model::UpdateStatus) -> Value {
         "StartedAt": rfc3339(status.started_at),
         "Message": status.message,
     });
+    if status.canary.is_some() {
+        out["Canary"] = json!(true);
+    }
     if let Some(at) = status.completed_at {
         out["CompletedAt"] = json!(rfc3339(at));
     }

@@ -43,6 +43,8 @@ pub struct Shown<'a> {
     node_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     generic_resources: Vec<GenericResource>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    canary: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     networks_attachments: Vec<Value>,
 }
@@ -164,6 +166,7 @@ fn render_alone(task: &Task) -> Shown<'_> {
         spec,
         status: status(task),
         desired_state: desired(task),
+        canary: task.is_canary,
         job_iteration: task.job_iteration().map(|index| Index { index }),
         service_id: service_id.map(|id| id.as_str()),
         slot,

@@ -74,7 +74,7 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
     let slots: BTreeSet<_> = wanted
         .iter()
         .chain(missing)
-        .map(|task| task.slot())
+        .map(|task| (task.slot(), task.is_canary))
         .collect();
     let exhausted: Vec<String> = exhausted
         .iter()
@@ -100,6 +100,11 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .map(|t| show(state, t))
             .collect(),
         hosts: hosts.collect(),
+        canary: service
+            .update_status
+            .as_ref()
+            .filter(|status| status.canary.is_some())
+            .map(|status| status.message.clone()),
         is_job: service.runs_once(),
         exhausted,
         volume_switches: crate::handlers::volumes::switches(state, service),
@@ -108,6 +113,9 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
 
 fn show(state: &Store, task: &Task) -> orch::Stuck {
     let name = match &task.owner {
+        TaskOwner::Service { name, slot, .. } if task.is_canary => {
+            format!("{name}.{slot} (canary)")
+        }
         TaskOwner::Service { name, slot, .. } => format!("{name}.{slot}"),
         TaskOwner::Attachment { .. } => String::new(),
     };

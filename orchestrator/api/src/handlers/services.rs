@@ -147,6 +147,24 @@ pub async fn update(
     Ok(Json(json!({ "Warnings": nonempty(warnings) })))
 }
 
+/// `POST /orch/services/{id}/promote?version=INDEX`: continues an update that is held at its
+/// canary. With `version`, only if no user has changed the service since.
+pub async fn promote(
+    State(api): State<Api>,
+    Path(id): Path,
+    params: Params,
+) -> Result<(), ApiError> {
+    let manager = api.manager()?;
+    let found = find_service(&manager.state(), &id)?;
+    let version = match params.text("version") {
+        "" => found.meta.version,
+        _ => params.version("service")?,
+    };
+    let id = found.id.clone();
+    manager.run(Command::PromoteService { id, version }).await?;
+    Ok(())
+}
+
 /// Resolves the image of a posted spec. Returns all warnings about the spec.
 async fn resolve(api: &Api, posted: &Posted<'_>, spec: &mut ServiceSpec) -> Vec<String> {
     let mut warnings = control::spec_warnings(posted.state, spec);

@@ -216,6 +216,7 @@ fn host(state: &State, node: &Node, leader: Option<u64>) -> Value {
     let shown = tasks.iter().take(TASKS).map(|(name, task)| {
         let (state, tone) = match (task.is_serving(), task.is_wanted()) {
             _ if !node.may_serve() => ("unknown", "bad"),
+            (true, _) if task.is_canary => ("canary", "busy"),
             (true, _) => ("running", "good"),
             (false, true) => (task.status.state.as_str(), "busy"),
             (false, false) => ("stopping", "idle"),

@@ -32,6 +32,7 @@ fn task(desired: DesiredState) -> Task {
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         runs_once: false,
     }

@@ -91,6 +91,7 @@ pub fn attach(
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         default_log_driver: None,
         attachments: vec![NetworkAttachment {

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::features;
 use super::{
     ControlError, NewSecrets, Switch, accept_volumes, create_file, create_network, create_service,
-    give_credentials, label_file, rebalance, remove_file, remove_network, remove_node,
-    remove_service, replace_file, revert_volumes, rollback_service, run_service, switch_encryption,
-    update_cluster, update_node, update_service,
+    give_credentials, label_file, promote_service, rebalance, remove_file, remove_network,
+    remove_node, remove_service, replace_file, revert_volumes, rollback_service, run_service,
+    switch_encryption, update_cluster, update_node, update_service,
 };
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
@@ -40,6 +40,8 @@ pub enum Command {
     },
     /// [`rollback_service`]
     RollbackService { id: ServiceId, version: u64 },
+    /// [`promote_service`]
+    PromoteService { id: ServiceId, version: u64 },
     /// [`run_service`]
     RunService(ServiceId),
     /// [`rebalance`]
@@ -150,6 +152,7 @@ pub fn run(
             }
         }
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
+        Command::PromoteService { id, version } => promote_service(tx, &id, version),
         Command::RunService(id) => return run_service(tx, &id).map(|run| Some(run.to_string())),
         Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),

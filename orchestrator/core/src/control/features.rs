@@ -15,6 +15,7 @@ use crate::objects::options::cron::{Schedule, has_options};
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
 use crate::objects::options::rebalance::REBALANCE;
+use crate::objects::options::update::CANARY;
 use crate::objects::{Node, ServiceSpec};
 use crate::orchestrate::cron;
 use crate::store::State;
@@ -124,6 +125,15 @@ const FEATURES: &[Feature] = &[
         concerns_all_nodes: false,
     },
     Feature {
+        name: CANARY,
+        level: Level::FOURTH,
+        version: "0.4.0",
+        is_used: |_, command| {
+            matches!(command, Command::PromoteService { .. }) || has_label(command, CANARY)
+        },
+        concerns_all_nodes: false,
+    },
+    Feature {
         name: PREFER,
         level: Level::FOURTH,
         version: "0.4.0",
@@ -209,6 +219,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
     match command {
         Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => Some(spec),
         Command::RollbackService { .. }
+        | Command::PromoteService { .. }
         | Command::RunService(_)
         | Command::Rebalance(_)
         | Command::AcceptVolumes { .. }

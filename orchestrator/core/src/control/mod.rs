@@ -6,6 +6,8 @@
 
 mod add_on;
 mod attachment;
+mod balancing;
+mod canary;
 mod cluster;
 mod command;
 mod container;
@@ -27,6 +29,7 @@ pub use add_on::{login_warning, schedule_fault, schedule_warning};
 pub use attachment::{
     AttachRequest, AttachmentNames, attach, detach, name_attachment, sync_attachments,
 };
+pub use canary::promote_service;
 pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster};
 pub use command::{Command, run};
 pub use container::{TaskContainer, choose_container, find_container, task_name};

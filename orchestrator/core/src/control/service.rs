@@ -102,6 +102,7 @@ pub fn update_service(
     let continues = previous.task.is_equivalent(&spec.task);
     let status = service.update_status.as_ref();
     let is_updating = status.is_some_and(|status| status.state == UpdateState::Updating);
+    let old = service.clone();
     let mut service = with_spec(tx, service, spec);
     let previous = match service.previous_spec.take() {
         // If the update fails, the service returns to the tasks before it, but not to their number.
@@ -115,6 +116,7 @@ pub fn update_service(
     service
         .update_status
         .take_if(|status| !continues || !status.is_in_progress());
+    super::canary::follow_update(tx, &old, &mut service)?;
     tx.put(service);
     Ok(())
 }
@@ -134,11 +136,12 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     let current = service.spec.clone();
     let mut service = with_spec(tx, service, *previous);
     service.previous_spec = Some(Box::new(current));
-    service.update_status = (!service.runs_once()).then(|| UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: tx.now(),
-        completed_at: None,
-        message: "manually requested rollback".to_owned(),
+    service.update_status = (!service.runs_once()).then(|| {
+        UpdateStatus::begin(
+            UpdateState::RollbackStarted,
+            tx.now(),
+            "manually requested rollback",
+        )
     });
     tx.put(service);
     Ok(())
@@ -271,6 +274,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(port_of_tunnel(state, spec))
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
+        .chain(super::balancing::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))
         .chain(hosts.into_iter().flatten())
         .collect()

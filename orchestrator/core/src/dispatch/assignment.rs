@@ -353,7 +353,9 @@ fn pull_policy(state: &State, task: &Task) -> Option<PullPolicy> {
         return None;
     }
     let service = state.service(task.service()?)?;
-    let is_of_update = if is_paused(service) {
+    let is_of_update = if service.canary().is_some() {
+        task.is_canary
+    } else if is_paused(service) {
         // An old image is better than a slot that stays down.
         let mut tasks = state.tasks_of(Some(&service.id));
         tasks.any(|other| other.slot() == task.slot() && other.is_serving())

@@ -1,4 +1,4 @@
-//! Random events about schedules, rebalancing and retired addresses.
+//! Random events about schedules, rebalancing, canaries and retired addresses.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use super::{NODES, nth};
 use crate::control;
 use crate::dispatch::{Finding, TaskReport};
 use crate::fixture::{Bench, service_spec, with_labels};
+use crate::objects::options::update::CANARY;
 use crate::objects::task::TaskStatus;
 use crate::objects::{ServiceSpec, Task};
 use crate::orchestrate::rebalance::CALM;
@@ -17,7 +18,7 @@ use crate::task_state::{DesiredState, TaskState};
 const ADD_ON: &str = "add-on";
 
 /// Labels that a service gets, or loses if it has them.
-const LABELS: [&[(&str, &str)]; 7] = [
+const LABELS: [&[(&str, &str)]; 8] = [
     &[("orch.cron", "@every 3s")],
     &[("orch.cron", "@every 5s"), ("orch.cron.overlap", "replace")],
     &[
@@ -29,6 +30,7 @@ const LABELS: [&[(&str, &str)]; 7] = [
         ("swarm.cronjob.schedule", "@every 2s"),
         ("swarm.cronjob.skip-running", "true"),
     ],
+    &[(CANARY, "10%"), ("orch.update.progress-deadline", "6s")],
     &[("orch.rebalance", "true")],
     &[("traefik.enable", "true")],
     &[("orch.endpoint.retired", "3s")],
@@ -41,6 +43,10 @@ pub(crate) enum Event {
     Label { service: usize, labels: usize },
     /// The service [`ADD_ON`] is created, or removed if it is there.
     AddOn,
+    /// A user updates a service with a canary.
+    Canary { service: usize },
+    /// A user promotes all canaries.
+    Promote,
     /// A user starts a job.
     Run { service: usize },
     /// All nodes start and stop their tasks as they should.
@@ -59,7 +65,9 @@ pub(super) fn event() -> impl Strategy<Value = Event> {
         8 => labels.prop_map(|(service, labels)| Event::Label { service, labels }),
         1 => Just(Event::AddOn),
         1 => (0..100_usize).prop_map(|service| Event::Run { service }),
-        4 => Just(Event::Obey),
+        5 => (0..100_usize).prop_map(|service| Event::Canary { service }),
+        2 => Just(Event::Promote),
+        5 => Just(Event::Obey),
         1 => (0..usize::from(NODES)).prop_map(|node| Event::Crowd { node }),
         2 => Just(Event::Rebalance),
         1 => Just(Event::Calm),
@@ -83,6 +91,22 @@ pub(super) fn happen(bench: &mut Bench, event: Event) {
         Event::Run { service } => {
             if let Some(service) = nth(bench.state.services().cloned(), service) {
                 bench.write(|tx| control::run_service(tx, &service.id)).ok();
+            }
+        }
+        Event::Canary { service } => {
+            if let Some(old) = nth(bench.state.services().cloned(), service) {
+                let mut spec = with_labels(old.spec.clone(), &[(CANARY, "10%")]);
+                spec.task.force_update += 1;
+                bench
+                    .write(|tx| control::update_service(tx, &old.id, old.meta.version, spec))
+                    .ok();
+            }
+        }
+        Event::Promote => {
+            for of in bench.state.clone().services() {
+                bench
+                    .write(|tx| control::promote_service(tx, &of.id, of.meta.version))
+                    .ok();
             }
         }
         Event::Obey => obey(bench),

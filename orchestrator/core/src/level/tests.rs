@@ -180,6 +180,7 @@ fn labels_that_older_nodes_cannot_parse_wait_for_level_4() {
         ("orch.shm-size", "64 m", true),
         ("orch.shm-size", "1T", true),
         ("orch.endpoint.balance", "hash", true),
+        ("orch.update.canary", "5%", true),
         ("orch.endpoint.prefer", "node", true),
     ] {
         let mut spec = service_spec("web", 1);

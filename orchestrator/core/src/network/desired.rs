@@ -4,6 +4,7 @@
 mod follow;
 mod hosts;
 mod names;
+mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 pub use follow::CommonNetwork;
 use hosts::is_down;
+use pools::{pool, siblings};
 
 use super::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Sources, Vni,
@@ -29,8 +31,6 @@ use crate::task_state::TaskState;
 
 /// States in which a task's host has, or is about to have, its addresses.
 const PLACED: RangeInclusive<TaskState> = TaskState::Preparing..=TaskState::Running;
-/// Number of tasks that take the clients of a retired address.
-const SIBLINGS: usize = 8;
 
 /// Everything that the data plane of `node` must hold.
 pub fn desired(state: &State, node: &NodeId) -> DesiredNetwork {
@@ -202,23 +202,23 @@ impl<'a> View<'a> {
             let Some(vni) = self.vni(&vip.network) else {
                 continue;
             };
-            let backends = serving
-                .iter()
-                .flat_map(|t| t.addresses_in(&vip.network))
-                .filter(|address| Family::of(*address) == Family::of(vip.address.addr()))
-                .map(|address| Backend {
+            let backend = |task: &Task| {
+                let mut addresses = task.addresses_in(&vip.network);
+                let address =
+                    addresses.find(|at| Family::of(*at) == Family::of(vip.address.addr()))?;
+                Some(Backend {
                     vni,
                     address,
                     port: None,
                 })
-                .collect();
+            };
             let frontend = Frontend::Vip {
                 vni,
                 address: vip.address.addr(),
             };
             let pool = Pool {
                 prefer: options.prefer.clone(),
-                ..pool(service, options, backends)
+                ..pool(service, options, serving, backend)
             };
             self.out.frontends.insert(frontend, pool);
         }
@@ -236,23 +236,21 @@ impl<'a> View<'a> {
         mode: PublishMode,
     ) {
         for port in self.published(service, options, mode) {
-            let backends: BTreeSet<Backend> = serving
-                .iter()
-                .filter_map(|t| self.first_address(t, port.served))
-                .map(|(vni, address)| Backend {
+            let backend = |task: &Task| {
+                let (vni, address) = self.first_address(task, port.served)?;
+                Some(Backend {
                     vni,
                     address,
                     port: Some(port.target),
                 })
-                .collect();
-            if mode == PublishMode::Host && backends.is_empty() {
-                continue;
-            }
+            };
             let pool = Pool {
                 sources: port.sources,
-                ..pool(service, options, backends)
+                ..pool(service, options, serving, backend)
             };
-            self.out.frontends.entry(port.frontend).or_insert(pool);
+            if mode == PublishMode::Ingress || !pool.backends.is_empty() {
+                self.out.frontends.entry(port.frontend).or_insert(pool);
+            }
         }
     }
 
@@ -450,33 +448,6 @@ fn served_by(families: &BTreeSet<Family>, client: Family, protocol: Protocol) ->
     }
     let other = families.first().copied();
     other.filter(|_| protocol != Protocol::Sctp)
-}
-
-/// The tasks that take the clients of the retired `address`: only some tasks of a large service,
-/// and not the same ones for every address.
-fn siblings(living: &[(Vni, IpAddr)], vni: Vni, address: IpAddr) -> BTreeSet<Backend> {
-    let near = living
-        .iter()
-        .filter(|(at, other)| *at == vni && Family::of(*other) == Family::of(address));
-    let (before, behind): (Vec<_>, Vec<_>) = near.partition(|(_, other)| *other < address);
-    let backend = |(vni, address): &(Vni, IpAddr)| Backend {
-        vni: *vni,
-        address: *address,
-        port: None,
-    };
-    let around = behind.into_iter().chain(before);
-    around.take(SIBLINGS).map(backend).collect()
-}
-
-fn pool(service: &Service, options: &EndpointOptions, backends: BTreeSet<Backend>) -> Pool {
-    Pool {
-        service: service.spec.name.clone(),
-        backends,
-        affinity: options.affinity,
-        balance: options.balance,
-        direct_return: options.direct_return,
-        ..Pool::default()
-    }
 }
 
 /// How long a task that must stop continues for its connections.

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::options::endpoint::rest_of_addresses;
+use super::options::update::canary_percent;
 use super::task::{NetworkAttachmentConfig, TaskSpec};
 use super::{Balance, EndpointOptions, JobRun, Labels, Meta, RegistryCredentials, Runs};
 use crate::ids::{NetworkId, ServiceId};
@@ -68,6 +69,11 @@ impl Service {
         !matches!(state, None | Some(S::Completed | S::RollbackCompleted))
     }
 
+    /// The canary phase of its update, until that is promoted or rolled back.
+    pub fn canary(&self) -> Option<CanaryPhase> {
+        self.update_status.as_ref()?.canary
+    }
+
     /// The ports that each of its tasks uses on its own host only.
     pub fn host_ports(&self) -> BTreeSet<(Protocol, u16)> {
         let ports = self.endpoint.ports.iter();
@@ -126,6 +132,11 @@ impl ServiceSpec {
         self.rollback
             .as_ref()
             .is_some_and(|config| config.failure_action == FailureAction::Rollback)
+    }
+
+    /// The share of new connections that the canary of an update gets; `None` for no canary.
+    pub fn canary_percent(&self) -> Option<u8> {
+        canary_percent(&self.labels).ok().flatten()
     }
 
     /// The options of its endpoint.
@@ -319,9 +330,31 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     /// A message for users.
     pub message: String,
+    /// Set while only a canary runs the new spec. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryPhase>,
+}
+
+/// The first phase of a canary update. Meanwhile, the service's previous spec is the stable one,
+/// which all tasks except the canary run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CanaryPhase {
+    /// The `spec_version` of new tasks of the stable spec.
+    pub stable_version: u64,
 }
 
 impl UpdateStatus {
+    /// The status of an update or rollback that begins `now`.
+    pub(crate) fn begin(state: UpdateState, now: Timestamp, message: impl Into<String>) -> Self {
+        Self {
+            state,
+            started_at: now,
+            completed_at: None,
+            message: message.into(),
+            canary: None,
+        }
+    }
+
     /// Whether tasks are being replaced, by an update or by a rollback.
     pub fn is_in_progress(&self) -> bool {
         matches!(
@@ -336,7 +369,7 @@ impl UpdateStatus {
 pub enum UpdateState {
     /// Tasks are being replaced.
     Updating,
-    /// Stopped because of failures.
+    /// Stopped because of failures, or held at its canary.
     Paused,
     /// Done.
     Completed,

@@ -71,6 +71,9 @@ pub struct Task {
     /// connections are reset, and its replacement may start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_given_up: bool,
+    /// Whether it runs an update's new spec beside its slot's task, and is not promoted. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_canary: bool,
 }
 
 /// What the connections of a stopping task need after its service was removed.

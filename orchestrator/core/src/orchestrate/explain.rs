@@ -18,7 +18,7 @@ pub fn hindrance(state: &State, task: &Task) -> Option<String> {
     }
     let mut slot = state
         .tasks_of(task.service())
-        .filter(|old| old.slot() == task.slot());
+        .filter(|old| old.slot() == task.slot() && !old.is_canary);
     let old = slot.find(|old| holds_up(state, old, task))?;
     let message = Some(&old.status.message).filter(|message| message.starts_with(CANNOT_STOP));
     let fault = node_fault(state, old).or(message.cloned())?;

@@ -17,7 +17,7 @@ use crate::store::Tx;
 use crate::task_state::DesiredState;
 
 /// Whether a replica has waited long enough for its node, and should run on another one.
-fn is_displaced(tx: &Tx<'_>, service: &Service, task: &Task, alarm: &mut Alarm) -> bool {
+pub(super) fn is_displaced(tx: &Tx<'_>, service: &Service, task: &Task, alarm: &mut Alarm) -> bool {
     let can_move =
         matches!(task.slot(), Some(SlotId::Number(_))) && !task.status.state.is_terminal();
     let Some(node) = node_of(tx, task).filter(|_| can_move) else {

@@ -4,8 +4,10 @@
 //! tasks whose nodes fit a new placement, scale, replace what ended or was lost, hand over from old
 //! tasks to new ones, make room for those that have none, continue the update, move tasks off
 //! drained nodes, start what was waiting, and see whether the update is done. Jobs have stages of
-//! their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services.
+//! their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services. While an
+//! update is held at its [`canary`], the stages keep the slots at the stable spec.
 
+mod canary;
 pub mod cron;
 mod drain;
 mod explain;
@@ -28,7 +30,7 @@ mod update;
 pub use drain::drain_progress;
 pub use explain::{exhausted_slots, hindrance};
 pub use predicates::is_up_to_date;
-pub(crate) use predicates::takes_tasks;
+pub(crate) use predicates::{is_settled, takes_tasks};
 pub(crate) use reaper::reap;
 pub(crate) use restart::restart_slot;
 pub(crate) use tasks::stop;
@@ -47,10 +49,13 @@ use slots::Slots;
 pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: &mut Alarms) {
     remove_strays(tx, scope);
     let mut slots = Slots::by_service(scope.tasks(tx));
+    let mut canaries = Slots::of_canaries(scope.tasks(tx));
     let services: Vec<Arc<Service>> = scope.services(tx).cloned().collect();
     for service in services {
         let (id, alarm) = (service.id.clone(), &mut Alarm::default());
         let mut slots = slots.remove(&service.id).unwrap_or_default();
+        let mut canaries = canaries.remove(&id).unwrap_or_default();
+        let service = canary::review(tx, service, &mut canaries, &mut slots, alarm);
         slots.record_volumes(tx);
         if let Some(schedule) = cron::schedule_of(tx, &service.spec) {
             cron::run(tx, (service, &schedule), slots, (clockwork, alarm));
@@ -58,7 +63,10 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
             let service = cron::release(tx, service, &mut slots);
             match service.spec.mode.is_job() {
                 true => jobs::run(tx, service, slots, alarm),
-                false => keep_running(tx, service, slots, (clockwork, alarm)),
+                false => {
+                    keep_running(tx, service, &mut slots, (clockwork, alarm));
+                    canary::keep_running(tx, &id, &mut canaries, &slots, alarm);
+                }
             }
         }
         if let Some(at) = alarm.earliest {
@@ -71,29 +79,32 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
 fn keep_running(
     tx: &mut Tx<'_>,
     service: Arc<Service>,
-    mut slots: Slots,
+    slots: &mut Slots,
     (clockwork, alarm): (Clockwork, &mut Alarm),
 ) {
-    let service = update::judge(tx, service, &slots, alarm);
-    update::keep_in_place(tx, &service, &mut slots);
+    let service = update::judge(tx, service, slots, alarm);
+    let stable = predicates::stable(&service);
+    update::keep_in_place(tx, &stable, slots);
     match service.spec.replicas() {
-        Some(replicas) => replicated::scale(tx, &service, replicas, &mut slots),
-        None => global::cover(tx, &service, &mut slots),
+        Some(replicas) => replicated::scale(tx, &stable, replicas, slots),
+        None => global::cover(tx, &stable, slots),
     }
-    failover::cancel(tx, &service, &mut slots, alarm);
-    restart::replace_ended(tx, &service, &mut slots, alarm);
-    failover::begin(tx, &service, &mut slots, alarm);
-    let service = rebalance::follow(tx, service, &mut slots, (clockwork, alarm));
-    update::hand_over(tx, &service, &mut slots);
-    takeover::stop_predecessors(tx, &mut slots);
-    update::make_room(tx, &service, &mut slots);
-    let service = update::roll(tx, service, &mut slots, alarm);
-    drain::move_away(tx, &service, &mut slots);
-    failover::give_up(tx, &service, &mut slots, alarm);
-    restart::start_waiting(tx, &mut slots, alarm);
+    failover::cancel(tx, &stable, slots, alarm);
+    restart::replace_ended(tx, &stable, slots, alarm);
+    failover::begin(tx, &stable, slots, alarm);
+    let service = rebalance::follow(tx, service, slots, (clockwork, alarm));
+    let stable = predicates::stable(&service);
+    update::hand_over(tx, &stable, slots);
+    takeover::stop_predecessors(tx, slots);
+    update::make_room(tx, &stable, slots);
+    let service = update::roll(tx, service, slots, alarm);
+    let stable = predicates::stable(&service);
+    drain::move_away(tx, &stable, slots);
+    failover::give_up(tx, &stable, slots, alarm);
+    restart::start_waiting(tx, slots, alarm);
     slots.record_volumes(tx);
     let id = service.id.clone();
-    update::finish(tx, service, &slots, alarm);
+    update::finish(tx, service, slots, alarm);
     rebalance::watch_hosts(tx, &id, (clockwork, alarm));
 }
 

@@ -10,10 +10,10 @@ use crate::objects::{Service, Task};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
 
-/// When the update in progress began; `None` if there is none.
+/// When the update in progress began; `None` if there is none, or only its canary runs.
 pub(super) fn rolling_since(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
-    status.is_in_progress().then_some(status.started_at)
+    (status.is_in_progress() && status.canary.is_none()).then_some(status.started_at)
 }
 
 pub(super) fn is_rollback(service: &Service) -> bool {

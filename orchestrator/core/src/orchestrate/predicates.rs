@@ -1,10 +1,11 @@
 //! Questions that several stages of a pass ask about tasks and their nodes.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::slots::Slot;
 use crate::objects::node::{Availability, NodeState};
-use crate::objects::{Node, Service, SlotId, Task};
+use crate::objects::{Node, Service, ServiceSpec, SlotId, Task};
 use crate::store::State;
 use crate::task_state::TaskState;
 
@@ -13,6 +14,22 @@ use crate::task_state::TaskState;
 pub fn is_up_to_date(service: &Service, task: &Task) -> bool {
     let same = || !task.runs_once && task.spec.is_equivalent(&service.spec.task);
     task.spec_version == service.spec_version || same()
+}
+
+/// The service as its slots must run it: with the stable spec while a canary tries the new one.
+/// The result must not be stored.
+pub(super) fn stable(service: &Service) -> Cow<'_, Service> {
+    let Some((phase, stable)) = service.canary().zip(service.previous_spec.as_deref()) else {
+        return Cow::Borrowed(service);
+    };
+    Cow::Owned(Service {
+        spec: ServiceSpec {
+            mode: service.spec.mode.clone(),
+            ..stable.clone()
+        },
+        spec_version: phase.stable_version,
+        ..service.clone()
+    })
 }
 
 /// Whether a task runs on a paused node. It stays there even if the node's labels or role change.
@@ -37,7 +54,7 @@ pub(super) fn lost_node(state: &State, task: &Task) -> bool {
 }
 
 /// Whether a task serves clients and may stay on its node.
-pub(super) fn is_settled(state: &State, task: &Task) -> bool {
+pub(crate) fn is_settled(state: &State, task: &Task) -> bool {
     let reachable = node_of(state, task).is_some_and(|node| is_working(node));
     task.is_serving() && reachable && !is_drained(state, task)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::predicates::{
-    is_drained, is_expendable, is_up_to_date, lost_node, node_of, runs_on_paused_node,
+    is_drained, is_expendable, is_up_to_date, lost_node, node_of, runs_on_paused_node, stable,
 };
 use super::slots::{Slot, Slots, should_restart};
 use super::{failover, takeover};
@@ -78,7 +78,7 @@ fn is_over(tx: &Tx<'_>, task: &Task, alarm: &mut Alarm) -> bool {
 
 /// Whether a task's node no longer meets the task's constraints, because its labels or its role
 /// have changed.
-fn is_misplaced(state: &State, task: &Task) -> bool {
+pub(super) fn is_misplaced(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
     node.is_some_and(|node| !schedule::may_run_on(&task.spec.placement, node))
         && !runs_on_paused_node(state, task)
@@ -106,7 +106,7 @@ pub(crate) fn restart_slot(tx: &mut Tx<'_>, service: &Service, id: &SlotId) {
     if let Some(mut slot) = slot.filter(|slot| slot.wanted().any(|task| !task.is_done())) {
         slot.stop(tx, DesiredState::Shutdown, Task::is_wanted);
         let now = tx.now();
-        slot.create(tx, service, id, Some(now));
+        slot.create(tx, &stable(service), id, Some(now));
     }
 }
 

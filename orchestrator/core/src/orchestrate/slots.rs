@@ -18,10 +18,22 @@ use crate::volumes;
 pub(super) struct Slots(pub BTreeMap<SlotId, Slot>);
 
 impl Slots {
-    /// The slots of the services that have these tasks.
+    /// The slots of the services that have these tasks. Canaries are left out: they neither fill
+    /// a slot nor count for its restarts.
     pub(super) fn by_service<'a>(
         tasks: impl Iterator<Item = &'a Arc<Task>>,
     ) -> BTreeMap<ServiceId, Self> {
+        Self::group(tasks.filter(|task| !task.is_canary))
+    }
+
+    /// The same for the canaries among these tasks.
+    pub(super) fn of_canaries<'a>(
+        tasks: impl Iterator<Item = &'a Arc<Task>>,
+    ) -> BTreeMap<ServiceId, Self> {
+        Self::group(tasks.filter(|task| task.is_canary))
+    }
+
+    fn group<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> BTreeMap<ServiceId, Self> {
         let mut services = BTreeMap::<ServiceId, Self>::new();
         for task in tasks {
             let (Some(service), Some(id)) = (task.service(), task.slot()) else {
@@ -32,8 +44,7 @@ impl Slots {
             slot.0.push(Arc::clone(task));
         }
         for slot in services.values_mut().flat_map(|s| s.0.values_mut()) {
-            slot.0
-                .sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
+            slot.sort();
         }
         services
     }
@@ -157,6 +168,18 @@ impl Slot {
             ..new_task(tx, service, id, Some(not_before))
         };
         self.push(tx, task);
+    }
+
+    /// Makes a canary an ordinary task of this slot.
+    pub(super) fn adopt(&mut self, tx: &mut Tx<'_>, mut canary: Task) {
+        canary.is_canary = false;
+        self.push(tx, canary);
+        self.sort();
+    }
+
+    fn sort(&mut self) {
+        self.0
+            .sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
     }
 
     fn push(&mut self, tx: &mut Tx<'_>, task: Task) {

@@ -76,6 +76,7 @@ pub(super) fn new_task(
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         runs_once: service.runs_once(),
         attachments: Vec::new(),

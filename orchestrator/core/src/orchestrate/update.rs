@@ -128,16 +128,15 @@ fn roll_back(tx: &mut Tx<'_>, mut service: Service, cause: &str) -> Arc<Service>
         service.spec_version += 1;
     }
     service.spec = *previous;
-    service.update_status = Some(UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: tx.now(),
-        completed_at: None,
-        message: format!("update rolled back {cause}"),
-    });
+    service.update_status = Some(UpdateStatus::begin(
+        UpdateState::RollbackStarted,
+        tx.now(),
+        format!("update rolled back {cause}"),
+    ));
     put(tx, service)
 }
 
-fn put(tx: &mut Tx<'_>, service: Service) -> Arc<Service> {
+pub(super) fn put(tx: &mut Tx<'_>, service: Service) -> Arc<Service> {
     let service = Arc::new(service);
     tx.put(Object::Service(Arc::clone(&service)));
     service
@@ -278,12 +277,11 @@ fn begin(tx: &mut Tx<'_>, service: &mut Arc<Service>) -> Option<Timestamp> {
             return service.update_status.as_ref().map(|s| s.started_at);
         }
         None | Some(S::Completed | S::RollbackCompleted) => {
-            Arc::make_mut(service).update_status = Some(UpdateStatus {
-                state: S::Updating,
-                started_at: tx.now(),
-                completed_at: None,
-                message: "update in progress".to_owned(),
-            });
+            Arc::make_mut(service).update_status = Some(UpdateStatus::begin(
+                S::Updating,
+                tx.now(),
+                "update in progress",
+            ));
             tx.put(Object::Service(Arc::clone(service)));
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Verdict, container, invalid, unimplemented};
 use crate::ids::NetworkId;
 use crate::objects::options::cron::{self, Schedule};
+use crate::objects::options::update::CANARY;
 use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
 use crate::objects::{EndpointOptions, ServiceSpec, TaskSpec};
@@ -38,7 +39,25 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     if let Some(rollback) = &spec.rollback {
         update_config(rollback)?;
     }
+    canary(spec)?;
     endpoint(spec)
+}
+
+/// A canary runs beside the stable task of its slot, possibly on the same node.
+fn canary(spec: &ServiceSpec) -> Verdict {
+    let mut ports = spec.endpoint.ports.iter();
+    let obstacle = if !spec.labels.contains_key(CANARY) {
+        return Ok(());
+    } else if spec.mode.is_job() || cron::is_for_add_on(&spec.labels) {
+        "a job, which has no rolling updates"
+    } else if spec.task.is_stateful() {
+        "a writable volume or bind mount: two versions would write to the same data"
+    } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {
+        "host-mode ports or the host network: their connections are not load balanced"
+    } else {
+        return Ok(());
+    };
+    invalid(format!("label {CANARY} cannot be used with {obstacle}"))
 }
 
 /// Checks orchd's own labels of a schedule. Faults in those of swarm-cronjob are only warned of,

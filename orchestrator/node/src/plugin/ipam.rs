@@ -371,6 +371,7 @@ mod tests {
             removed_service: None,
             takeover: None,
             is_given_up: false,
+            is_canary: false,
             warning: String::new(),
             runs_once: false,
         })

@@ -35,6 +35,15 @@ pub enum ServiceCommand {
     Logs(ServiceLogs),
     /// Revert changes to a service's configuration
     Rollback(ServiceRollback),
+    /// Continue an update that is held at its canary
+    Promote {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// Service ID or name
+        #[arg(value_name = "SERVICE")]
+        service: String,
+    },
     /// Run a job now
     Run(ServiceRun),
     /// Spread tasks evenly over the nodes

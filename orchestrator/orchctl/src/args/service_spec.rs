@@ -24,6 +24,7 @@ pub struct SharedFlags {
     #[arg(long, value_name = "MODE")]
     pub endpoint_mode: Option<String>,
     /// Endpoint option, stored as service label orch.endpoint.KEY: affinity=client-ip[:SECONDS],
+    /// balance=least-connections|round-robin|hash, prefer=node|node.labels.NAME,
     /// dsr=true, drain=DURATION, retired=DURATION, publish.TARGET/PROTOCOL.address=IP,
     /// publish.TARGET/PROTOCOL.allow=CIDR,... or .deny=CIDR,...
     #[arg(long, value_name = "KEY=VALUE")]
@@ -67,6 +68,10 @@ pub struct SharedFlags {
     /// Schedule of a job.
     #[command(flatten)]
     pub schedule: ScheduleFlags,
+    /// Hold updates at one extra task that gets this share of new connections, such as 10%; ""
+    /// turns canary updates off
+    #[arg(long, value_name = "PERCENT")]
+    pub update_canary: Option<String>,
     /// Rolling update.
     #[command(flatten)]
     pub update: UpdateFlags,

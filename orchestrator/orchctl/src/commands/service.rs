@@ -32,6 +32,7 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Inspect(args) => inspect_services(client, &args).await,
         ServiceCommand::Logs(args) => service_logs::run(client, &args).await,
         ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
+        ServiceCommand::Promote { service, wait } => promote(client, &service, &wait).await,
         ServiceCommand::Run(args) => schedule::run(client, &args).await,
         ServiceCommand::Rebalance(args) => rebalance::run(client, &args).await,
         ServiceCommand::Rm { services } => {
@@ -235,6 +236,16 @@ async fn rollback(client: &Client, reference: &str, flags: &WaitFlags) -> Result
     warn(&answer.warnings);
     output::line(reference)?;
     wait(client, &service.id, Wish::Rollback, flags).await
+}
+
+async fn promote(client: &Client, reference: &str, flags: &WaitFlags) -> Result<()> {
+    let service = fetch(client, reference).await?;
+    let call = client.post_orch(&format!("/services/{}/promote", segment(&service.id)));
+    call.query("version", &service.version.to_string())
+        .done()
+        .await?;
+    output::line(reference)?;
+    wait(client, &service.id, Wish::Spec, flags).await
 }
 
 async fn scale(client: &Client, args: &ServiceScale) -> Result<()> {

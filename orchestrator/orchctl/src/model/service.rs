@@ -21,6 +21,11 @@ pub struct Service {
 }
 
 impl Service {
+    /// The status of its update, while only a canary runs the new spec.
+    pub fn canary_update(&self) -> Option<&UpdateStatus> {
+        self.update_status.as_ref().filter(|status| status.canary)
+    }
+
     /// Its schedule, if it has one and was listed with its status.
     pub fn schedule(&self) -> Option<&Schedule> {
         self.service_status.as_ref()?.schedule.as_ref()
@@ -53,6 +58,8 @@ pub struct UpdateStatus {
     pub started_at: Option<String>,
     pub completed_at: Option<String>,
     pub message: String,
+    /// Whether only a canary runs the new spec. Only orchd has this field.
+    pub canary: bool,
 }
 
 /// Numbers of tasks.

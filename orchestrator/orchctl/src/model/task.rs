@@ -20,6 +20,8 @@ pub struct Task {
     pub status: TaskStatus,
     pub desired_state: String,
     pub job_iteration: Option<Iteration>,
+    /// Only orchd has this field.
+    pub canary: bool,
 }
 
 impl Task {

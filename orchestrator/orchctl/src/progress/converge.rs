@@ -9,7 +9,7 @@ use orch_api_types::Healthcheck;
 use serde_json::Value;
 
 use crate::{
-    model::{Service, Task},
+    model::{Service, Task, UpdateStatus},
     view::{in_short, waits_for},
 };
 
@@ -71,6 +71,8 @@ pub enum Verdict {
     Waiting,
     /// As wanted.
     Converged,
+    /// The update waits at its canary, with this message.
+    Held(String),
     /// The manager gave up, for this reason.
     Failed(String),
     /// The manager paused the update or rollback, with this message.
@@ -119,6 +121,41 @@ pub fn observe(service: &Service, wish: Wish, tasks: &[Task], up: &BTreeSet<Stri
     };
     progress.newest = newest(service, tasks);
     apply_update_status(service, wish, &mut progress);
+    progress
+}
+
+/// The progress of an update in its canary phase. `tasks` are all tasks of the service.
+pub fn observe_canary(
+    service: &Service,
+    status: &UpdateStatus,
+    tasks: Vec<Task>,
+    up: &BTreeSet<String>,
+) -> Progress {
+    let (canaries, stable): (Vec<_>, Vec<_>) = tasks.into_iter().partition(|task| task.canary);
+    let without_update = Service {
+        update_status: None,
+        ..service.clone()
+    };
+    let mut progress = observe(&without_update, Wish::Spec, &stable, up);
+    // Scaling waits for its tasks. Failing ones must not block the update that may fix them.
+    let is_scaled = progress.verdict == Verdict::Converged
+        || stable.iter().all(Task::is_over)
+        || stable
+            .iter()
+            .any(|task| !task.status.err.is_empty() || task.status.state == "complete");
+    let canary = canaries.iter().find(|task| !is_over(&task.desired_state));
+    progress
+        .tasks
+        .extend(canary.map(|task| task_line("canary".to_owned(), task, std::iter::empty())));
+    progress.verdict = match status.state == "paused" && is_scaled {
+        true => Verdict::Held(status.message.clone()),
+        false => Verdict::Waiting,
+    };
+    if status.state != "paused" && canary.is_some_and(is_running) {
+        progress
+            .notes
+            .push("verify: Waiting to verify that the canary is stable...".to_owned());
+    }
     progress
 }
 

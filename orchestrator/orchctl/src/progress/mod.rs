@@ -36,7 +36,7 @@ const PROOF: Duration = Duration::from_secs(1);
 /// How waiting for a service ended.
 #[derive(Debug)]
 pub enum Outcome<T> {
-    /// All its tasks run its current spec.
+    /// All its tasks run its current spec, or its update is held at a canary.
     Converged,
     /// `stop` came first. Has the service's progress until then.
     Stopped(T, Progress),
@@ -90,7 +90,8 @@ pub async fn wait<T>(
     loop {
         let (found, progress) = ask(client, service).await?;
         if let Some(status) = found.update_status
-            && status.state == "rollback_started"
+            && status.state.starts_with("rollback_")
+            && status.message != "rollback completed"
         {
             cause = status.message;
         }
@@ -102,6 +103,12 @@ pub async fn wait<T>(
                     None => format!("verify: Service {} converged", service.id),
                 };
                 display.finish(&[last])?;
+                return Ok(Outcome::Converged);
+            }
+            Verdict::Held(message) => {
+                display.finish(&[])?;
+                // Also with --quiet: the user has to act.
+                output::diagnostic(&message);
                 return Ok(Outcome::Converged);
             }
             Verdict::Failed(reason) => {
@@ -153,6 +160,17 @@ async fn ask(client: &Client, followed: Followed<'_>) -> anyhow::Result<(Service
     if schedule::is_asked(&service.spec.labels) && next_run(client, &service.id).await?.is_some() {
         return Ok((service, runs::scheduled()));
     }
+    let nodes: Vec<Node> = client.get("/nodes").json().await?;
+    let up: BTreeSet<String> = nodes
+        .into_iter()
+        .filter(|node| node.status.state != "down")
+        .map(|node| node.id)
+        .collect();
+    if let Some(status) = service.canary_update() {
+        let tasks = all_tasks(client, &service.id).await?;
+        let progress = converge::observe_canary(&service, status, tasks, &up);
+        return Ok((service, progress));
+    }
     let filters = serde_json::json!({
         "service": { &service.id: true },
         "_up-to-date": { "true": true },
@@ -162,12 +180,6 @@ async fn ask(client: &Client, followed: Followed<'_>) -> anyhow::Result<(Service
         .query("filters", &filters.to_string())
         .json()
         .await?;
-    let nodes: Vec<Node> = client.get("/nodes").json().await?;
-    let up: BTreeSet<String> = nodes
-        .into_iter()
-        .filter(|node| node.status.state != "down")
-        .map(|node| node.id)
-        .collect();
     let progress = observe(&service, followed.wish, &tasks, &up);
     Ok((service, progress))
 }

@@ -22,7 +22,7 @@ pub fn create(
     let mut own_labels = labels(&lists.label);
     let ports: Vec<_> = lists.publish.iter().flat_map(|spec| &spec.0).collect();
     endpoint_options::put_addresses(&mut own_labels, &ports)?;
-    endpoint_options::put(&mut own_labels, &args.shared.endpoint_opt);
+    endpoint_options::put(&mut own_labels, &args.shared);
     schedule::put(&mut own_labels, &args.shared.schedule);
     let container = ContainerSpec {
         image: with_tag(image),

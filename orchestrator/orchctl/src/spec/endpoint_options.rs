@@ -4,7 +4,9 @@
 use orch_api_types::Labels;
 
 use super::SpecError;
-use crate::flags::{LabelEntry, PublishedPort};
+use super::schedule::put_one;
+use crate::args::SharedFlags;
+use crate::flags::PublishedPort;
 
 /// What the labels of all options begin with.
 pub const PREFIX: &str = "orch.endpoint.";
@@ -14,10 +16,12 @@ pub(super) fn label(key: &str) -> String {
     format!("{PREFIX}{key}")
 }
 
-/// Adds what `--endpoint-opt` says.
-pub(super) fn put(labels: &mut Labels, options: &[LabelEntry]) {
+/// Adds what `--endpoint-opt` and `--update-canary` say.
+pub(super) fn put(labels: &mut Labels, flags: &SharedFlags) {
+    put_one(labels, "orch.update.canary", flags.update_canary.as_deref());
     labels.extend(
-        options
+        flags
+            .endpoint_opt
             .iter()
             .map(|option| (label(&option.key), option.value.clone())),
     );

@@ -304,7 +304,7 @@ fn update_endpoint_options(spec: &mut ServiceSpec, args: &ServiceUpdate) -> Resu
     }
     let added: Vec<_> = lists.publish_add.iter().flat_map(|spec| &spec.0).collect();
     endpoint_options::put_addresses(&mut spec.labels, &added)?;
-    endpoint_options::put(&mut spec.labels, &args.shared.endpoint_opt);
+    endpoint_options::put(&mut spec.labels, &args.shared);
     Ok(())
 }
 

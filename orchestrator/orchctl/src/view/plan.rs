@@ -21,10 +21,11 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         is_job,
         exhausted,
         volume_switches,
+        canary,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
-    for switch in volume_switches {
-        out += &format!("{switch}\n");
+    for note in canary.iter().chain(volume_switches) {
+        out += &format!("{note}\n");
     }
     if !exhausted.is_empty() {
         let verb = if *is_job { "run" } else { "update --force" };

@@ -111,12 +111,18 @@ pub fn task_rows(
 ) -> Vec<Row> {
     tasks.sort_by(|a, b| {
         natural_order(&names.group(a), &names.group(b))
+            .then_with(|| a.canary.cmp(&b.canary))
             .then_with(|| b.created_at.cmp(&a.created_at))
     });
     let mut previous = String::new();
     let mut rows = Vec::new();
     for task in &tasks {
-        let name = names.task(task);
+        let name = names.task(task)
+            + if task.canary && indent {
+                " (canary)"
+            } else {
+                ""
+            };
         let shown = match indent && name == previous {
             true => format!(" \\_ {name}"),
             false => name.clone(),

@@ -190,7 +190,7 @@ fn one_service(service: &Service) -> TableRow {
     let status = service.service_status.clone().unwrap_or_default();
     let update = service.update_status.as_ref();
     let update = update.filter(|update| !update.state.contains("completed"));
-    let is_stuck = update.is_some_and(|update| update.state.contains("paused"));
+    let is_stuck = update.is_some_and(|update| update.state.contains("paused") && !update.canary);
     TableRow {
         cells: vec![
             service.spec.name.clone(),

@@ -1,11 +1,12 @@
-//! Requests about schedules, rebalancing and retired addresses. Users make them in a part of the
-//! clusters only, because they add many entries to the log.
+//! Requests about schedules, canaries, rebalancing and retired addresses. Users make them in a
+//! part of the clusters only, because they add many entries to the log.
 
 use std::time::Duration;
 
 use orch_core::control::{self, ControlError};
 use orch_core::level::Level;
 use orch_core::objects::ServiceSpec;
+use orch_core::objects::options::update::CANARY;
 use orch_core::store::{State, Tx};
 
 use crate::sim::dice::Dice;
@@ -20,11 +21,14 @@ pub(in crate::sim) fn are_used(state: &State) -> bool {
     state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 0)
 }
 
-/// Gives most jobs a schedule, and some services the labels for rebalancing and for a proxy. Does
-/// this only in the simulated clusters that test these features (`are_used`).
+/// Gives most jobs a schedule, and some services the labels for canaries, rebalancing and a proxy.
+/// Does this only in the simulated clusters that test these features (`are_used`).
 pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     if !are_used(state) {
         return;
+    }
+    if !spec.mode.is_job() && !spec.task.is_stateful() && dice.percent(50) {
+        spec.labels.insert(CANARY.to_owned(), "10%".to_owned());
     }
     let mut set = |key: &str, value: &str| spec.labels.insert(key.to_owned(), value.to_owned());
     if spec.mode.is_job() && dice.percent(80) {
@@ -45,4 +49,14 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
 /// services in 15% of the calls. Otherwise returns `None`, and the caller makes another request.
 pub(super) fn rebalance(tx: &mut Tx<'_>, dice: &mut Dice) -> Option<Result<(), ControlError>> {
     (are_used(tx) && dice.percent(15)).then(|| control::rebalance(tx, &[]))
+}
+
+/// Sometimes promotes a canary, if there is one.
+pub(super) fn promote(tx: &mut Tx<'_>, dice: &mut Dice) -> Option<Result<(), ControlError>> {
+    let held = tx
+        .services()
+        .find(|service| service.canary().is_some())?
+        .clone();
+    dice.percent(25)
+        .then(|| control::promote_service(tx, &held.id, held.meta.version))
 }

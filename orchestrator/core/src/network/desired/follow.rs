@@ -323,6 +323,7 @@ fn task_looks_alike(a: &Task, b: &Task) -> bool {
         && names::container_of(a) == names::container_of(b)
         && a.node == b.node
         && (a.is_given_up, a.is_unhealthy()) == (b.is_given_up, b.is_unhealthy())
+        && a.is_canary == b.is_canary
         && a.owner == b.owner
         && a.attachments == b.attachments
         && a.removed_service == b.removed_service

@@ -9,7 +9,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use super::balancing::{Algorithm, Locality};
 use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
 use super::rebalance::{REBALANCE, is_automatic};
-use super::update::{PROGRESS_DEADLINE, progress_deadline};
+use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
 use super::{Labels, OptionError, cron, options_of, parse_option_time};
 use crate::objects::net::{Protocol, Sources};
 use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
@@ -82,6 +82,7 @@ impl EndpointOptions {
         for (label, value) in options_of(labels) {
             match label.as_str() {
                 PROGRESS_DEADLINE => progress_deadline(labels).map(drop)?,
+                CANARY => canary_percent(labels).map(drop)?,
                 HOST_LOSS_DELAY => host_loss_delay(labels).map(drop)?,
                 REBALANCE => is_automatic(labels).map(drop)?,
                 // A schedule depends on the service's mode too, so it is checked with the spec.
@@ -371,6 +372,10 @@ mod tests {
             ("orch.endpoint.balance", "random", "least-connections"),
             ("orch.endpoint.prefer", "zone", "node.labels.zone"),
             ("orch.endpoint.prefer", "node.labels.", "node.labels.zone"),
+            ("orch.update.canary", "10", "1% to 100%"),
+            ("orch.update.canary", "0%", "1% to 100%"),
+            ("orch.update.canary", "101%", "1% to 100%"),
+            ("orch.update.canary", "2.5%", "1% to 100%"),
             ("orch.endpoint.dsr", "yes", "\"true\" or \"false\""),
             ("orch.endpoint.drain", "30", "such as 500ms"),
             ("orch.endpoint.drain", "", "such as 500ms"),

@@ -43,10 +43,11 @@ pub enum OptionError {
     },
     /// There is no such option of a service.
     #[error(
-        "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, \
+        "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, {}, \
          {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
+        update::CANARY,
         update::PROGRESS_DEADLINE
     )]
     UnknownOfService {

@@ -16,3 +16,19 @@ pub fn progress_deadline(labels: &Labels) -> Result<Option<Duration>, OptionErro
     let deadline = parse_option_time(value).map_err(refuse)?;
     Ok(Some(deadline).filter(|deadline| !deadline.is_zero()))
 }
+
+/// Makes updates start with one extra task, which gets this share of new connections.
+pub const CANARY: &str = "orch.update.canary";
+
+/// The canary's share in a service's labels, in percent; `None` if updates have no canary.
+pub fn canary_percent(labels: &Labels) -> Result<Option<u8>, OptionError> {
+    let parse = |value: &String| {
+        let percent = value
+            .strip_suffix('%')
+            .and_then(|number| number.parse().ok());
+        let percent = percent.filter(|percent| (1..=100).contains(percent));
+        percent
+            .ok_or_else(|| OptionError::value(CANARY, value, "a whole percentage from 1% to 100%"))
+    };
+    labels.get(CANARY).map(parse).transpose()
+}

@@ -19,6 +19,7 @@ use crate::time::Timestamp;
 const SECOND: Duration = Duration::from_secs(1);
 
 mod add_on;
+mod canary;
 mod cron;
 mod drain;
 mod failover;

@@ -80,6 +80,7 @@ fn task(spec: TaskSpec) -> Task {
         removed_service: None,
         takeover: None,
         is_given_up: false,
+        is_canary: false,
         warning: String::new(),
         runs_once: false,
     }

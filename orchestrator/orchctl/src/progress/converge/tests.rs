@@ -215,3 +215,30 @@ fn paused_update_is_not_blamed_on_the_error_of_an_earlier_task() {
         "it exited with code 0"
     );
 }
+
+#[test]
+fn update_is_held_once_it_is_paused_and_the_stable_tasks_run_or_fail() {
+    for (state, second, error, is_held) in [
+        ("updating", "running", "", false),
+        ("paused", "running", "", true),
+        ("paused", "starting", "", false),
+        ("paused", "failed", "exit 1", true),
+    ] {
+        let status = format!(r#", "UpdateStatus": {{"State": "{state}", "Canary": true}}"#);
+        let service = service(&status);
+        let mut tasks = vec![
+            task("a", 1, "running", "running", ""),
+            task("b", 2, "running", second, error),
+            task("c", 1, "running", "running", ""),
+        ];
+        tasks[2].canary = true;
+        let progress = observe_canary(&service, service.canary_update().unwrap(), tasks, &up());
+        assert_eq!(progress.tasks[2].label, "canary");
+        let verdict = if is_held {
+            Verdict::Held(String::new())
+        } else {
+            Verdict::Waiting
+        };
+        assert_eq!(progress.verdict, verdict, "{state} {second}");
+    }
+}

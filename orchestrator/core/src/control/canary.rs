@@ -1,0 +1,140 @@
+//! Begins and promotes canary updates. The orchestrator runs the canary.
+
+use std::collections::BTreeSet;
+
+use super::ControlError;
+use crate::ids::ServiceId;
+use crate::objects::options::update::CANARY;
+use crate::objects::service::{CanaryPhase, UpdateState, UpdateStatus};
+use crate::objects::{Service, ServiceSpec};
+use crate::orchestrate::is_settled;
+use crate::references::check_files;
+use crate::store::{State, Tx};
+
+/// Begins, continues or ends the canary phase of `new`, which is `old` after a user's update.
+pub(super) fn follow_update(
+    tx: &Tx<'_>,
+    old: &Service,
+    new: &mut Service,
+) -> Result<(), ControlError> {
+    let phase = old.canary();
+    let has_same_tasks = old.spec.task.is_equivalent(&new.spec.task);
+    if phase.is_some() {
+        new.update_status = None;
+    } else if has_same_tasks || !needs_canary(tx, old, &new.spec) {
+        return Ok(());
+    }
+    let earlier = spec_before_unproven_update(tx, old);
+    let stable = earlier.unwrap_or(&old.spec);
+    if stable.task.is_equivalent(&new.spec.task) {
+        return Ok(());
+    }
+    if earlier.is_some() {
+        // A rollback returns to the stable tasks, but not to their number.
+        let mode = new.spec.mode.clone();
+        new.previous_spec = Some(Box::new(ServiceSpec {
+            mode,
+            ..stable.clone()
+        }));
+    }
+    if new.spec.canary_percent().is_none() {
+        return Ok(());
+    }
+    check_shared_endpoint(stable, &new.spec)?;
+    if has_same_tasks {
+        new.update_status.clone_from(&old.update_status);
+        return Ok(());
+    }
+    if phase.is_none() && earlier.is_some() {
+        // That spec's version is no longer known, so it gets an unused one.
+        new.spec_version += 1;
+    }
+    let stable_version = new.spec_version - 1;
+    new.update_status = Some(UpdateStatus {
+        canary: phase.or(Some(CanaryPhase { stable_version })),
+        ..UpdateStatus::begin(UpdateState::Updating, tx.now(), "starting the canary")
+    });
+    Ok(())
+}
+
+/// A service without tasks has no clients to protect.
+fn needs_canary(state: &State, old: &Service, spec: &ServiceSpec) -> bool {
+    spec.canary_percent().is_some()
+        && spec.replicas() != Some(0)
+        && !old.runs_once()
+        && state.tasks_of(Some(&old.id)).any(|task| task.is_wanted())
+}
+
+/// The previous spec, if the current one only has a canary or its update has failed.
+fn spec_before_unproven_update<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+    let (status, previous) = (
+        service.update_status.as_ref()?,
+        service.previous_spec.as_deref()?,
+    );
+    let has_failed = status.state == UpdateState::Paused && check_files(state, previous).is_ok();
+    (status.canary.is_some() || has_failed).then_some(previous)
+}
+
+/// Networks and ports change for all tasks at once, which would cut the stable ones off.
+fn check_shared_endpoint(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), ControlError> {
+    let networks = |spec: &ServiceSpec| -> BTreeSet<_> {
+        spec.networks()
+            .iter()
+            .map(|network| network.target.clone())
+            .collect()
+    };
+    let ports: BTreeSet<_> = new.endpoint.ports.iter().collect();
+    let what = if networks(stable) != networks(new) {
+        "networks"
+    } else if !stable
+        .endpoint
+        .ports
+        .iter()
+        .all(|port| ports.contains(port))
+    {
+        "published ports"
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::invalid(format!(
+        "a canary update cannot change the {what} of service {}, because the stable tasks share \
+         them: make that change in an update without the label {CANARY}",
+        new.name
+    )))
+}
+
+/// Continues an update that is held at its canary.
+pub fn promote_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result<(), ControlError> {
+    let service = tx
+        .service(id)
+        .ok_or_else(|| ControlError::not_found("service", id))?;
+    if !service.meta.is_current(version) {
+        return Err(ControlError::OutOfSequence);
+    }
+    let name = &service.spec.name;
+    if service.canary().is_none() {
+        let last = service.update_status.as_ref();
+        let last = last
+            .map(|status| format!(": {}", status.message))
+            .unwrap_or_default();
+        let message = format!("service {name} has no canary to promote{last}");
+        return Err(ControlError::FailedPrecondition(message));
+    }
+    let is_running = tx.tasks_of(Some(id)).any(|task| {
+        task.spec_version == service.spec_version && is_settled(tx, task) && !task.is_unhealthy()
+    });
+    if !is_running {
+        return Err(ControlError::FailedPrecondition(format!(
+            "the canary of service {name} is not running: see \"orchctl why {name}\", or remove \
+             the label {CANARY} to update without it"
+        )));
+    }
+    let mut service = Service::clone(service);
+    service.update_status = Some(UpdateStatus::begin(
+        UpdateState::Updating,
+        tx.now(),
+        "update in progress",
+    ));
+    tx.put(service);
+    Ok(())
+}
