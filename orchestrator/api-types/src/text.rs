@@ -13,6 +13,20 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// The first few items, and the number of the others: `a, b, c and 7 more`.
+pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut items = items.into_iter();
+    let first: Vec<_> = items
+        .by_ref()
+        .take(3)
+        .map(|item| item.to_string())
+        .collect();
+    match items.count() {
+        0 => first.join(", "),
+        others => format!("{} and {others} more", first.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,5 +17,5 @@ pub use net::{
     Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,
     ServiceCounters, Tables, Trace,
 };
-pub use plan::{PlannedStep, Reasons, Stuck, Suitability};
+pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};

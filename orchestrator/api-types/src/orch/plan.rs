@@ -1,5 +1,7 @@
 //! Why tasks wait, and what a planned change would do to them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 /// `GET /orch/why`.
@@ -18,6 +20,30 @@ pub struct Reasons {
     /// The status message of an update in its canary phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<String>,
+    /// Only with `ejections=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ejections: Option<Ejections>,
+}
+
+/// The tasks that load balancers avoid, because connections to them have failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Ejections {
+    pub tasks: Vec<EjectedTask>,
+    /// The number of nodes that did not respond in time.
+    pub missing_nodes: usize,
+}
+
+/// A task with ejected TCP ports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EjectedTask {
+    pub name: String,
+    pub ports: BTreeSet<u16>,
+    /// The names of the nodes that avoid it.
+    pub nodes: BTreeSet<String>,
+    /// Seconds until the last of them tries it again; 0 if their next connections do.
+    pub seconds: u64,
 }
 
 /// A task that waits or has failed.

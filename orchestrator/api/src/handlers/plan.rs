@@ -21,6 +21,7 @@ use serde_json::Value;
 use crate::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
+use crate::handlers::net::ejections;
 use crate::handlers::services;
 use crate::wire::extract::{JsonBody, Params};
 use crate::wire::version::ClientVersion;
@@ -29,9 +30,11 @@ use crate::wire::version::ClientVersion;
 const FAILURES: usize = 5;
 
 /// `GET /orch/why?of=NAME`: what a service's tasks wait for, what failed last, and where another
-/// task could run. With the name of a task, only about that task.
+/// task could run. With the name of a task, only about that task. With `ejections=true`, also
+/// asks the nodes which tasks they avoid.
 pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Reasons>, ApiError> {
-    let state = api.manager()?.state();
+    let manager = api.manager()?;
+    let state = manager.state();
     let of = params.text("of");
     let (service, only) = match find_service(&state, of) {
         Ok(service) => (service, None),
@@ -49,10 +52,16 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Re
             (find_service(&state, id.as_str())?, Some(task))
         }
     };
-    let is_meant = |task: &&Task| only.as_ref().is_none_or(|only| task.id == only.id);
-    let tasks = state.tasks_of(Some(&service.id)).map(AsRef::as_ref);
-    let tasks = tasks.filter(is_meant);
-    Ok(Json(reasons(&state, &service, tasks.collect())))
+    let mut tasks: Vec<&Task> = state
+        .tasks_of(Some(&service.id))
+        .map(AsRef::as_ref)
+        .collect();
+    tasks.retain(|task| only.as_ref().is_none_or(|only| task.id == only.id));
+    let mut reasons = reasons(&state, &service, tasks.clone());
+    if params.truth("ejections")? {
+        reasons.ejections = Some(ejections::collect(&manager, &state, &tasks).await);
+    }
+    Ok(Json(reasons))
 }
 
 fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons {
@@ -105,6 +114,7 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .as_ref()
             .filter(|status| status.canary.is_some())
             .map(|status| status.message.clone()),
+        ejections: None,
         is_job: service.runs_once(),
         exhausted,
         volume_switches: crate::handlers::volumes::switches(state, service),

@@ -27,7 +27,15 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     sheet.value("orchd_remote_shells", help, api.shells.count());
     let plane = async {
         if let Some(plane) = api.daemon.plane() {
-            data_plane(&plane, sheet).await;
+            let ejected = tokio::time::timeout(PATIENCE, ejections(&plane));
+            if let (Ok(Some((current, total))), ()) =
+                tokio::join!(ejected, data_plane(&plane, sheet))
+            {
+                let help = "Task ports that this node avoids after failed connections.";
+                sheet.value("orchd_ejected_ports", help, current);
+                let help = "Times that this node has ejected a task port.";
+                sheet.counter("orchd_ejections", help, [(Vec::new(), total)]);
+            }
         }
     };
     let ping = tokio::time::timeout(PATIENCE, api.upstream.stream("/_ping"));
@@ -86,6 +94,13 @@ fn of_member(member: &Member, sheet: &mut Sheet) {
             seconds(lifetime.end),
         );
     }
+}
+
+/// The number of ejections in force, and of all so far.
+async fn ejections(plane: &NetPlane) -> Option<(u64, u64)> {
+    let mut current = plane.ejections().await.ok()?;
+    current.retain(|ejection| !ejection.remaining.is_zero());
+    Some((current.len() as u64, plane.ejections_total().await.ok()?))
 }
 
 async fn data_plane(plane: &NetPlane, sheet: &mut Sheet) {

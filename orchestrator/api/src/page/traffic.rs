@@ -8,7 +8,8 @@ use axum::body::Body;
 use futures_util::StreamExt as _;
 use http::Request;
 use http::header::HOST;
-use orch_core::ids::NodeId;
+use orch_api_types::text::short_list;
+use orch_core::ids::{NodeId, ServiceId};
 use orch_core::network::Vni;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskOwner;
@@ -21,6 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::upstream::exchange;
+use crate::handlers::net::ejections::{self, Ejection};
 use crate::handlers::net::traffic::{Counts, Link, PATH, PERIOD, REMEMBERED, Rates, Report};
 
 /// Links are counted in this many spans of time, of which the oldest is dropped.
@@ -120,6 +122,8 @@ struct Traffic {
     spans: VecDeque<(Instant, Links)>,
     /// The open connections that each node last listed, and when.
     open: BTreeMap<NodeId, (Instant, Links)>,
+    /// The ejections of the nodes in `rates`.
+    ejections: BTreeMap<NodeId, Vec<Ejection>>,
 }
 
 impl Traffic {
@@ -129,11 +133,14 @@ impl Traffic {
             rates: BTreeMap::new(),
             spans: VecDeque::new(),
             open: BTreeMap::new(),
+            ejections: BTreeMap::new(),
         }
     }
 
     fn add(&mut self, state: &State, reports: Vec<(NodeId, Report)>, now: Instant) {
         self.rates.retain(|_, (at, _)| now - *at < PERIOD * 3);
+        self.ejections
+            .retain(|node, _| self.rates.contains_key(node));
         self.spans.retain(|(began, _)| now - *began < REMEMBERED);
         self.open.retain(|_, (at, _)| now - *at < REMEMBERED);
         let current = self
@@ -158,6 +165,7 @@ impl Traffic {
                 count(&mut open, reported);
                 self.open.insert(node.clone(), (now, open));
             }
+            self.ejections.insert(node.clone(), report.ejections);
             self.rates.insert(node, (now, report.services));
         }
         self.spans.push_front((began, links));
@@ -167,6 +175,24 @@ impl Traffic {
     fn is_measured(&self, state: &State, at: Instant) -> bool {
         let mut serving = state.nodes().filter(|node| node.may_serve());
         at - self.began > PERIOD * 3 || serving.all(|node| self.rates.contains_key(&node.id))
+    }
+
+    /// A sentence about the ejected tasks of each service that has some.
+    fn ejected<'a>(&self, state: &'a State) -> BTreeMap<&'a ServiceId, String> {
+        let mut services = BTreeMap::<_, Vec<_>>::new();
+        let tasks = state.tasks().map(AsRef::as_ref);
+        for (task, ejected) in ejections::by_task(state, tasks, &self.ejections) {
+            let (ports, nodes) = (short_list(&ejected.ports), short_list(&ejected.nodes));
+            let text = format!("{} (port {ports}, by {nodes})", ejected.name);
+            services.entry(task.service()).or_default().push(text);
+        }
+        let sentences = services.into_iter().filter_map(|(id, tasks)| {
+            Some((
+                id?,
+                format!("Ejected after failed connections: {}", short_list(tasks)),
+            ))
+        });
+        sentences.collect()
     }
 
     fn show(&self, state: &State, at: Instant) -> Value {
@@ -212,6 +238,7 @@ impl Traffic {
             "seconds": covered.unwrap_or_default().as_secs(),
             "services": services,
             "links": links.collect::<Vec<_>>(),
+            "ejected": self.ejected(state),
             "silent": silent.map(|node| node.name()).collect::<Vec<_>>(),
         })
     }
@@ -267,7 +294,7 @@ mod tests {
         let report = Report {
             services: [("s0".to_owned(), rates)].into(),
             links: (0..services).map(link).collect(),
-            still_open: None,
+            ..Report::default()
         };
         (NodeId::from_random(node), report)
     }

@@ -69,7 +69,9 @@ async fn call(server: Server, call_back: CallBack) {
 }
 
 pub(super) fn router(api: Api) -> Router {
-    let router = Router::new().route(net::traffic::PATH, get(net::traffic::report));
+    let router = Router::new()
+        .route(net::traffic::PATH, get(net::traffic::report))
+        .route(net::ejections::PATH, get(net::ejections::report));
     let track = from_fn_with_state(api.execs.clone(), execs::track);
     router.fallback(answer).with_state(api).layer(track)
 }

@@ -16,6 +16,7 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
     let text = client
         .get("/orch/why")
         .query("of", &args.target)
+        .query("ejections", "true")
         .text()
         .await?;
     if let Some(format) = &args.format {

@@ -1,7 +1,8 @@
 //! `why` and `plan`: tables for people.
 
 use jiff::Timestamp;
-use orch_api_types::orch::{PlannedStep, Reasons, Stuck};
+use orch_api_types::orch::{Ejections, PlannedStep, Reasons, Stuck};
+use orch_api_types::text::short_list;
 
 use super::{failure::in_short, natural_order, time::seconds_since, waiting::WAITS_FOR_ITS_TURN};
 use crate::format::{align, human_duration};
@@ -22,6 +23,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         exhausted,
         volume_switches,
         canary,
+        ejections,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
     for note in canary.iter().chain(volume_switches) {
@@ -36,6 +38,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
     }
     out += &stuck("WAITING", waiting, now);
     out += &stuck("FAILED", failed, now);
+    out.extend(ejections.as_ref().map(ejected));
     let mut hosts: Vec<_> = hosts.iter().collect();
     hosts.sort_by(|a, b| natural_order(&a.name, &b.name));
     let lines = hosts.into_iter().map(|host| {
@@ -57,6 +60,26 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
 fn table(heading: &str, lines: impl Iterator<Item = String>) -> String {
     let lines: Vec<String> = std::iter::once(heading.to_owned()).chain(lines).collect();
     align(&lines)
+}
+
+fn ejected(ejections: &Ejections) -> String {
+    let lines = ejections.tasks.iter().map(|task| {
+        let retry = match task.seconds {
+            0 => "with the next one".to_owned(),
+            seconds => format!("in {seconds} s"),
+        };
+        let (ports, nodes) = (short_list(&task.ports), short_list(&task.nodes));
+        let why = "connections were refused or unanswered";
+        format!("{}\t{ports}\t{nodes}\t{why}; retry {retry}", task.name)
+    });
+    let mut out = String::new();
+    if !ejections.tasks.is_empty() {
+        out += &format!("\n{}", table("EJECTED\tPORTS\tBY\tWHY", lines));
+    }
+    if let missing @ 1.. = ejections.missing_nodes {
+        out += &format!("\n{missing} of the nodes did not report their ejected tasks in time\n");
+    }
+    out
 }
 
 fn stuck(heading: &str, tasks: &[Stuck], now: Timestamp) -> String {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::Instant;
 
+use super::ejections::{self, Ejection};
 use super::flows;
 use crate::Api;
 use crate::error::ApiError;
@@ -39,6 +40,9 @@ pub struct Report {
     /// Connections of earlier reports that are still open, if the table was read for this one.
     #[serde(default)]
     pub still_open: Option<Vec<(Link, Counts)>>,
+    /// The ejections in force.
+    #[serde(default)]
+    pub ejections: Vec<Ejection>,
 }
 
 /// The traffic of a service, per second.
@@ -136,6 +140,8 @@ impl Reporter {
                 Err(RecvError::Closed) => return None,
             }
         }
+        let mut ejections = ejections::local(&self.plane).await.ok()?;
+        ejections.retain(|ejection| ejection.seconds > 0);
         let counters = self
             .plane
             .look(|plane| plane.service_counters())
@@ -151,6 +157,7 @@ impl Reporter {
             (rates != Rates::default()).then(|| (name.clone(), rates))
         });
         Some(Report {
+            ejections,
             services: services.collect(),
             links: links.0.into_iter().collect(),
             still_open: open.map(|open| open.0.into_iter().collect()),

@@ -40,6 +40,7 @@ export function Details({ choice, connection }) {
   const body = (service) => html`
     <div class="about">
       ${service.why && html`<p class="why ${service.tone}">${service.why}</p>`}
+      ${view.ejected[service.id] && html`<p class="why bad">${view.ejected[service.id]}</p>`}
       <${Facts} service=${service} view=${view} />
       <${Tasks} service=${service} hosts=${view.hosts} chosen=${choice.task} />
     </div>

@@ -56,12 +56,13 @@ function Filter({ onFilter }) {
  * @param {{view: View}} props
  * @returns {Markup}
  */
-export function Services({ view: { services, rates, silent } }) {
+export function Services({ view: { services, rates, ejected, silent } }) {
   const [filter, setFilter] = useState("");
   const [limit, setLimit] = useState(ROWS);
   const found = useMemo(() => matching(services, filter), [services, filter]);
   const rows = found.slice(0, limit).map((service) => {
-    return html`<${Row} key=${service.id} service=${service} rates=${rates} />`;
+    return html`<${Row} key=${service.id} service=${service} rates=${rates}
+      ejected=${ejected[service.id]} />`;
   });
   const total = `${filter.trim() && `${whole(found.length)} of `}${whole(services.size)}`;
   const empty =
@@ -93,10 +94,10 @@ function Silent({ hosts }) {
 }
 
 /**
- * @param {{service: Service, rates: Map<string, Rate>[]}} props
+ * @param {{service: Service, rates: Map<string, Rate>[], ejected?: string}} props
  * @returns {Markup}
  */
-function Row({ service, rates }) {
+function Row({ service, rates, ejected }) {
   const { name, image, ports, tone, state, why, schedule, running, wanted } = service;
   return html`
     <li>
@@ -112,6 +113,7 @@ function Row({ service, rates }) {
         <${TrafficLine} name=${name} rates=${rates} />
         ${schedule && html`<small class="runs">${runs(schedule)}</small>`}
         ${why && html`<span class="why">${why}</span>`}
+        ${ejected && html`<span class="why bad">${ejected}</span>`}
       </a>
     </li>
   `;

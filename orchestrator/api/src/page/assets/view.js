@@ -14,6 +14,7 @@
  * @property {Record<string, Rate>} services
  * @property {Link[]} links
  * @property {number} seconds
+ * @property {Record<string, string>} ejected
  * @property {string[]} silent
  */
 
@@ -57,6 +58,7 @@
  * @property {Map<string, Rate>[]} rates The last samples by name of service, the newest last.
  * @property {Link[]} links
  * @property {number | null} seconds The time that the links cover; null until it is measured.
+ * @property {Record<string, string>} ejected A sentence about ejected tasks, by service ID.
  * @property {string[]} silent The hosts that give no figures about traffic.
  */
 
@@ -75,6 +77,7 @@ export const EMPTY = {
   rates: [],
   links: [],
   seconds: null,
+  ejected: {},
   silent: [],
 };
 
@@ -134,6 +137,7 @@ export function apply(view, change) {
     rates: sample ? [...old.rates, sample].slice(-SAMPLES) : old.rates,
     links: traffic?.links ?? old.links,
     seconds: traffic?.seconds ?? old.seconds,
+    ejected: traffic?.ejected ?? old.ejected,
     silent: traffic?.silent ?? old.silent,
   };
 }

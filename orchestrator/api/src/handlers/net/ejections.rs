@@ -1,0 +1,144 @@
+//! Collects outlier ejections from the nodes, for `why` and the web UI.
+//!
+//! They change within seconds and differ from node to node, so they are not in the Raft log.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use futures_util::{StreamExt as _, stream};
+use http::Request;
+use http::header::HOST;
+use orch_api_types::orch::{EjectedTask, Ejections};
+use orch_core::control::task_name;
+use orch_core::ids::NodeId;
+use orch_core::network::Vni;
+use orch_core::objects::{Level, Task};
+use orch_core::store::State as Store;
+use orchd_cluster::rpc::control::Control;
+use orchd_node::netplane::NetPlane;
+use serde::{Deserialize, Serialize};
+
+use crate::Api;
+use crate::engine::upstream::exchange;
+use crate::error::ApiError;
+
+/// The node's route, which only managers can call.
+pub const PATH: &str = "/orch/ejections";
+/// Limits a node's report: a port scan of a virtual IP can eject thousands of closed ports.
+const MAX_EJECTIONS: usize = 500;
+const MAX_REPORT_BYTES: usize = MAX_EJECTIONS * 128;
+/// For all nodes together. `why` is needed most when some of them hang.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const PARALLEL_REQUESTS: usize = 64;
+
+/// A task's TCP port that one node avoids.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Ejection {
+    vni: Vni,
+    address: IpAddr,
+    port: u16,
+    /// Until its trial connection, rounded up.
+    pub seconds: u64,
+}
+
+/// This node's ejections, the longest first.
+pub async fn local(plane: &NetPlane) -> Result<Vec<Ejection>, ApiError> {
+    let mut all = plane.ejections().await?;
+    all.sort_by_key(|ejection| Reverse(ejection.remaining));
+    let reported = all.iter().take(MAX_EJECTIONS).map(|ejection| Ejection {
+        vni: ejection.vni,
+        address: ejection.address,
+        port: ejection.port,
+        seconds: ejection.remaining.as_secs_f64().ceil() as u64,
+    });
+    Ok(reported.collect())
+}
+
+/// Responds at [`PATH`].
+pub async fn report(State(api): State<Api>) -> Result<Json<Vec<Ejection>>, ApiError> {
+    local(&api.plane()?).await.map(Json)
+}
+
+/// Asks all nodes which of these tasks they have ejected.
+pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Ejections {
+    if !tasks.iter().any(|task| task.is_serving()) {
+        return Ejections::default();
+    }
+    let nodes: Vec<NodeId> = state
+        .nodes()
+        .filter(|node| node.may_serve() && node.level() >= Level::FOURTH)
+        .map(|node| node.id.clone())
+        .collect();
+    let asked = nodes.len();
+    let responses = stream::iter(nodes)
+        .map(|node| fetch(manager.clone(), node))
+        .buffer_unordered(PARALLEL_REQUESTS)
+        .take_until(tokio::time::sleep(TIMEOUT));
+    let responses: Vec<_> = responses.collect().await;
+    let reports: BTreeMap<_, _> = responses.into_iter().flatten().collect();
+    let ejected = by_task(state, tasks.iter().copied(), &reports);
+    Ejections {
+        tasks: ejected.into_iter().map(|(_, ejected)| ejected).collect(),
+        missing_nodes: asked - reports.len(),
+    }
+}
+
+async fn fetch(manager: Control, node: NodeId) -> anyhow::Result<(NodeId, Vec<Ejection>)> {
+    let request = Request::get(PATH)
+        .header(HOST, "orchd")
+        .body(Body::empty())?;
+    let response = exchange(manager.connect_to(&node).await?, request).await?;
+    let body = to_bytes(Body::new(response.into_body()), MAX_REPORT_BYTES).await?;
+    Ok((node, serde_json::from_slice(&body)?))
+}
+
+/// Those of `tasks` that are serving and appear in the nodes' reports, by slot.
+pub fn by_task<'a>(
+    state: &Store,
+    tasks: impl Iterator<Item = &'a Task>,
+    reports: &BTreeMap<NodeId, Vec<Ejection>>,
+) -> Vec<(&'a Task, EjectedTask)> {
+    if reports.values().all(Vec::is_empty) {
+        return Vec::new();
+    }
+    let mut owners = HashMap::new();
+    for task in tasks.filter(|task| task.is_serving()) {
+        for network in task
+            .attachments
+            .iter()
+            .filter_map(|of| state.network(&of.network))
+        {
+            owners.extend(
+                task.addresses_in(&network.id)
+                    .map(|address| ((network.vni, address), task)),
+            );
+        }
+    }
+    let mut found = BTreeMap::new();
+    for node in state.nodes() {
+        for ejection in reports.get(&node.id).into_iter().flatten() {
+            let Some(&task) = owners.get(&(ejection.vni, ejection.address)) else {
+                continue;
+            };
+            let (_, ejected) = found.entry((task.slot(), &task.id)).or_insert_with(|| {
+                let name = task_name(state, task) + if task.is_canary { " (canary)" } else { "" };
+                (
+                    task,
+                    EjectedTask {
+                        name,
+                        ..EjectedTask::default()
+                    },
+                )
+            });
+            ejected.ports.insert(ejection.port);
+            ejected.nodes.insert(node.name().to_owned());
+            ejected.seconds = ejected.seconds.max(ejection.seconds);
+        }
+    }
+    found.into_values().collect()
+}
