@@ -8,6 +8,7 @@ mod adopting;
 mod agents;
 mod backup;
 mod bad_input;
+mod balancing;
 mod broken_nodes;
 mod clients;
 mod command_lines;
