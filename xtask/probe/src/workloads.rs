@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::socket::{setsockopt, sockopt};
 
-use crate::threads::{enter, on_last_processor, within};
+use crate::threads::{enter, on_last_processor, pin, within};
 
 /// A client's network namespace, and the address that it sends to.
 type Client<'a> = (&'a Path, SocketAddr);
@@ -89,13 +90,20 @@ pub struct Redis {
 impl Redis {
     pub fn new((client, target): Client, (server, port): Server) -> Result<Self> {
         let cpu = thread::available_parallelism()?.get() - 1;
-        let words = format!("-c {cpu} redis-server --port {port} --protected-mode no --save");
-        let mut command = Command::new("taskset");
+        let words = format!("--port {port} --protected-mode no --save");
+        // Redis is one binary that acts by its name. Debian's `redis-tools` has it under this one,
+        // and
+        // unlike the package `redis-server`, starts no service.
+        let mut command = Command::new("redis-check-rdb");
+        command.arg0("redis-server");
         command
             .args(words.split(' '))
             .arg("")
             .stdout(Stdio::piped());
-        let mut server = within(server, || Ok(command.spawn()?))?;
+        let mut server = within(server, || {
+            pin(cpu)?;
+            command.spawn().context("cannot start Redis")
+        })?;
         let log = BufReader::new(server.stdout.as_mut().context("its output is piped")?);
         let is_ready = log
             .lines()
