@@ -148,6 +148,9 @@ impl Data {
 
 /// Whether another task of the slot may start before this one has exited.
 fn may_overlap(state: &State, task: &Task) -> bool {
+    if task.is_canary {
+        return !task.spec.is_stateful();
+    }
     let service = task.service().and_then(|id| state.service(id));
     let Some((service, node)) = service.zip(node_of(state, task)) else {
         return true;
