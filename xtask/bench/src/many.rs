@@ -13,8 +13,7 @@ use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
-use super::measure::PORTS;
-use super::scene::Probe;
+use super::measure::{PORTS, Probe};
 
 /// The numbers of services to measure. For each, there is one host with orchd and one with nft.
 pub const COUNTS: [u16; 4] = [1, 100, 1_000, 10_000];

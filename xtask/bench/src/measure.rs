@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
+use orch_lab::lab::place::Place;
 use serde::Serialize;
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
@@ -12,8 +13,51 @@ use xtask_base::workspace;
 
 use super::machine;
 use super::paths::Metric;
-use super::scene::Probe;
 use super::statistics::Figures;
+
+/// The client and the server of a route, and the address to which the client connects.
+#[derive(Debug, Clone)]
+pub struct Probe {
+    /// Where the client runs.
+    pub client: Place,
+    /// The IP address to which the client connects, without a port.
+    pub address: String,
+    /// Where the server runs.
+    pub server: Place,
+    /// The client connects to the server's port plus this number.
+    pub offset: u16,
+}
+
+impl Probe {
+    /// A route from a client to an address that leads to a server.
+    pub fn new(client: Place, address: String, server: Place) -> Self {
+        Self {
+            client,
+            address,
+            server,
+            offset: 0,
+        }
+    }
+
+    /// The same route, but the client connects to a published port, which is the server's port plus
+    /// `offset`.
+    pub fn published(self, offset: u16) -> Self {
+        Self { offset, ..self }
+    }
+
+    /// The route as an argument of `probe compare`, for a server at `port`. It has the paths of the
+    /// client's and the server's network namespace, `port`, and the `ADDRESS:PORT` to connect to.
+    pub fn route(&self, port: u16) -> Result<String> {
+        let (client, server) = (self.client.network()?, self.server.network()?);
+        Ok(format!(
+            "{},{},{port},{}:{}",
+            client.display(),
+            server.display(),
+            self.address,
+            port + self.offset
+        ))
+    }
+}
 
 /// Ports of the servers of the two routes. They differ because both servers may run in the same
 /// network namespace.

@@ -10,8 +10,7 @@ use orch_lab::lab::host::{cmd_in, daemon_path};
 use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES, links};
 
-use super::measure::PORTS;
-use super::scene::Probe;
+use super::measure::{PORTS, Probe};
 
 const LEFT: &str = "bare1";
 const RIGHT: &str = "bare2";

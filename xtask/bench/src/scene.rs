@@ -19,7 +19,7 @@ use orch_lab::story::cluster::Cluster;
 
 use super::fixed_tunnel;
 use super::many::{self, Many};
-use super::measure::{self, PORTS};
+use super::measure::{self, PORTS, Probe};
 use super::paths::{Implementation, Route};
 use super::wireguard::{self, End, Tunnels};
 use super::{kernel, plain};
@@ -40,50 +40,6 @@ const NEAR_PUBLISHED: u16 = 10_000;
 const FAR_PUBLISHED: u16 = 20_000;
 const RETURNING_PUBLISHED: u16 = 15_000;
 const DOCKER_PUBLISHED: u16 = 2_000;
-
-/// The client and the server of a route, and the address to which the client connects.
-#[derive(Debug, Clone)]
-pub struct Probe {
-    /// Where the client runs.
-    client: Place,
-    /// The IP address to which the client connects, without a port.
-    address: String,
-    /// Where the server runs.
-    server: Place,
-    /// The client connects to the server's port plus this number.
-    offset: u16,
-}
-
-impl Probe {
-    /// A route from a client to an address that leads to a server.
-    pub fn new(client: Place, address: String, server: Place) -> Self {
-        Self {
-            client,
-            address,
-            server,
-            offset: 0,
-        }
-    }
-
-    /// The same route, but the client connects to a published port, which is the server's port plus
-    /// `offset`.
-    pub fn published(self, offset: u16) -> Self {
-        Self { offset, ..self }
-    }
-
-    /// The route as an argument of `probe compare`, for a server at `port`. It has the paths of the
-    /// client's and the server's network namespace, `port`, and the `ADDRESS:PORT` to connect to.
-    pub fn route(&self, port: u16) -> Result<String> {
-        let (client, server) = (self.client.network()?, self.server.network()?);
-        Ok(format!(
-            "{},{},{port},{}:{}",
-            client.display(),
-            server.display(),
-            self.address,
-            port + self.offset
-        ))
-    }
-}
 
 /// The lab in which the routes are measured. The lab ends when this value is dropped.
 #[derive(Debug)]

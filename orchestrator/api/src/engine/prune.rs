@@ -229,7 +229,9 @@ fn moment(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Some(nanos) = extract::moment(text) {
         return Some(Timestamp::from_nanos(nanos));
     }
-    if let Some(ago) = orch_units::parse_duration(text) {
+    // Released versions also accept ISO 8601 durations such as `PT1H` here.
+    let iso = || text.parse::<jiff::SignedDuration>().ok()?.try_into().ok();
+    if let Some(ago) = orch_units::parse_duration(text).or_else(iso) {
         return Some(now.before(ago));
     }
     let at = text.parse::<jiff::Timestamp>().or_else(|_| {
