@@ -7,11 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The sources: files and folders, relative to the folder `ebpf`.
-pub const SOURCES: [&str; 6] = [
+pub const SOURCES: [&str; 7] = [
+    "Cargo.lock",
+    "Cargo.toml",
     "common/Cargo.toml",
     "common/src",
     "programs/.cargo/config.toml",
-    "programs/Cargo.lock",
     "programs/Cargo.toml",
     "programs/src",
 ];

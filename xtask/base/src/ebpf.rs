@@ -123,26 +123,6 @@ pub fn lint() -> Result<()> {
         .context("clippy objects to the BPF programs")
 }
 
-/// Replaces the first id of a crate in a symbol's name by 0, because the id depends on the folder
-/// of the sources. The id is written as `Cs`, up to eleven letters or digits, and `_` (Rust
-/// RFC 2603). Returns `None` for a name without such an id.
-fn without_crate_id(symbol: &str) -> Option<String> {
-    const DIGITS_MAX: usize = 11;
-    let (before, id) = symbol.strip_prefix("_R").and(symbol.split_once("Cs"))?;
-    let (digits, after) = id.split_once('_')?;
-    let is_id = digits.len() <= DIGITS_MAX && digits.bytes().all(|b| b.is_ascii_alphanumeric());
-    is_id.then(|| format!("{before}Cs0_{after}"))
-}
-
-/// The old and the new name of each symbol in the object file whose name contains the id of a
-/// crate. There is one line for each symbol.
-fn renamings(object: &[u8]) -> String {
-    let names = object.split(|byte| *byte == 0);
-    let names = names.filter_map(|name| std::str::from_utf8(name).ok());
-    let renamed = names.filter_map(|name| Some(format!("{name} {}\n", without_crate_id(name)?)));
-    renamed.collect()
-}
-
 /// The text of the file that is saved beside an object file: the digest of the object's sources,
 /// and the version of the compiler.
 fn record(digest: &str) -> Result<String> {
@@ -179,7 +159,7 @@ fn put(object: &[u8], to: &Path, digest: &str) -> Result<()> {
 }
 
 /// Builds the object file and returns its content. If `llvm-objcopy` is installed, also removes the
-/// debug information, and the crates' ids in symbols, which depend on the folder of the sources.
+/// debug information.
 fn compile() -> Result<Vec<u8>> {
     cargo("build")
         .args(["--release", "--quiet"])
@@ -192,11 +172,8 @@ fn compile() -> Result<Vec<u8>> {
     if !objcopy.exists() {
         return Ok(fs::read(built)?);
     }
-    let symbols = folder.join("orch-bpf.symbols");
-    fs::write(&symbols, renamings(&fs::read(&built)?))?;
     Cmd::new(objcopy)
         .arg("--strip-debug")
-        .arg(format!("--redefine-syms={}", symbols.display()))
         .args([&built, &stripped])
         .ok()?;
     Ok(fs::read(stripped)?)
@@ -252,22 +229,4 @@ fn path_with_linker() -> std::ffi::OsString {
     let linker = setup::find("bpf-linker").and_then(|file| file.parent().map(Path::to_path_buf));
     let folders = std::env::split_paths(&path).chain(linker);
     std::env::join_paths(folders).unwrap_or(path)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn crate_id_in_a_mangled_symbol_is_replaced_by_zero_and_other_symbols_are_not_renamed() {
-        let long = without_crate_id("_RNvNtCscmhL8nJCzn7_8orch_bpf3arp6answer");
-        let short = without_crate_id("_RNvNtCsgaYfdICHmn_8orch_bpf3arp6answer");
-        assert_eq!(long.as_deref(), Some("_RNvNtCs0_8orch_bpf3arp6answer"));
-        assert_eq!(short, long);
-        for other in ["task_ingress", "Csabc_", "_RNvNtC8orch_bpf"] {
-            assert_eq!(without_crate_id(other), None, "{other}");
-        }
-        let object = b"\0task_ingress\0_RNvCsa_1a\0\xff\0";
-        assert_eq!(renamings(object), "_RNvCsa_1a _RNvCs0_1a\n");
-    }
 }
