@@ -62,7 +62,7 @@ impl HostLink {
     }
 
     /// The next frame that passes the device, and whether its transport checksum is filled in;
-    /// `None` if none comes in time.
+    /// `None` if none comes in time, or before a signal.
     pub fn receive(&self, limit: Duration) -> io::Result<Option<(Vec<u8>, bool)>> {
         let limit = libc::timeval {
             tv_sec: limit.as_secs() as i64,
@@ -80,6 +80,8 @@ impl HostLink {
             Ok(_) => Ok(None),
             Err(_) => match io::Error::last_os_error() {
                 error if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+                // The kernel never restarts a call with a timeout after a signal: signal(7).
+                error if error.kind() == io::ErrorKind::Interrupted => Ok(None),
                 error => Err(error),
             },
         }
