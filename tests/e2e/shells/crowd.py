@@ -33,7 +33,7 @@ assert {shell.status for shell in shells} == {101}, [shell.status for shell in s
 
 refused = Stream(ATTACH)
 assert refused.status == 503, refused.status
-refused.expect(b"200 shells")
+refused.expect(b"200 remote shells")
 
 assert len(ask("GET", "/nodes")) == 3
 assert ask("GET", f"/containers/{far}/json")["Id"] == far
