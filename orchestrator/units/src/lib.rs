@@ -1,7 +1,11 @@
-//! Durations and sizes in Docker's syntax. Flags, labels, compose files and API filters all use
-//! these parsers, so a value that works in one place works in the others.
+//! Durations, sizes and digests in Docker's syntax. Flags, labels, compose files and API filters
+//! all use these parsers, so a value that works in one place works in the others.
+
+mod digest;
 
 use std::time::Duration;
+
+pub use digest::{Blob, Digest, InvalidDigest};
 
 /// Nanoseconds per unit.
 const UNITS: [(&str, i64); 8] = [

@@ -1,0 +1,31 @@
+//! Content-addressed storage for images and project files, shared by the daemon and the CLI.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `store` | blobs on disk, verified by their digest |
+//! | [`image`] | the archives of `docker save` and `docker load` |
+//! | [`pack`], [`unpack`] | a directory as a blob, and its copy in a volume |
+//! | [`pipe`] | connects this blocking code to asynchronous streams |
+
+pub mod image;
+pub mod pack;
+pub mod pipe;
+mod store;
+#[cfg(test)]
+mod tests;
+pub mod unpack;
+
+use std::io;
+use std::path::Path;
+
+pub use orch_units::{Blob, Digest};
+pub use store::{Store, digest_of, disk_space};
+
+/// Adds the path to an error.
+fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+fn invalid(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
+}

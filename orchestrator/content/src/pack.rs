@@ -1,0 +1,134 @@
+//! Packs a directory or a file into a tar archive that depends only on names, contents, modes and
+//! owners. Times are left out, so that a fresh checkout has the same digest.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use orch_units::Blob;
+use tar::{EntryType, Header};
+use walkdir::WalkDir;
+
+use crate::store::Hasher;
+use crate::{at, invalid};
+
+/// Limit of the files' total size.
+pub const MAX_BYTES: u64 = 1 << 30;
+/// Limit of the number of files and directories. A node checks all of them for writes every 10 s.
+pub const MAX_ENTRIES: usize = 50_000;
+/// The name of a single file in its archive.
+pub const SINGLE_FILE: &str = "file";
+
+/// The files below a path.
+#[derive(Debug, Clone, Default)]
+pub struct Tree {
+    entries: Vec<Entry>,
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    path: PathBuf,
+    name: PathBuf,
+    metadata: Metadata,
+}
+
+impl Tree {
+    /// Lists the files of `root`, which may be missing. Leaves out sockets, pipes and devices, and
+    /// the contents of `excluded` directories. Fails as soon as a limit is exceeded.
+    pub fn scan(root: &Path, excluded: &[PathBuf]) -> io::Result<Self> {
+        let (mut tree, mut bytes) = (Self::default(), 0);
+        if !root.try_exists().map_err(at(root))? {
+            return Ok(tree);
+        }
+        let is_included = |path: &Path| !excluded.iter().any(|other| path.parent() == Some(other));
+        let walk = WalkDir::new(root).sort_by_file_name().into_iter();
+        for found in walk.filter_entry(|found| is_included(found.path())) {
+            let found = found.map_err(io::Error::other)?;
+            let metadata = match found.depth() {
+                0 => fs::metadata(root).map_err(at(root))?,
+                _ => found.metadata().map_err(io::Error::other)?,
+            };
+            let name = match found.depth() {
+                0 if metadata.is_dir() => Path::new("."),
+                0 => Path::new(SINGLE_FILE),
+                _ => found.path().strip_prefix(root).map_err(io::Error::other)?,
+            };
+            if metadata.is_file() || metadata.is_dir() || metadata.is_symlink() {
+                bytes += if metadata.is_file() {
+                    metadata.len()
+                } else {
+                    0
+                };
+                let (path, name) = (found.path().to_owned(), name.to_owned());
+                tree.entries.push(Entry {
+                    path,
+                    name,
+                    metadata,
+                });
+            }
+            if bytes > MAX_BYTES || tree.entries.len() > MAX_ENTRIES {
+                let limit = format!(
+                    "the limit of {} GiB or {MAX_ENTRIES} files",
+                    MAX_BYTES >> 30
+                );
+                return Err(invalid(format!("{} exceeds {limit}", root.display())));
+            }
+        }
+        Ok(tree)
+    }
+
+    /// Whether the root is a file.
+    pub fn is_file(&self) -> bool {
+        self.entries
+            .first()
+            .is_some_and(|root| root.metadata.is_file())
+    }
+
+    /// The paths of its files and symbolic links.
+    pub fn files(&self) -> impl Iterator<Item = &Path> {
+        let files = self.entries.iter().filter(|entry| !entry.metadata.is_dir());
+        files.map(|entry| entry.path.as_path())
+    }
+
+    /// The digest and size of its archive.
+    pub fn blob(&self) -> io::Result<Blob> {
+        let mut hasher = Hasher::default();
+        self.write(&mut hasher)?;
+        Ok(hasher.finish())
+    }
+
+    /// Writes its archive.
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut archive = tar::Builder::new(out);
+        for entry in &self.entries {
+            entry.append_to(&mut archive).map_err(at(&entry.path))?;
+        }
+        archive.finish()
+    }
+}
+
+impl Entry {
+    fn append_to(&self, archive: &mut tar::Builder<&mut dyn Write>) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_mode(self.metadata.mode() & 0o7777);
+        header.set_uid(self.metadata.uid().into());
+        header.set_gid(self.metadata.gid().into());
+        header.set_size(0);
+        if self.metadata.is_dir() {
+            header.set_entry_type(EntryType::Directory);
+            return archive.append_data(&mut header, &self.name, io::empty());
+        }
+        if self.metadata.is_symlink() {
+            header.set_entry_type(EntryType::Symlink);
+            return archive.append_link(&mut header, &self.name, fs::read_link(&self.path)?);
+        }
+        header.set_size(self.metadata.len());
+        let mut content = File::open(&self.path)?.take(self.metadata.len());
+        archive.append_data(&mut header, &self.name, &mut content)?;
+        match content.limit() {
+            0 => Ok(()),
+            _ => Err(io::Error::other("it changed while it was read")),
+        }
+    }
+}

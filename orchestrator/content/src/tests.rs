@@ -1,0 +1,262 @@
+//! Tests of the blob store, image archives and file archives.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::{self, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::PathBuf;
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::pack::{MAX_BYTES, Tree};
+use crate::unpack::{Directory, Update, Wanted};
+use crate::{Blob, Store, digest_of, image};
+
+fn store() -> (TempDir, Store) {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::new(directory.path().join("blobs"));
+    (directory, store)
+}
+
+fn blob(mut content: &[u8]) -> Blob {
+    digest_of(&mut content).unwrap()
+}
+
+#[test]
+fn interrupted_download_resumes_and_wrong_content_is_discarded() {
+    let (_directory, store) = store();
+    let wanted = blob(b"0123456789");
+    assert_eq!(store.resume_offset(&wanted).unwrap(), 0);
+    let cut = store.resume(&wanted, &mut &b"0123"[..]).unwrap_err();
+    assert_eq!(cut.kind(), io::ErrorKind::UnexpectedEof);
+    assert_eq!(
+        (store.has(&wanted), store.resume_offset(&wanted).unwrap()),
+        (false, 4)
+    );
+    let wrong = store.resume(&wanted, &mut &b"xxxxxx"[..]).unwrap_err();
+    assert_eq!(wrong.kind(), io::ErrorKind::InvalidData);
+    assert_eq!(
+        (store.has(&wanted), store.resume_offset(&wanted).unwrap()),
+        (false, 0)
+    );
+    store.resume(&wanted, &mut &b"01234"[..]).unwrap_err();
+    // An endless sender cannot fill the disk.
+    store
+        .resume(&wanted, &mut (&b"56789"[..]).chain(io::repeat(0)))
+        .unwrap();
+    assert_eq!(fs::read(store.path(&wanted.digest)).unwrap(), b"0123456789");
+    let huge = Blob {
+        size: u64::MAX,
+        ..blob(b"")
+    };
+    assert_eq!(
+        store.resume_offset(&huge).unwrap_err().kind(),
+        io::ErrorKind::StorageFull
+    );
+}
+
+#[test]
+fn sweep_keeps_blobs_that_are_in_use_or_new() {
+    let (_directory, store) = store();
+    let blobs = [b"a", b"b", b"c"].map(|content| store.add(&mut &content[..]).unwrap());
+    store.release(&blobs[0].digest);
+    store.release(&blobs[1].digest);
+    store.sweep(&BTreeSet::from([blobs[0].digest])).unwrap();
+    assert_eq!(blobs.map(|blob| store.has(&blob)), [true, false, true]);
+}
+
+#[test]
+fn image_has_the_same_blobs_however_its_layers_are_compressed() {
+    let layer = b"layer ".repeat(50_000);
+    let rootfs = json!({"diff_ids": [blob(&layer).digest]});
+    let config = json!({"os": "linux", "architecture": "arm64", "rootfs": rootfs}).to_string();
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(&layer).unwrap();
+    let frame =
+        |part| ruzstd::encoding::compress_to_vec(part, ruzstd::encoding::CompressionLevel::Fastest);
+    let skippable = vec![0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
+    let zstd = [frame(&layer[..1000]), skippable, frame(&layer[1000..])].concat();
+    for stored in [layer.clone(), gzip.finish().unwrap(), zstd] {
+        let mut archive = tar::Builder::new(Vec::new());
+        let manifest = br#"[{"Config": "c"}]"#;
+        for (name, content) in [
+            ("l", &stored[..]),
+            ("c", config.as_bytes()),
+            ("manifest.json", manifest),
+        ] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.len() as u64);
+            archive.append_data(&mut header, name, content).unwrap();
+        }
+        let (_directory, store) = store();
+        let id = image::ingest(&store, &mut &archive.into_inner().unwrap()[..], |_| false).unwrap();
+        let blobs = image::blobs(&store, &id).unwrap();
+        assert_eq!(blobs, [blob(config.as_bytes()), blob(&layer)]);
+        let size = |omitted| {
+            let mut archive = Vec::new();
+            image::write_archive(&store, ("a:1", &blobs), omitted, &mut archive).unwrap();
+            archive.len()
+        };
+        assert!(size(0) > size(1) + layer.len());
+    }
+}
+
+/// A project directory, and a volume that gets its files.
+struct Project {
+    root: TempDir,
+    local: PathBuf,
+    volume: Directory,
+}
+
+impl Project {
+    fn with(files: &[(&str, &str)]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let (local, volume) = (root.path().join("local"), root.path().join("_data"));
+        fs::create_dir(&volume).unwrap();
+        for (name, content) in files {
+            fs::create_dir_all(local.join(name).parent().unwrap()).unwrap();
+            fs::write(local.join(name), content).unwrap();
+        }
+        Self {
+            root,
+            local,
+            volume: Directory(volume),
+        }
+    }
+
+    fn ship(&self, update: Update, sync: u64) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        Tree::scan(&self.local, &[])?.write(&mut bytes)?;
+        let archive = blob(&bytes).digest;
+        self.volume.update(
+            &Wanted {
+                archive,
+                update,
+                sync,
+            },
+            || Ok(&bytes[..]),
+        )
+    }
+
+    fn read(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.volume.0.join(name)).ok()
+    }
+}
+
+#[test]
+fn files_arrive_with_modes_links_and_odd_names_and_times_do_not_matter() {
+    let long = "n".repeat(200);
+    let project = Project::with(&[("bin/run", "x"), (&long, "long")]);
+    let odd = OsStr::from_bytes(b"caf\xe9");
+    fs::write(project.local.join(odd), "odd").unwrap();
+    fs::set_permissions(
+        project.local.join("bin/run"),
+        Permissions::from_mode(0o4750),
+    )
+    .unwrap();
+    symlink("/nowhere", project.local.join("link")).unwrap();
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    let copy = &project.volume.0;
+    assert_eq!(
+        fs::metadata(copy.join("bin/run")).unwrap().mode() & 0o7777,
+        0o4750
+    );
+    let digest = |root| Tree::scan(root, &[]).unwrap().blob().unwrap();
+    assert_eq!(digest(copy), digest(&project.local));
+    assert!(copy.join(odd).exists() && project.volume.is_unchanged());
+}
+
+#[test]
+fn update_replaces_and_removes_files_until_a_task_writes() {
+    let project = Project::with(&[("a", "1"), ("old/b", "1")]);
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    fs::create_dir(project.volume.0.join("mount-point")).unwrap();
+    fs::write(project.local.join("a"), "2").unwrap();
+    fs::remove_dir_all(project.local.join("old")).unwrap();
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    assert_eq!(project.read("a").unwrap(), "2");
+    assert!(!project.volume.0.join("old").exists());
+
+    fs::write(project.volume.0.join("upload"), "data").unwrap();
+    assert!(!project.volume.is_unchanged());
+    fs::write(project.local.join("a"), "3").unwrap();
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    assert_eq!(project.read("a").unwrap(), "2");
+    project.ship(Update::Always, 0).unwrap();
+    assert_eq!(
+        [project.read("a").unwrap(), project.read("upload").unwrap()],
+        ["3", "data"]
+    );
+}
+
+#[test]
+fn data_gets_local_files_only_when_it_is_new_or_synced_once() {
+    let project = Project::with(&[("a", "1"), ("b", "1")]);
+    project.ship(Update::Never, 0).unwrap();
+    fs::write(project.local.join("a"), "2").unwrap();
+    fs::remove_file(project.local.join("b")).unwrap();
+    project.ship(Update::Never, 0).unwrap();
+    assert_eq!(project.read("a").unwrap(), "1");
+    project.ship(Update::Never, 5).unwrap();
+    assert_eq!(
+        [project.read("a").unwrap(), project.read("b").unwrap()],
+        ["2", "1"]
+    );
+    fs::write(project.volume.0.join("a"), "written").unwrap();
+    project.ship(Update::Never, 5).unwrap();
+    assert_eq!(project.read("a").unwrap(), "written");
+}
+
+#[test]
+fn symbolic_link_in_the_volume_is_replaced_and_never_followed() {
+    let project = Project::with(&[("etc/passwd", "1"), ("file", "1")]);
+    project.ship(Update::Always, 0).unwrap();
+    let outside = project.root.path().join("outside");
+    fs::create_dir(&outside).unwrap();
+    fs::remove_dir_all(project.volume.0.join("etc")).unwrap();
+    fs::remove_file(project.volume.0.join("file")).unwrap();
+    symlink(&outside, project.volume.0.join("etc")).unwrap();
+    symlink(outside.join("file"), project.volume.0.join("file")).unwrap();
+    fs::write(project.local.join("file"), "2").unwrap();
+    project.ship(Update::Always, 0).unwrap();
+    assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+    assert_eq!(project.read("etc/passwd").unwrap(), "1");
+}
+
+#[test]
+fn interrupted_update_is_repeated_and_not_mistaken_for_a_write() {
+    let project = Project::with(&[("a", "1"), ("b", &"x".repeat(5000))]);
+    let mut bytes = Vec::new();
+    Tree::scan(&project.local, &[])
+        .unwrap()
+        .write(&mut bytes)
+        .unwrap();
+    let wanted = Wanted {
+        archive: blob(&bytes).digest,
+        update: Update::Never,
+        sync: 0,
+    };
+    project
+        .volume
+        .update(&wanted, || Ok(&bytes[..3000]))
+        .unwrap_err();
+    project.ship(Update::Never, 0).unwrap();
+    assert!(project.read("b").unwrap().len() == 5000 && project.volume.is_unchanged());
+}
+
+#[test]
+fn directory_above_the_limit_is_refused_without_reading_it() {
+    let project = Project::with(&[("data/big", "")]);
+    let big = fs::File::create(project.local.join("data/big")).unwrap();
+    big.set_len(MAX_BYTES + 1).unwrap();
+    let error = Tree::scan(&project.local, &[]).unwrap_err().to_string();
+    assert!(
+        error.ends_with("local exceeds the limit of 1 GiB or 50000 files"),
+        "{error}"
+    );
+    let without = Tree::scan(&project.local, &[project.local.join("data")]).unwrap();
+    assert_eq!(without.files().count(), 0);
+}
