@@ -1,10 +1,13 @@
 //! All errors of the API with their status codes, and their form on the wire.
 
+use std::io;
+
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use orch_core::control::ControlError;
+use orch_units::InvalidDigest;
 use orchd_cluster::manager::WriteError;
 use orchd_daemon::LifecycleError;
 use orchd_daemon::backup::BackupError;
@@ -15,7 +18,8 @@ use orchd_trust::seal::SealError;
 use serde_json::json;
 
 /// An error as the client gets it: a status code and `{"message": ...}`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct ApiError {
     status: StatusCode,
     message: String,
@@ -83,6 +87,27 @@ impl IntoResponse for ApiError {
             http::HeaderValue::from_static("application/json"),
         );
         response
+    }
+}
+
+impl From<io::Error> for ApiError {
+    fn from(error: io::Error) -> Self {
+        let known = [
+            (io::ErrorKind::NotFound, StatusCode::NOT_FOUND),
+            (io::ErrorKind::InvalidData, StatusCode::BAD_REQUEST),
+            (io::ErrorKind::StorageFull, StatusCode::INSUFFICIENT_STORAGE),
+        ];
+        let status = known.iter().find(|(kind, _)| *kind == error.kind());
+        Self::new(
+            status.map_or(StatusCode::INTERNAL_SERVER_ERROR, |(_, status)| *status),
+            error.to_string(),
+        )
+    }
+}
+
+impl From<InvalidDigest> for ApiError {
+    fn from(error: InvalidDigest) -> Self {
+        Self::bad_request(error.to_string())
     }
 }
 

@@ -5,10 +5,12 @@
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
 //! request. [`server`] owns the connections, [`access`] checks callers, [`handlers`] serve the
 //! cluster's resources and [`engine`] everything else. [`wire`] and [`convert`] parse and render.
-//! [`remote`] reaches the containers of other nodes. [`metrics`] and [`page`] have listeners of
-//! their own.
+//! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
+//! them. [`metrics`] and [`page`] have listeners of their own.
 
 mod access;
+mod bulk;
+mod call;
 mod convert;
 mod engine;
 mod error;
@@ -27,6 +29,7 @@ use anyhow::Context as _;
 use http::StatusCode;
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::{Daemon, LifecycleError, Member, Membership};
+use orchd_node::engine::Engine;
 use orchd_node::sockets::Socket;
 use orchd_trust::seal::SealError;
 use tokio_util::sync::CancellationToken;
@@ -85,6 +88,16 @@ impl Api {
         }
     }
 
+    /// This node's blobs.
+    fn store(&self) -> orch_content::Store {
+        orchd_node::artifacts::store(self.daemon.options())
+    }
+
+    /// This node's engine, as the agent uses it.
+    fn engine(&self) -> Engine {
+        Engine::new(&self.daemon.options().engine_socket)
+    }
+
     /// The cluster's state and control, or Docker's message why this host has none.
     fn manager(&self) -> Result<Control, ApiError> {
         Ok(self.managing_member()?.1)
@@ -131,6 +144,11 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
     let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
     tokio::spawn(remote::answer_managers(api.clone(), shutdown.clone()));
+    tokio::spawn(
+        shutdown
+            .clone()
+            .run_until_cancelled_owned(bulk::relay::serve(api.clone())),
+    );
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);

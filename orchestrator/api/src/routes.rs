@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
 use percent_encoding::percent_decode_str;
@@ -13,8 +13,8 @@ use percent_encoding::percent_decode_str;
 use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
 use crate::handlers::{
-    backup, encryption, events, files, logs, net, networks, nodes, plan, rebalance, schedules,
-    services, swarm, system, tasks, volumes,
+    artifacts, backup, encryption, events, files, images, logs, net, networks, nodes, plan,
+    rebalance, schedules, services, stack_volumes, swarm, system, tasks, volumes,
 };
 use crate::server::freshness;
 use crate::wire::version;
@@ -67,6 +67,8 @@ fn of_the_host() -> Router<Api> {
         .route("/swarm/leave", post(swarm::leave))
         .route("/swarm/unlock", post(swarm::unlock))
         .route("/distribution/{*rest}", get(ask_registry))
+        .route("/orch/blobs/missing", post(artifacts::missing))
+        .route("/orch/blobs/{digest}", put(artifacts::upload))
         .route("/containers/create", post(containers::create))
         .route("/containers/json", get(containers::list))
         .route("/containers/{id}/json", get(containers::inspect))
@@ -123,8 +125,26 @@ fn of_the_cluster() -> Router<Api> {
         )
         .route("/networks/{id}/connect", post(networks::connect))
         .route("/networks/{id}/disconnect", post(networks::connect))
+        .merge(of_projects())
         .merge(files::routes(FileKind::Secret))
         .merge(files::routes(FileKind::Config))
+}
+
+/// Routes for `orchctl image` and `orchctl compose`.
+fn of_projects() -> Router<Api> {
+    Router::new()
+        .route("/orch/artifacts", get(artifacts::list))
+        .route(
+            "/orch/images",
+            post(artifacts::push).delete(artifacts::remove),
+        )
+        .route("/orch/files/{digest}", post(artifacts::push_files))
+        .route("/orch/services/check", post(services::check))
+        .route("/orch/services/{id}/start", post(services::start))
+        .route(
+            "/orch/stacks/{name}/volumes",
+            get(stack_volumes::list).delete(stack_volumes::remove),
+        )
 }
 
 /// Forwards requests that are not about the cluster. Refuses other requests about swarms, which the
@@ -144,11 +164,14 @@ fn is_of_swarm(path: &str) -> bool {
     noun.is_some_and(|noun| nouns.contains(&noun))
 }
 
-/// `GET /distribution/...`: what a registry knows about an image.
+/// `GET /distribution/...`: what the cluster or a registry knows about an image.
 async fn ask_registry(
     State(api): State<Api>,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
+    if let Some(pushed) = images::describe_pushed(&api, request.uri().path()).await {
+        return Ok(pushed);
+    }
     let answer = registry::ask(&api.upstream, request, registry::PATIENCE);
     api.upstream.unless_hung(answer).await?
 }

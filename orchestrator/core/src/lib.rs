@@ -7,6 +7,7 @@
 pub mod agent;
 mod alarm;
 pub mod allocate;
+pub mod artifacts;
 pub mod consensus;
 pub mod control;
 pub mod difference;

@@ -22,7 +22,7 @@ use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
-use crate::{allocate, level, orchestrate, outage, schedule, trust};
+use crate::{allocate, artifacts, level, orchestrate, outage, schedule, trust};
 use shortage::Shortages;
 
 /// Time between two complete passes. They only check the others, so they can be rare.
@@ -96,6 +96,9 @@ impl Pass {
                 .for_each(|until| alarms.add(&wait.service, until));
         }
         orchestrate::reap(&mut tx, scope);
+        if *scope == Scope::All {
+            artifacts::replicate(&mut tx);
+        }
         trust::run(&mut tx);
         level::raise(&mut tx);
         Self {
@@ -217,8 +220,20 @@ impl Reconciler {
         let services = services.into_iter().cloned().map(Unit::Service);
         let tasks = state.changed_tasks(before);
         let tasks = tasks.filter_map(|change| Some(Unit::of(change.any()?)));
-        Scope::Only(services.chain(tasks).collect())
+        let mut units: BTreeSet<Unit> = services.chain(tasks).collect();
+        units.extend(in_same_groups(&units, [before, state]));
+        Scope::Only(units)
     }
+}
+
+/// The services that share a placement group with one of `units`, or did so before.
+fn in_same_groups(units: &BTreeSet<Unit>, states @ [_, now]: [&State; 2]) -> Vec<Unit> {
+    let ids = units.iter().filter_map(Unit::service);
+    let services = ids.flat_map(|id| states.into_iter().filter_map(|state| state.service(id)));
+    let members = services.flat_map(|service| now.group_of(service));
+    members
+        .map(|member| Unit::Service(member.id.clone()))
+        .collect()
 }
 
 /// Whether the changes since `before` may concern any service.

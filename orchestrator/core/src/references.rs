@@ -6,7 +6,7 @@ use crate::store::State;
 
 /// Fails unless every network of the spec exists and services may use it.
 pub(crate) fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
-    if spec.is_on_host() {
+    if !spec.needs_network() {
         return Ok(());
     }
     for config in spec.networks() {

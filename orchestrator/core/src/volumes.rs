@@ -91,14 +91,54 @@ pub(crate) fn record_start(tx: &mut Tx<'_>, task: &Task) {
             earlier: Vec::new(),
         });
         claim.task = task.id.clone();
+        let leaves_nothing = has_no_data(tx, &claim);
+        let left = claim.current.node.clone();
         claim.switch_to(&node);
+        for earlier in claim
+            .earlier
+            .iter_mut()
+            .filter(|earlier| earlier.copy.node == left)
+        {
+            earlier.is_accepted = leaves_nothing;
+        }
         tx.put(claim);
+    }
+}
+
+/// Whether the current copy of a claim has only files that any node can get.
+pub(crate) fn has_no_data(state: &State, claim: &VolumeClaim) -> bool {
+    let node = state.node(&claim.current.node);
+    node.is_some_and(|node| node.has_unchanged_volume(&claim.key.volume))
+}
+
+/// Shows the switches away from copies that turn out to have been written to after all: a report
+/// is up to 10 s old when a task leaves its node.
+fn reopen_switches(tx: &mut Tx<'_>, before: &Node, node: &Node) {
+    let is_written = |name| before.has_unchanged_volume(name) && !node.has_unchanged_volume(name);
+    let claims = tx
+        .claims()
+        .filter(|claim| claim.has_left(&node.id) && is_written(&claim.key.volume));
+    for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
+        // Another replica may be the writer.
+        let mounts =
+            |task: &Arc<Task>| task.is_wanted() && task.local_volumes().contains(&claim.key.volume);
+        if !tx.tasks_on(&node.id).any(mounts) {
+            for earlier in claim
+                .earlier
+                .iter_mut()
+                .filter(|earlier| earlier.copy.node == node.id)
+            {
+                earlier.is_accepted = false;
+            }
+            tx.put(claim);
+        }
     }
 }
 
 /// Forgets the copies that a user has deleted from a node, and volumes that turn out not to be
 /// local. `before` and `node` are the node before and after a report of its volumes.
 pub(crate) fn follow_report(tx: &mut Tx<'_>, before: &Node, node: &Node) {
+    reopen_switches(tx, before, node);
     let now = tx.now();
     forget(tx, node, |_, claim| {
         let name = &claim.key.volume;

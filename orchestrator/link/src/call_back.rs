@@ -38,21 +38,31 @@ impl CallBack {
 
     /// Connects to the manager, whose certificate must be that of a manager of this swarm.
     pub async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let mut config = tls::client(&self.credentials).map_err(io::Error::other)?;
-        config.alpn_protocols = vec![tls::CALL_BACK.to_vec()];
-        let name = tls::manager_name().map_err(io::Error::other)?;
         let connecting = async {
-            let socket = TcpStream::connect(self.manager()).await?;
-            socket.set_nodelay(true)?;
-            notice_loss(&socket)?;
-            let connector = TlsConnector::from(Arc::new(config));
-            let mut stream = connector.connect(name, socket).await?;
+            let mut stream = connect(self.manager(), &self.credentials, tls::CALL_BACK).await?;
             stream.write_all(&self.request.id).await?;
             stream.flush().await?;
             Ok(stream)
         };
         tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
     }
+}
+
+/// Opens a TLS connection to a manager for another `protocol` than gRPC.
+pub(super) async fn connect(
+    manager: &str,
+    credentials: &Credentials,
+    protocol: &[u8],
+) -> io::Result<TlsStream<TcpStream>> {
+    let mut config = tls::client(credentials).map_err(io::Error::other)?;
+    config.alpn_protocols = vec![protocol.to_vec()];
+    let name = tls::manager_name().map_err(io::Error::other)?;
+    let socket = TcpStream::connect(manager).await?;
+    socket.set_nodelay(true)?;
+    notice_loss(&socket)?;
+    TlsConnector::from(Arc::new(config))
+        .connect(name, socket)
+        .await
 }
 
 /// Lets the kernel end a silent connection whose other host is gone. The limit is far longer than

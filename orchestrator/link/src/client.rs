@@ -22,8 +22,8 @@ use orch_proto::{
     AcknowledgeRequest, AttachRequest, CallBackRequest, DetachRequest, EnrollRequest,
     EnrollResponse, HeartbeatRequest, LeaveRequest, LogLine, LogRequest, NameAttachmentRequest,
     RenewCertificateRequest, ReportEncryptionRequest, ReportHostRequest, ReportPortsRequest,
-    ReportRangesRequest, ReportTasksRequest, ReportTlsRequest, ReportVolumesRequest,
-    SyncAttachmentsRequest, WatchLogRequestsRequest,
+    ReportRangesRequest, ReportTasksRequest, ReportTlsRequest, SyncAttachmentsRequest,
+    WatchLogRequestsRequest,
 };
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
 use orchd_trust::pki::tls;
@@ -49,7 +49,7 @@ const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct ManagerClient {
     connection: watch::Receiver<Option<Connected>>,
-    credentials: watch::Receiver<Arc<Credentials>>,
+    pub(super) credentials: watch::Receiver<Arc<Credentials>>,
 }
 
 impl std::fmt::Debug for ManagerClient {
@@ -104,7 +104,7 @@ impl ManagerClient {
 
     /// Makes a call that may be repeated. Repeats it for up to [`CALL_TIMEOUT`] when the manager no
     /// longer leads or the connection is lost.
-    async fn call<R, T, F>(
+    pub(super) async fn call<R, T, F>(
         &self,
         request: R,
         call: impl Fn(DispatcherClient<Channel>, R) -> F,
@@ -237,11 +237,7 @@ impl ManagerClient {
 
     /// Reports which local volumes this host's engine has.
     pub async fn report_volumes(&self, volumes: &HostVolumes) -> Result<(), RpcError> {
-        let request = ReportVolumesRequest {
-            volumes: volumes.names.iter().cloned().collect(),
-            marks: volumes.marks.iter().map(|mark| mark.0).collect(),
-            shared: volumes.shared.iter().map(|mark| mark.0).collect(),
-        };
+        let request = wire::volumes_request(volumes);
         self.call(request, |mut c, r| async move { c.report_volumes(r).await })
             .await
             .map(drop)

@@ -7,13 +7,14 @@
 //! | [`client`], [`reported`], `fitness`, `limits` | a node's calls to its manager |
 //! | [`renewal`], [`replacement`] | a node's certificate |
 //! | [`standing`] | whether a host is a copy of another one |
-//! | [`connection`], [`call_back`] | connections to managers |
+//! | [`connection`], [`call_back`], `bulk` | connections to managers |
 //! | [`clock`], [`log_block`], [`wire`] | times, lines of logs, objects and errors on the wire |
 //!
 //! A manager's side is in the crate `cluster`, which uses this one. A node needs neither raft nor
 //! the managers' storage.
 
 pub mod admission;
+mod bulk;
 pub mod call_back;
 pub mod client;
 pub mod clock;

@@ -1,7 +1,10 @@
 //! Objects and errors as they travel between nodes.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use orch_core::objects::{HostVolumes, VolumeMark};
+use orch_proto::ReportVolumesRequest;
 use orchd_trust::pki::RootCertificate;
 use orchd_trust::pki::chain::Issued;
 use serde::Serialize;
@@ -68,4 +71,26 @@ pub fn issued(
         intermediates: intermediates.into_iter().map(Into::into).collect(),
         roots,
     })
+}
+
+/// A node's volumes as it reports them.
+pub(crate) fn volumes_request(volumes: &HostVolumes) -> ReportVolumesRequest {
+    let numbers = |marks: &BTreeSet<VolumeMark>| marks.iter().map(|mark| mark.0).collect();
+    ReportVolumesRequest {
+        volumes: volumes.names.iter().cloned().collect(),
+        marks: numbers(&volumes.marks),
+        shared: numbers(&volumes.shared),
+        unchanged: numbers(&volumes.unchanged),
+    }
+}
+
+/// The volumes in a node's report.
+pub fn volumes(request: ReportVolumesRequest) -> HostVolumes {
+    let marks = |numbers: Vec<u32>| numbers.into_iter().map(VolumeMark).collect();
+    HostVolumes {
+        names: request.volumes.into_iter().collect(),
+        marks: marks(request.marks),
+        shared: marks(request.shared),
+        unchanged: marks(request.unchanged),
+    }
 }

@@ -12,6 +12,7 @@
 //! | [`options`] | the daemon's command line |
 
 pub mod agent;
+pub mod artifacts;
 pub mod dns;
 pub mod doctor;
 pub mod engine;

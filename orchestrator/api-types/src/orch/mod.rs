@@ -3,6 +3,7 @@
 //! Scripts read this JSON, so released fields keep their names, their order and their `null`s. A
 //! new field goes last and needs a default, because orchctl also talks to older daemons.
 
+mod artifact;
 mod cluster;
 mod net;
 mod plan;
@@ -10,6 +11,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
 };

@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use axum::Json;
+use axum::response::{IntoResponse as _, Response};
 use orch_core::control::{Manifest, TagLookup};
 use orch_core::objects::{RegistryCredentials, Service, ServiceSpec};
 use orch_core::store::State;
-use serde_json::Value;
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
 
+use crate::Api;
 use crate::engine::registry;
 use crate::engine::upstream::Upstream;
 
@@ -34,6 +38,9 @@ pub async fn pin(
     spec: &mut ServiceSpec,
 ) -> Option<String> {
     let lookup = TagLookup::of(posted.state, posted.service, spec, posted.wants_digest)?;
+    if let Some(pushed) = Manifest::of_pushed(posted.state, &spec.task.container.image) {
+        return lookup.apply(posted.state, posted.service, spec, Ok(pushed));
+    }
     let timeout = match lookup {
         // `registry` has its own timeouts, which allow for slow registries.
         TagLookup::Requested => Duration::MAX,
@@ -47,6 +54,27 @@ pub async fn pin(
         Ok(Ok(None)) | Err(_) => Err("the request timed out".to_owned()),
     };
     lookup.apply(posted.state, posted.service, spec, manifest)
+}
+
+/// The response to `GET /distribution/IMAGE/json` if the image was pushed to the cluster. Docker's
+/// clients pin a service to the digest in it.
+pub async fn describe_pushed(api: &Api, path: &str) -> Option<Response> {
+    let image = path.strip_prefix("/distribution/")?.strip_suffix("/json")?;
+    let manager = api.manager().ok()?;
+    manager.catch_up().await;
+    let pushed = Manifest::of_pushed(
+        &manager.state(),
+        &percent_decode_str(image).decode_utf8().ok()?,
+    )?;
+    let platforms = pushed
+        .platforms
+        .iter()
+        .map(|(os, architecture)| json!({"os": os, "architecture": architecture}));
+    let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pushed.digest, "size": 0});
+    Some(
+        Json(json!({"Descriptor": descriptor, "Platforms": Vec::from_iter(platforms)}))
+            .into_response(),
+    )
 }
 
 /// The digest and the platforms as (os, architecture). The architecture `arm` is left out, as by
@@ -68,8 +96,6 @@ fn read(answer: &Value) -> Option<Manifest> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -1,5 +1,6 @@
 //! Handlers of the cluster's routes, one file for each resource.
 
+pub mod artifacts;
 pub mod backup;
 pub mod encryption;
 pub mod event_log;
@@ -14,6 +15,7 @@ pub mod plan;
 pub mod rebalance;
 pub mod schedules;
 pub mod services;
+pub mod stack_volumes;
 pub mod swarm;
 pub mod system;
 pub mod tasks;

@@ -124,6 +124,15 @@ pub async fn update(
             };
             warnings = resolve(&api, &posted, &mut spec).await;
             warnings.extend(ignored);
+            // Otherwise the update would replace the spec that a rollback returns to.
+            if params.flag("ifChanged")
+                && !found.runs_once()
+                && control::is_unchanged(&state, &found, &spec)
+            {
+                return Ok(Json(
+                    json!({ "Warnings": nonempty(warnings), "Unchanged": true }),
+                ));
+            }
             let update = Command::UpdateService {
                 id,
                 version,
@@ -162,6 +171,27 @@ pub async fn promote(
     };
     let id = found.id.clone();
     manager.run(Command::PromoteService { id, version }).await?;
+    Ok(())
+}
+
+/// `POST /orch/services/check`: fails if the posted spec cannot be deployed. Changes nothing.
+pub async fn check(
+    State(api): State<Api>,
+    client: ClientVersion,
+    JsonBody(body): JsonBody,
+) -> Result<(), ApiError> {
+    let state = api.manager()?.state();
+    Ok(control::check_service(
+        &state,
+        &decode(&state, client, body)?.0,
+    )?)
+}
+
+/// `POST /orch/services/{id}/start`: starts the replicas that have ended and are not restarted.
+pub async fn start(State(api): State<Api>, Path(id): Path) -> Result<(), ApiError> {
+    let manager = api.manager()?;
+    let id = find_service(&manager.state(), &id)?.id.clone();
+    manager.run(Command::StartService(id)).await?;
     Ok(())
 }
 

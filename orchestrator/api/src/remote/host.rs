@@ -18,15 +18,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::action::{Action, Asked, is_id};
 use super::audit::{self, Parties};
-use crate::Api;
 use crate::engine::upstream::DESCRIPTION_LIMIT;
 use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
-use crate::handlers::net;
+use crate::handlers::{net, stack_volumes};
 use crate::server::accept::Server;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::version::set_path;
+use crate::{Api, bulk};
 
 /// Answers the managers until `shutdown`.
 pub async fn answer_managers(api: Api, shutdown: CancellationToken) {
@@ -71,7 +71,12 @@ async fn call(server: Server, call_back: CallBack) {
 pub(super) fn router(api: Api) -> Router {
     let router = Router::new()
         .route(net::traffic::PATH, get(net::traffic::report))
-        .route(net::ejections::PATH, get(net::ejections::report));
+        .route(net::ejections::PATH, get(net::ejections::report))
+        .route(
+            stack_volumes::NODE_PATH,
+            get(stack_volumes::list_here).delete(stack_volumes::remove_here),
+        )
+        .merge(bulk::source::routes());
     let track = from_fn_with_state(api.execs.clone(), execs::track);
     router.fallback(answer).with_state(api).layer(track)
 }

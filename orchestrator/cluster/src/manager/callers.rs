@@ -1,11 +1,13 @@
-//! The connections that this manager has asked nodes for, and that have not come yet.
+//! Connections of nodes on their way to the API: those that this manager has asked for, and those
+//! for bulk data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orch_core::ids::NodeId;
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio_rustls::server::TlsStream;
 
 /// A connection on which a node answers HTTP requests.
@@ -15,9 +17,16 @@ pub type CallId = [u8; 16];
 
 type Waiting = BTreeMap<(NodeId, CallId), oneshot::Sender<NodeStream>>;
 
-/// The expected connections. Clones share them.
+/// Bulk connections that may wait for the API. Further ones are closed, and their nodes try again.
+const BULK_BACKLOG: usize = 256;
+
+/// Clones share the connections.
 #[derive(Debug, Clone, Default)]
-pub struct Callers(Arc<Mutex<Waiting>>);
+pub struct Callers {
+    expected: Arc<Mutex<Waiting>>,
+    bulk: Arc<Mutex<VecDeque<(NodeId, NodeStream)>>>,
+    bulk_arrived: Arc<Notify>,
+}
 
 impl Callers {
     /// Expects a connection of `node` until the receiver is dropped. Returns the id that the node
@@ -36,7 +45,34 @@ impl Callers {
         sender.is_some_and(|sender| sender.send(stream).is_ok())
     }
 
+    /// Queues a connection for [`Self::next_bulk`].
+    pub(crate) fn queue_bulk(&self, node: NodeId, stream: NodeStream) -> io::Result<()> {
+        let mut queue = self.bulk.lock().unwrap_or_else(PoisonError::into_inner);
+        if queue.len() >= BULK_BACKLOG {
+            return Err(io::Error::other("too many bulk connections are waiting"));
+        }
+        queue.push_back((node, stream));
+        self.bulk_arrived.notify_one();
+        Ok(())
+    }
+
+    /// Waits for the next bulk connection.
+    pub(crate) async fn next_bulk(&self) -> (NodeId, NodeStream) {
+        let pop = || {
+            self.bulk
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .pop_front()
+        };
+        loop {
+            match pop() {
+                Some(next) => return next,
+                None => self.bulk_arrived.notified().await,
+            }
+        }
+    }
+
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

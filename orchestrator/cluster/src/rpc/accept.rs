@@ -14,8 +14,8 @@ use tokio_rustls::{TlsAcceptor, server};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::call_back;
 use super::places::Places;
+use super::{bulk, call_back};
 use crate::manager::ManagerHandle;
 
 /// Connections after their TLS handshake that wait for the server.
@@ -58,7 +58,7 @@ fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, PkiError> {
 }
 
 /// Accepts connections and does their TLS handshakes until `stop` is cancelled. The port is free
-/// when the task has ended. Returns the connections for gRPC; calls back go to `manager`.
+/// when the task has ended. Returns the connections for gRPC; the others go to `manager`.
 pub(super) fn accept(
     listener: TcpListener,
     mut identification: Identification,
@@ -88,7 +88,7 @@ pub(super) fn accept(
                 continue;
             };
             let (acceptor, out) = (identification.latest(), out.clone());
-            let callers = manager.callers.clone();
+            let manager = manager.clone();
             tokio::spawn(async move {
                 let shaking = async {
                     let _turn = place.turn().await;
@@ -97,16 +97,9 @@ pub(super) fn accept(
                 let shaken = tokio::time::timeout(CONNECT_TIMEOUT, shaking).await;
                 drop(place);
                 match shaken {
-                    Ok(Ok(stream)) if call_back::is_call_back(&stream) => {
-                        let receiving = call_back::receive(&callers, stream);
-                        let received = tokio::time::timeout(CONNECT_TIMEOUT, receiving).await;
-                        if let Err(error) = received.unwrap_or_else(|late| Err(late.into())) {
-                            tracing::debug!(%peer, %error, "a call back was refused");
-                        }
-                    }
                     Ok(Ok(stream)) => {
-                        if out.send(Ok(stream)).await.is_err() {
-                            tracing::debug!(%peer, "connection after the server stopped");
+                        if let Err(error) = hand_over(stream, &manager, &out).await {
+                            tracing::debug!(%peer, %error, "a connection was refused");
                         }
                     }
                     Ok(Err(error)) if hung_up(&error) => {
@@ -119,6 +112,26 @@ pub(super) fn accept(
         }
     });
     (accepting, ReceiverStream::new(accepted))
+}
+
+/// Passes a connection to the server of its protocol.
+async fn hand_over(
+    stream: server::TlsStream<TcpStream>,
+    manager: &ManagerHandle,
+    grpc: &mpsc::Sender<Accepted>,
+) -> io::Result<()> {
+    if call_back::is_call_back(&stream) {
+        tokio::time::timeout(
+            CONNECT_TIMEOUT,
+            call_back::receive(&manager.callers, stream),
+        )
+        .await?
+    } else if bulk::is_bulk(&stream) {
+        bulk::receive(manager, stream)
+    } else {
+        let sent = grpc.send(Ok(stream)).await;
+        sent.map_err(|_| io::Error::other("the server has stopped"))
+    }
 }
 
 fn hung_up(error: &io::Error) -> bool {

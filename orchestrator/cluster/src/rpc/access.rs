@@ -53,6 +53,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/ReportRanges", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportEncryption", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportVolumes", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportArtifacts", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportTls", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/WatchLogRequests", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/SendLog", ANY_MEMBER),
@@ -133,9 +134,9 @@ fn check_cluster(identity: &Identity, cluster: &Cluster) -> Result<(), Status> {
     Ok(())
 }
 
-/// Checks that the owner of a certificate that has ended is still a member.
+/// Checks that the owner of a certificate is still a member.
 pub(super) fn check_owner(identity: &Identity, state: &State) -> Result<(), Status> {
-    check_member(identity, ANY_ROLE, "Ca/ReplaceCertificate", state)
+    check_member(identity, ANY_ROLE, "this manager", state)
 }
 
 fn check_member(

@@ -127,12 +127,20 @@ pub(super) fn is_call_back(stream: &NodeStream) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(tls::CALL_BACK)
 }
 
+/// Whom the client's certificate names.
+pub(super) fn identity(stream: &NodeStream) -> io::Result<Identity> {
+    let certificate = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
+    let certificate = certificate.ok_or_else(|| io::Error::other("it has no certificate"))?;
+    Identity::of(certificate).map_err(io::Error::other)
+}
+
 /// Passes a call back on to its user. Only the node that was asked may answer a request.
 pub(super) async fn receive(callers: &Callers, mut stream: NodeStream) -> io::Result<()> {
-    let (socket, session) = stream.get_ref();
-    let certificate = session.peer_certificates().and_then(<[_]>::first);
-    let certificate = certificate.ok_or_else(|| io::Error::other("it has no certificate"))?;
-    let node = Identity::of(certificate).map_err(io::Error::other)?.node;
+    let (node, socket) = (identity(&stream)?.node, stream.get_ref().0);
     notice_loss(socket)?;
     // Closing resets the connection, so that the node can distinguish that from the end of a
     // shell's input.

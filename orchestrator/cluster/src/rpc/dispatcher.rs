@@ -12,18 +12,19 @@ use orch_core::elements::{Elements, Unreadable};
 use orch_core::fitness;
 use orch_core::ids::{NetworkId, NodeId};
 use orch_core::network::Family;
+use orch_core::objects::HostRanges;
 use orch_core::objects::node::{HostIdentity, NodeDescription, TakenPort, TlsInfo};
-use orch_core::objects::{HostRanges, HostVolumes, VolumeMark};
 use orch_proto::{
     AcknowledgeRequest, AcknowledgeResponse, AttachRequest, AttachResponse, ClaimRequest,
     ClaimResponse, DetachRequest, DetachResponse, HeartbeatRequest, HeartbeatResponse,
     LeaveRequest, LeaveResponse, LogLine, LogRequest, NameAttachmentRequest,
-    NameAttachmentResponse, ReportEncryptionRequest, ReportEncryptionResponse,
-    ReportFitnessRequest, ReportFitnessResponse, ReportHostRequest, ReportHostResponse,
-    ReportPortsRequest, ReportPortsResponse, ReportRangesRequest, ReportRangesResponse,
-    ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
-    ReportVolumesRequest, ReportVolumesResponse, SendLogResponse, SessionMessage, SessionRequest,
-    SyncAttachmentsRequest, SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    NameAttachmentResponse, ReportArtifactsRequest, ReportArtifactsResponse,
+    ReportEncryptionRequest, ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse,
+    ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
+    ReportRangesRequest, ReportRangesResponse, ReportTasksRequest, ReportTasksResponse,
+    ReportTlsRequest, ReportTlsResponse, ReportVolumesRequest, ReportVolumesResponse,
+    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
+    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -393,21 +394,25 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<ReportVolumesRequest>,
     ) -> Result<Response<ReportVolumesResponse>, Status> {
         let node = Peer::of(&request)?.node;
-        let ReportVolumesRequest {
-            volumes,
-            marks,
-            shared,
-        } = request.into_inner();
-        let volumes = HostVolumes {
-            names: volumes.into_iter().collect(),
-            marks: marks.into_iter().map(VolumeMark).collect(),
-            shared: shared.into_iter().map(VolumeMark).collect(),
-        };
+        let volumes = wire::volumes(request.into_inner());
         self.manager
             .write(move |tx| control::report_volumes(tx, &node, volumes))
             .await
             .map_err(write_refused)?;
         Ok(Response::new(ReportVolumesResponse {}))
+    }
+
+    async fn report_artifacts(
+        &self,
+        request: Request<ReportArtifactsRequest>,
+    ) -> Result<Response<ReportArtifactsResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let inventory = wire::decode_request("inventory", &request.into_inner().inventory)?;
+        let report = self
+            .manager
+            .write(move |tx| Ok(orch_core::artifacts::report(tx, &node, &inventory)));
+        let removable = wire::encode(&report.await.map_err(write_refused)?)?;
+        Ok(Response::new(ReportArtifactsResponse { removable }))
     }
 
     async fn report_tls(

@@ -15,6 +15,7 @@
 
 mod accept;
 mod access;
+mod bulk;
 mod ca;
 pub mod call_back;
 pub mod carrier;

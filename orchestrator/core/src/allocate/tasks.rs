@@ -69,7 +69,7 @@ fn attachments(
     book: &mut AddressBook,
 ) -> Result<Vec<NetworkAttachment>, String> {
     let wanted = tx.networks_of(&service.spec);
-    if wanted.is_empty() && !service.spec.is_on_host() {
+    if wanted.is_empty() && service.spec.needs_network() {
         return Err("there is no ingress network to attach the task to".to_owned());
     }
     let mut given = Vec::new();

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::features;
 use super::{
-    ControlError, NewSecrets, Switch, accept_volumes, create_file, create_network, create_service,
-    give_credentials, label_file, promote_service, rebalance, remove_file, remove_network,
-    remove_node, remove_service, replace_file, revert_volumes, rollback_service, run_service,
-    switch_encryption, update_cluster, update_node, update_service,
+    ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
+    create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
+    remove_file, remove_image, remove_network, remove_node, remove_service, replace_file,
+    revert_volumes, rollback_service, run_service, start_service, switch_encryption,
+    update_cluster, update_node, update_service,
 };
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
@@ -44,6 +45,8 @@ pub enum Command {
     PromoteService { id: ServiceId, version: u64 },
     /// [`run_service`]
     RunService(ServiceId),
+    /// [`start_service`]
+    StartService(ServiceId),
     /// [`rebalance`]
     Rebalance(Vec<ServiceId>),
     /// [`accept_volumes`]
@@ -79,6 +82,10 @@ pub enum Command {
     },
     /// [`remove_file`]
     RemoveFile(FileId),
+    /// [`put_artifact`]
+    PutArtifact(Upload),
+    /// [`remove_image`]
+    RemoveImage(String),
     /// [`update_node`]
     UpdateNode {
         id: NodeId,
@@ -154,6 +161,9 @@ pub fn run(
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
         Command::PromoteService { id, version } => promote_service(tx, &id, version),
         Command::RunService(id) => return run_service(tx, &id).map(|run| Some(run.to_string())),
+        Command::StartService(id) => start_service(tx, &id),
+        Command::PutArtifact(upload) => put_artifact(tx, upload),
+        Command::RemoveImage(name) => remove_image(tx, &name),
         Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),

@@ -10,13 +10,14 @@ use super::{Command, ControlError, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
-use crate::objects::options::container::ENGINE_SOCKET;
+use crate::objects::options::container::{ATTACHED, ENGINE_SOCKET, GPUS, NO_NETWORK};
 use crate::objects::options::cron::{Schedule, has_options};
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
+use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
-use crate::objects::{Node, ServiceSpec};
+use crate::objects::{EndpointOptions, Node, ServiceSpec};
 use crate::orchestrate::cron;
 use crate::store::State;
 
@@ -61,16 +62,10 @@ const FEATURES: &[Feature] = &[
         concerns_all_nodes: false,
     },
     // An older leader cannot parse it, and stops running the job.
-    Feature {
-        name: "the syntax of this schedule",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| {
-            let schedule = spec_of(command).and_then(|spec| Schedule::of(spec).ok()?);
-            schedule.is_some_and(|of| !of.is_of_add_on && of.timetable.needs_level_4)
-        },
-        concerns_all_nodes: false,
-    },
+    fourth("the syntax of this schedule", |_, command| {
+        let schedule = spec_of(command).and_then(|spec| Schedule::of(spec).ok()?);
+        schedule.is_some_and(|of| !of.is_of_add_on && of.timetable.needs_level_4)
+    }),
     // An older leader refuses every later update of a service with a label that it does not know.
     Feature {
         name: "rebalancing",
@@ -89,70 +84,63 @@ const FEATURES: &[Feature] = &[
         concerns_all_nodes: false,
     },
     // An older leader refuses every later update of a service with one of these two.
-    Feature {
-        name: "the failure action \"rollback\" for a rollback",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| spec_of(command).is_some_and(ServiceSpec::rolls_back_rollback),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: "a published port on the host network",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| spec_of(command).is_some_and(ServiceSpec::publishes_on_host),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: "orch.host-loss-delay on a service",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| has_label(command, HOST_LOSS_DELAY),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: "this syntax of a duration or size in a label",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| uses_extended_units(command),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: BALANCE,
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| has_label(command, BALANCE),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: CANARY,
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| {
-            matches!(command, Command::PromoteService { .. }) || has_label(command, CANARY)
-        },
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: PREFER,
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| has_label(command, PREFER),
-        concerns_all_nodes: false,
-    },
-    Feature {
-        name: "choosing the copy of a volume",
-        level: Level::FOURTH,
-        version: "0.4.0",
-        is_used: |_, command| {
-            matches!(
-                command,
-                Command::AcceptVolumes { .. } | Command::RevertVolumes { .. }
-            )
-        },
-        concerns_all_nodes: false,
-    },
+    fourth(
+        "the failure action \"rollback\" for a rollback",
+        |_, command| spec_of(command).is_some_and(ServiceSpec::rolls_back_rollback),
+    ),
+    fourth("a published port on the host network", |_, command| {
+        spec_of(command).is_some_and(ServiceSpec::publishes_on_host)
+    }),
+    fourth("orch.host-loss-delay on a service", |_, command| {
+        has_label(command, HOST_LOSS_DELAY)
+    }),
+    fourth(
+        "this syntax of a duration or size in a label",
+        |_, command| uses_extended_units(command),
+    ),
+    fourth(BALANCE, |_, command| has_label(command, BALANCE)),
+    fourth(CANARY, |_, command| {
+        matches!(command, Command::PromoteService { .. }) || has_label(command, CANARY)
+    }),
+    fourth(PREFER, |_, command| has_label(command, PREFER)),
+    fourth("choosing the copy of a volume", |_, command| {
+        matches!(
+            command,
+            Command::AcceptVolumes { .. } | Command::RevertVolumes { .. }
+        )
+    }),
+    fourth("storing images and files in the cluster", |_, command| {
+        matches!(command, Command::PutArtifact(_) | Command::RemoveImage(_))
+    }),
+    fourth("starting ended replicas", |_, command| {
+        matches!(command, Command::StartService(_))
+    }),
+    fourth(GROUP, |_, command| has_label(command, GROUP)),
+    fourth(FAILOVER, |_, command| has_label(command, FAILOVER)),
+    fourth(GPUS, |_, command| has_container_label(command, GPUS)),
+    fourth(ATTACHED, |_, command| {
+        has_container_label(command, ATTACHED)
+    }),
+    fourth(NO_NETWORK, |_, command| {
+        has_container_label(command, NO_NETWORK)
+    }),
+    fourth("a port on a loopback address", |_, command| {
+        let options = spec_of(command).map(|spec| EndpointOptions::from_store(&spec.labels));
+        let mut ports = options.iter().flat_map(|options| options.ports.values());
+        ports.any(|port| port.address.is_some_and(|address| address.is_loopback()))
+    }),
 ];
+
+/// A feature of version 0.4.0.
+const fn fourth(name: &'static str, is_used: fn(&State, &Command) -> bool) -> Feature {
+    Feature {
+        name,
+        level: Level::FOURTH,
+        version: "0.4.0",
+        is_used,
+        concerns_all_nodes: false,
+    }
+}
 
 /// Maximum of nodes that an error message names.
 const NAMED: usize = 3;
@@ -221,6 +209,9 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         Command::RollbackService { .. }
         | Command::PromoteService { .. }
         | Command::RunService(_)
+        | Command::StartService(_)
+        | Command::PutArtifact(_)
+        | Command::RemoveImage(_)
         | Command::Rebalance(_)
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }

@@ -18,6 +18,18 @@ pub struct Manifest {
     pub platforms: Vec<(String, String)>,
 }
 
+impl Manifest {
+    /// What the cluster itself knows about a reference that means a pushed image.
+    pub fn of_pushed(state: &State, reference: &str) -> Option<Self> {
+        let image = state.pushed_image(&ImageRef::parse(reference))?;
+        let platform = image.platform.clone()?;
+        Some(Self {
+            digest: image.id.to_string(),
+            platforms: vec![(platform.os, platform.architecture)],
+        })
+    }
+}
+
 /// Why the registry is asked about the tag of a posted spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TagLookup {

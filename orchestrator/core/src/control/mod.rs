@@ -5,6 +5,7 @@
 //! of object. Nothing here decides what follows from a change: that is [`crate::reconcile`].
 
 mod add_on;
+mod artifact;
 mod attachment;
 mod balancing;
 mod canary;
@@ -19,6 +20,7 @@ mod image;
 mod manager;
 mod network;
 mod node;
+mod preflight;
 mod service;
 mod task;
 #[cfg(test)]
@@ -26,6 +28,7 @@ mod tests;
 mod volume;
 
 pub use add_on::{login_warning, schedule_fault, schedule_warning};
+pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};
 pub use attachment::{
     AttachRequest, AttachmentNames, attach, detach, name_attachment, sync_attachments,
 };
@@ -48,9 +51,10 @@ pub use node::{
     admit_node, open_session, record_finding, remove_node, report_certificate, report_host,
     report_ports, report_ranges, report_tls, report_volumes, update_node,
 };
+pub use preflight::check_service;
 pub use service::{
-    create_service, give_credentials, rebalance, remove_service, rollback_service, run_service,
-    service_warnings, spec_warnings, update_service,
+    create_service, give_credentials, is_unchanged, rebalance, remove_service, rollback_service,
+    run_service, service_warnings, spec_warnings, start_service, update_service,
 };
 pub use task::report_tasks;
 pub use volume::{accept_volumes, revert_volumes};

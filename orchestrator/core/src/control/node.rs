@@ -158,6 +158,7 @@ pub fn report_host(
             volumes: known.volumes.clone(),
             more_volumes: known.more_volumes.clone(),
             shared_volumes: known.shared_volumes.clone(),
+            unchanged_volumes: known.unchanged_volumes.clone(),
             ..reported
         };
         if description != known {
@@ -193,6 +194,7 @@ pub fn report_volumes(
         description.volumes = volumes.names;
         description.more_volumes = volumes.marks;
         description.shared_volumes = volumes.shared;
+        description.unchanged_volumes = volumes.unchanged;
     }
     if node != before {
         volumes::follow_report(tx, &before, &node);

@@ -2,12 +2,14 @@
 
 use super::ControlError;
 use super::add_on::schedule_warning;
+use super::artifact::check_artifacts;
 use super::image::keep_digest;
 use crate::allocate;
 use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
 use crate::network::Protocol;
 use crate::objects::node::TakenPort;
+use crate::objects::options::container::ATTACHED;
 use crate::objects::options::cron::{Overlap, has_same_times};
 use crate::objects::options::rebalance::is_automatic;
 use crate::objects::service::{PublishMode, UpdateState, UpdateStatus};
@@ -39,6 +41,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     validate::service_spec(&spec)?;
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
+    check_artifacts(tx, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
     if tx.service_by_name(&spec.name).is_some() {
         return Err(ControlError::AlreadyExists {
@@ -94,6 +97,7 @@ pub fn update_service(
     validate::schedule(&spec)?;
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
+    check_artifacts(tx, &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
     keep_digest(tx, &service, &mut spec);
     let previous = service.spec.clone();
@@ -118,6 +122,32 @@ pub fn update_service(
         .take_if(|status| !continues || !status.is_in_progress());
     super::canary::follow_update(tx, &old, &mut service)?;
     tx.put(service);
+    Ok(())
+}
+
+/// Whether an update to `spec` would leave the service's spec as it is.
+pub fn is_unchanged(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    let mut spec = spec.clone();
+    keep_digest(state, service, &mut spec);
+    spec == service.spec
+}
+
+/// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
+/// wait for their client to attach.
+pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
+    let service = get(tx, id)?;
+    if !service.runs_once() {
+        orchestrate::start_ended(tx, &service);
+    }
+    let waiting = tx.tasks_of(Some(id)).filter(|task| {
+        task.desired == DesiredState::Ready && task.spec.container.has_option(ATTACHED)
+    });
+    for task in Vec::from_iter(waiting.cloned()) {
+        tx.put(Task {
+            not_before: Some(tx.now()),
+            ..Task::clone(&task)
+        });
+    }
     Ok(())
 }
 

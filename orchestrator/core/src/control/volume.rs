@@ -1,12 +1,13 @@
 //! Volumes: a user's choice between the copies that a slot has used.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ControlError;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::mount::MountSource;
 use crate::objects::service::{PublishMode, UpdateOrder};
-use crate::objects::{Service, ServiceSpec, SlotId, Task, VolumeClaim};
+use crate::objects::{Node, Service, ServiceSpec, SlotId, Task, VolumeClaim};
 use crate::orchestrate::{self, cron};
 use crate::schedule;
 use crate::store::{State, Tx};
@@ -69,6 +70,9 @@ pub fn revert_volumes(
             .any(|earlier| earlier.copy.hostname == node.name());
         claim.has_left(&node.id) || (has_name && node.has_volume(&claim.key.volume))
     });
+    if !claims.is_empty() {
+        revert_group(tx, &service, &node);
+    }
     let mut nodes = schedule::explain(tx, &service, tx.now()).into_iter();
     let obstacles = nodes.find(|of| of.node == node.id).map(|of| of.obstacles);
     let refusal = if claims.is_empty() {
@@ -88,8 +92,31 @@ pub fn revert_volumes(
         claim.accept();
         tx.put(claim);
     }
-    orchestrate::restart_slot(tx, &service, &SlotId::Number(slot));
+    if tx.group_of(&service).next().is_none() {
+        orchestrate::restart_slot(tx, &service, &SlotId::Number(slot));
+    }
     Ok(())
+}
+
+/// Returns a service's placement group, if it has one, to `node`: its tasks cannot part.
+fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) {
+    for member in Vec::from_iter(tx.group_of(service).cloned()) {
+        let claims = tx.claims_of(&member.spec.name, 0..=u64::MAX);
+        for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
+            let has_left = claim.has_left(&node.id);
+            claim.switch_to(node);
+            if has_left {
+                claim.accept();
+            }
+            tx.put(claim);
+        }
+        let slots = tx
+            .tasks_of(Some(&member.id))
+            .filter_map(|task| task.slot().cloned());
+        for slot in slots.collect::<BTreeSet<SlotId>>() {
+            orchestrate::restart_slot(tx, &member, &slot);
+        }
+    }
 }
 
 /// A warning if the old and the new task of an update or a rollback would write to the same data.

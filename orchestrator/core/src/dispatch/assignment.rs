@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::artifacts;
 use crate::difference::{Differ, Listed, Whole, differences};
 use crate::ids::{FileId, NetworkId, NodeId, TaskId};
 use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
+use crate::objects::artifact::{AssignedArtifact, Digest};
 use crate::objects::node::Role;
+use crate::objects::task::ContainerSpec;
 use crate::objects::{
     ImageRef, Network, PullPolicy, RegistryCredentials, Service, StoredFile, Task,
 };
@@ -46,6 +49,9 @@ pub struct Assignment {
     /// The pull policies of tasks that are not prepared yet, unless they have the default.
     #[serde(default)]
     pub pull_policies: BTreeMap<TaskId, PullPolicy>,
+    /// The pushed images and files that the node holds, or that its tasks still need.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub artifacts: BTreeMap<Digest, AssignedArtifact>,
     /// How often the node must send a heartbeat.
     pub heartbeat_period: Duration,
     /// The node's role.
@@ -78,6 +84,7 @@ differences! {
         host_ports: BTreeMap<TaskId, BTreeSet<(Protocol, u16)>>,
         credentials: BTreeMap<TaskId, RegistryCredentials>,
         pull_policies: BTreeMap<TaskId, PullPolicy>,
+        artifacts: BTreeMap<Digest, AssignedArtifact>,
         heartbeat_period: Duration,
         role: Role,
         member: Option<u64>,
@@ -88,6 +95,7 @@ differences! {
 }
 
 impl Whole for Role {}
+impl Whole for AssignedArtifact {}
 impl Whole for PullPolicy {}
 impl Whole for RegistryCredentials {}
 
@@ -236,6 +244,17 @@ impl Assignment {
         self.apply(difference);
     }
 
+    /// The pushed image of one of the node's tasks, unless it comes from a registry.
+    pub fn pushed_image(&self, spec: &ContainerSpec) -> Option<(&Digest, &AssignedArtifact)> {
+        match spec.image_ref().tag_name() {
+            Some(name) => self
+                .artifacts
+                .iter()
+                .find(|(_, image)| image.names.contains(&name)),
+            None => self.artifacts.get_key_value(&spec.pinned_digest()?),
+        }
+    }
+
     /// What the node's data plane must hold.
     pub fn data_plane(&self) -> DesiredNetwork {
         let common = DesiredNetwork::clone(&self.network);
@@ -326,6 +345,7 @@ pub(super) fn assemble<'a>(
     });
     Some(Assignment {
         version: state.version(),
+        artifacts: assigned_artifacts(state, node, &tasks),
         credentials: credentials.collect(),
         pull_policies: pull_policies.collect(),
         files: files
@@ -345,6 +365,25 @@ pub(super) fn assemble<'a>(
         unreadable: BTreeMap::new(),
         tasks,
     })
+}
+
+fn assigned_artifacts(
+    state: &State,
+    node: &NodeId,
+    tasks: &[Arc<Task>],
+) -> BTreeMap<Digest, AssignedArtifact> {
+    let needed = tasks
+        .iter()
+        .flat_map(|task| artifacts::needed_by(state, task));
+    let assigned = state.artifacts_held_by(node).chain(needed).map(|artifact| {
+        let assigned = AssignedArtifact {
+            blobs: artifact.blobs.clone(),
+            names: artifact.names.clone(),
+            is_held: artifact.holders.contains_key(node),
+        };
+        (artifact.id, assigned)
+    });
+    assigned.collect()
 }
 
 /// `None` for restarts and failovers, and for images that cannot change.

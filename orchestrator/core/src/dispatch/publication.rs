@@ -12,7 +12,7 @@ use super::encode::{EncodeError, encode};
 use crate::difference::{Differ, Listed};
 use crate::ids::NodeId;
 use crate::network::{CommonNetwork, DesiredNetwork, NetworkDifference};
-use crate::objects::{Network, Service, Task};
+use crate::objects::{Artifact, Network, Service, Task};
 use crate::store::State;
 use crate::task_state::TaskState;
 use crate::trust;
@@ -100,7 +100,7 @@ impl Publication {
         self.network = network;
         let before = std::mem::replace(&mut self.state, state.clone());
         let mut effects = Effects {
-            all: before.cluster() != state.cluster(),
+            all: before.cluster() != state.cluster() || has_other_artifacts(state, &before),
             ..Effects::default()
         };
         look_at_tasks(state, &before, &mut effects);
@@ -164,6 +164,16 @@ impl Effects {
         let nodes = tasks.filter_map(|task| task.node.clone());
         self.nodes.extend(nodes);
     }
+}
+
+/// Whether an artifact has come or gone, or has other names or holders. That is rare enough to
+/// look at all nodes.
+fn has_other_artifacts(state: &State, before: &State) -> bool {
+    let alike =
+        |a: &Artifact, b: &Artifact| a.names == b.names && a.holders.keys().eq(b.holders.keys());
+    state
+        .changed_artifacts(before)
+        .any(|change| !change.is_alike(alike))
 }
 
 /// A task concerns its own node. In a paused update, it also decides the pull policy of its

@@ -7,6 +7,7 @@ use orch_template::{Template, render_whole};
 
 use super::mount::{Mount, MountSource};
 use super::node::NodeDescription;
+use super::options::files::FilesMode;
 use super::task::{Task, TaskOwner, TaskSpec};
 use super::template_values::template_values;
 
@@ -42,7 +43,10 @@ impl Mount {
             && !options
                 .get("device")
                 .is_some_and(|device| is_on_server(device));
-        name.as_deref().filter(|_| is_local)
+        let is_everywhere = self
+            .files()
+            .is_some_and(|files| files.mode == FilesMode::ReadOnly);
+        name.as_deref().filter(|_| is_local && !is_everywhere)
     }
 }
 

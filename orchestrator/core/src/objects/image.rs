@@ -39,6 +39,12 @@ impl<'a> ImageRef<'a> {
         self.tag.is_some() && self.digest.is_none()
     }
 
+    /// `REPOSITORY:TAG`, if it is a tag without a digest.
+    pub fn tag_name(&self) -> Option<String> {
+        let tag = self.tag.filter(|_| self.digest.is_none())?;
+        Some(format!("{}:{tag}", self.repository))
+    }
+
     /// Whether both name the same tag of the same repository.
     pub fn has_same_tag(&self, other: &ImageRef<'_>) -> bool {
         (self.repository, self.tag) == (other.repository, other.tag)

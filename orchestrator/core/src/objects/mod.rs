@@ -4,6 +4,7 @@
 //! layouts are converted at the edges and never reach this module. They are stored and sent between
 //! nodes as MessagePack with field names, so a field may be added with `#[serde(default)]`.
 
+pub mod artifact;
 mod attachment;
 mod balance;
 mod claim;
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use artifact::Artifact;
 pub use balance::{Balance, Move};
 pub use claim::{ClaimKey, EarlierCopy, VolumeClaim, VolumeCopy};
 pub use cluster::{Cluster, ClusterSpec};
@@ -48,7 +50,7 @@ pub use job::{Hindrance, JobRun, LeftOut, Runs};
 pub use level::Level;
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeSpec};
-pub use occupancy::UNHEALTHY;
+pub use occupancy::{INTERRUPTED, UNHEALTHY};
 pub use options::cluster::ClusterOptions;
 pub use options::container::ContainerOptions;
 pub use options::endpoint::EndpointOptions;

@@ -159,6 +159,19 @@ impl Node {
             .any(|known| known.shared_volumes.contains(&mark))
     }
 
+    /// Whether one of its volumes has only files that any node can get, and so no data to lose.
+    pub fn has_unchanged_volume(&self, name: &str) -> bool {
+        let mark = VolumeMark::of(name);
+        self.description
+            .iter()
+            .any(|known| known.unchanged_volumes.contains(&mark))
+    }
+
+    /// Whether it has been silent for longer than a reboot or a short outage takes.
+    pub fn is_lost(&self) -> bool {
+        !self.may_serve() && self.outage.is_none_or(|outage| outage.is_long)
+    }
+
     /// Whether clients may be sent to its tasks.
     pub fn may_serve(&self) -> bool {
         !matches!(self.status.state, NodeState::Down | NodeState::Unreachable)
@@ -285,6 +298,9 @@ pub struct NodeDescription {
     /// The marks of volumes that a driver or a file server provides.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub shared_volumes: BTreeSet<VolumeMark>,
+    /// The marks of volumes that have only the files that orchd has put there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unchanged_volumes: BTreeSet<VolumeMark>,
     /// What distinguishes it from a copy of it.
     #[serde(default)]
     pub host: HostIdentity,

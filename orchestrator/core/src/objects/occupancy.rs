@@ -9,11 +9,20 @@ const NO_SPACE: &str = "no space left on device";
 /// The error of a task whose health check has failed. It has it from before its container is
 /// stopped, and counts as failed only after the exit.
 pub const UNHEALTHY: &str = "unhealthy container";
+/// How the error of a task ends if its engine or its host has stopped it.
+pub const INTERRUPTED: &str = "Docker Engine stopped the container when it shut down";
 
 impl Task {
     /// Whether its health check has failed.
     pub fn is_unhealthy(&self) -> bool {
         self.status.error == UNHEALTHY
+    }
+
+    /// Whether its process has ended by itself, and was not stopped by orchd or the engine.
+    pub fn has_exited(&self) -> bool {
+        matches!(self.status.state, TaskState::Complete | TaskState::Failed)
+            && !self.is_unhealthy()
+            && !self.status.error.ends_with(INTERRUPTED)
     }
 
     /// Whether its node has started its container, or tried to.

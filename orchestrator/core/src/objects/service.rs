@@ -7,6 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::options::container::NO_NETWORK;
 use super::options::endpoint::rest_of_addresses;
 use super::options::update::canary_percent;
 use super::task::{NetworkAttachmentConfig, TaskSpec};
@@ -120,6 +121,12 @@ impl ServiceSpec {
     /// Whether its tasks share their hosts' own network, and have no address of the cluster.
     pub fn is_on_host(&self) -> bool {
         self.task.is_on_host()
+    }
+
+    /// Whether its tasks get an address in a network of the cluster.
+    #[must_use]
+    pub fn needs_network(&self) -> bool {
+        !self.is_on_host() && !self.task.container.has_option(NO_NETWORK)
     }
 
     /// Whether it publishes ports on the host's network, where they only affect placement.

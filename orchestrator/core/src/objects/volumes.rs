@@ -17,6 +17,8 @@ pub struct HostVolumes {
     pub marks: BTreeSet<VolumeMark>,
     /// The marks of volumes that a driver or a file server provides.
     pub shared: BTreeSet<VolumeMark>,
+    /// The marks of volumes that have only the files that orchd has put there.
+    pub unchanged: BTreeSet<VolumeMark>,
 }
 
 impl HostVolumes {
@@ -29,6 +31,7 @@ impl HostVolumes {
         Self {
             names,
             shared: BTreeSet::new(),
+            unchanged: BTreeSet::new(),
             marks: others.iter().map(|name| VolumeMark::of(name)).collect(),
         }
     }

@@ -32,7 +32,7 @@ pub use explain::{exhausted_slots, hindrance};
 pub use predicates::is_up_to_date;
 pub(crate) use predicates::{is_settled, takes_tasks};
 pub(crate) use reaper::reap;
-pub(crate) use restart::restart_slot;
+pub(crate) use restart::{restart_slot, start_ended};
 pub(crate) use tasks::stop;
 
 use std::sync::Arc;

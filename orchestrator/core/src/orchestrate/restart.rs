@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::predicates::{
     is_drained, is_expendable, is_up_to_date, lost_node, node_of, runs_on_paused_node, stable,
+    takes_tasks,
 };
 use super::slots::{Slot, Slots, should_restart};
 use super::{failover, takeover};
@@ -107,6 +108,21 @@ pub(crate) fn restart_slot(tx: &mut Tx<'_>, service: &Service, id: &SlotId) {
         slot.stop(tx, DesiredState::Shutdown, Task::is_wanted);
         let now = tx.now();
         slot.create(tx, &stable(service), id, Some(now));
+    }
+}
+
+/// Gives a new task to each slot whose last one has ended, and is not restarted.
+pub(crate) fn start_ended(tx: &mut Tx<'_>, service: &Service) {
+    let slots = Slots::by_service(tx.tasks_of(Some(&service.id))).remove(&service.id);
+    for (id, mut slot) in slots.unwrap_or_default().0 {
+        let has_ended = slot.wanted().next().is_none()
+            && slot
+                .newest()
+                .is_some_and(|last| !should_restart(last, &slot));
+        if has_ended && takes_tasks(tx, &id) {
+            let now = tx.now();
+            slot.create(tx, &stable(service), &id, Some(now));
+        }
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::ids::ServiceId;
-use crate::objects::task::{RestartCondition, RestartPolicy};
+use crate::objects::options::placement;
+use crate::objects::task::{RestartCondition, RestartPolicy, TaskOwner};
 use crate::objects::{Service, SlotId, Takeover, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -217,12 +218,24 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
     let Some(policy) = &task.spec.restart else {
         return true;
     };
+    if always_fails_over(task) && !task.has_exited() {
+        return true;
+    }
     let wanted = match policy.condition {
         RestartCondition::Any => true,
         RestartCondition::OnFailure => task.status.state != TaskState::Complete,
         RestartCondition::None => false,
     };
     wanted && (policy.max_attempts == 0 || attempts(policy, task, slot) < policy.max_attempts)
+}
+
+/// Whether only the exits of a task's process count for its restart policy. A job never runs again
+/// against its policy.
+fn always_fails_over(task: &Task) -> bool {
+    let TaskOwner::Service { labels, .. } = &task.owner else {
+        return false;
+    };
+    !task.runs_once && placement::always_fails_over(labels) == Ok(true)
 }
 
 /// Restarts in the slot so far, of the same spec and within the policy's window: every task but the
@@ -240,6 +253,11 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
     let mut same_spec = slot
         .history()
         .filter(|other| other.spec_version == task.spec_version);
+    if always_fails_over(task) {
+        let is_earlier_exit =
+            |t: &&Arc<Task>| t.id != task.id && t.has_exited() && t.status.since >= since;
+        return same_spec.filter(is_earlier_exit).count() as u64;
+    }
     let first = same_spec.next().map(|first| first.meta.created_at);
     let is_moved = |t: &Task| {
         t.takeover == Some(Takeover::Failover)

@@ -1,12 +1,18 @@
 //! Creates tasks, and marks them to be stopped.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::objects::options::container::ATTACHED;
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{GenericResources, Meta, Service, SlotId, Task};
 use crate::store::{self, Tx};
 use crate::task_state::{Actor, DesiredState, TaskState, may_move};
 use crate::time::Timestamp;
+
+/// How long a task waits for the client that attaches to it. Pulling its image may take long, and
+/// it should not run unattended if the client has died.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// Marks a task to be stopped. A task that no node knows yet is stopped at once.
 pub(crate) fn stop(tx: &mut Tx<'_>, mut task: Task, desired: DesiredState) {
@@ -45,6 +51,10 @@ pub(super) fn new_task(
     slot: &SlotId,
     not_before: Option<Timestamp>,
 ) -> Task {
+    let is_attached = service.spec.task.container.has_option(ATTACHED);
+    let not_before = is_attached
+        .then(|| tx.now() + ATTACH_TIMEOUT)
+        .or(not_before);
     Task {
         id: crate::ids::TaskId::from_random(tx.random()),
         meta: Meta::default(),

@@ -106,6 +106,10 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
             let is = is.unwrap_or_else(|| "of an unknown platform".to_owned());
             format!("it is {is}, and the image is for {}", joined(built_for))
         }
+        Obstacle::Group => {
+            let node = request.group_node.as_ref().map_or("", |node| node.name());
+            format!("the service's placement group is on node {node}")
+        }
         Obstacle::HostPort => {
             let taken = request.ports.iter().filter(|port| info.has_port(port));
             let taken = taken.map(|(protocol, port)| format!("{port}/{protocol}"));

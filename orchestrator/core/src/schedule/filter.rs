@@ -19,13 +19,14 @@ pub(super) enum Obstacle {
     Privileges,
     Constraints,
     Platform,
+    Group,
     HostPort,
     MaxReplicas,
 }
 
 impl Obstacle {
     /// In the order in which they are checked: Swarm's order, with orchd's own reasons in between.
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::NotAvailable,
         Self::Unfit,
         Self::FullDisk,
@@ -36,6 +37,7 @@ impl Obstacle {
         Self::Privileges,
         Self::Constraints,
         Self::Platform,
+        Self::Group,
         Self::HostPort,
         Self::MaxReplicas,
     ];
@@ -66,6 +68,10 @@ impl Obstacle {
             }
             Self::Constraints => !request.constraints.iter().all(|(_, c)| c.holds(node)),
             Self::Platform => !fits_platform(request, info),
+            Self::Group => request
+                .group_node
+                .as_ref()
+                .is_some_and(|only| only.id != node.id),
             Self::HostPort => request.ports.iter().any(|port| info.has_port(port)),
             Self::MaxReplicas => {
                 request.max_replicas != 0 && info.tasks_of(&request.service) >= request.max_replicas
@@ -90,6 +96,7 @@ impl Obstacle {
             Self::Privileges => format!("privileges not allowed on {on_nodes}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on_nodes}"),
             Self::Platform => format!("unsupported platform on {on_nodes}"),
+            Self::Group => format!("placement group is not on {on_nodes}"),
             Self::HostPort => format!("host-mode port already in use on {on_nodes}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }
@@ -153,14 +160,14 @@ fn fits_platform(request: &Request, info: &NodeInfo) -> bool {
         || request.platforms.iter().any(|(os, architecture)| {
             fits(&os.to_lowercase(), &description.os.to_lowercase())
                 && fits(
-                    canonical(architecture),
-                    canonical(&description.architecture),
+                    canonical_architecture(architecture),
+                    canonical_architecture(&description.architecture),
                 )
         })
 }
 
 /// The same name for each architecture: engines and images use different ones.
-fn canonical(architecture: &str) -> &str {
+pub(crate) fn canonical_architecture(architecture: &str) -> &str {
     match architecture {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

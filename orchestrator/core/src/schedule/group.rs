@@ -51,6 +51,9 @@ impl Group {
     /// Places the tasks that belong on one node: they were made for it, or it has their data.
     pub(super) fn place_bound(&mut self, tx: &mut Tx<'_>, nodes: &mut [NodeInfo]) {
         for task in std::mem::take(&mut self.tasks) {
+            if self.request.group_node.is_none() {
+                self.request.follow_group(tx);
+            }
             let bound = match &task.node {
                 Some(id) => index_of(nodes, id),
                 None if task.spec.container.mounts.is_empty() || planted::is(Fault::LeaveData) => {
@@ -78,6 +81,24 @@ impl Group {
             return;
         }
         let mut tasks = std::mem::take(&mut self.tasks);
+        self.request.follow_group(tx);
+        // The first task of a placement group chooses the node for the others.
+        while self.request.is_grouped && self.request.group_node.is_none() && !tasks.is_empty() {
+            let left = self.place(tx, vec![tasks.remove(0)], nodes);
+            self.tasks.extend(left);
+            self.request.follow_group(tx);
+        }
+        let left = self.place(tx, tasks, nodes);
+        self.tasks.extend(left);
+    }
+
+    /// Returns the tasks that fit on no node.
+    fn place(
+        &self,
+        tx: &mut Tx<'_>,
+        mut tasks: Vec<Arc<Task>>,
+        nodes: &mut [NodeInfo],
+    ) -> Vec<Arc<Task>> {
         tasks.retain(|task| {
             let fits = |info: &NodeInfo| self.history.obstacle(&self.request, task, info).is_none();
             let with_volume = volumes::existing(tx, (&self.request, task), nodes, fits);
@@ -90,7 +111,7 @@ impl Group {
         }
         self.spread(tx, &mut tasks, nodes, |_| true);
         self.succeed_in_place(tx, &mut tasks, nodes);
-        self.tasks = tasks;
+        tasks
     }
 
     /// Places tasks whose predecessors were rejected, mostly for want of their image: on a node
@@ -204,7 +225,8 @@ impl Group {
     }
 
     /// Stores on each task without a node why it waits.
-    pub(super) fn refuse(&self, tx: &mut Tx<'_>, nodes: &[NodeInfo]) -> Vec<Wait> {
+    pub(super) fn refuse(&mut self, tx: &mut Tx<'_>, nodes: &[NodeInfo]) -> Vec<Wait> {
+        self.request.follow_group(tx);
         let anywhere = LazyCell::new(|| filter::reason(&self.request, nodes));
         let mut waits = Vec::new();
         for task in self.tasks.iter().chain(&self.waiting) {

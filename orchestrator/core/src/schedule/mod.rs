@@ -4,6 +4,7 @@
 //! only the one that got a task. A task that fits nowhere stays pending with the reason on it, and
 //! is tried again when nodes change, or the resources and host ports that it needs.
 
+mod affinity;
 mod balance;
 mod constraint;
 mod explain;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 pub(crate) use balance::{Gain, better_place};
 pub use constraint::{Constraint, InvalidConstraint};
 pub use explain::{Suitability, explain};
+pub(crate) use filter::canonical_architecture;
 pub use group::Wait;
 pub use preference::{InvalidPreference, Preference};
 pub(crate) use volumes::{WaitsFor, waits_for};
@@ -90,7 +92,7 @@ pub fn run(tx: &mut Tx<'_>, scope: &Scope) -> Vec<Wait> {
     }
     // The reasons are those at the end of the pass, when all tasks have got what is available.
     groups
-        .iter()
+        .iter_mut()
         .flat_map(|group| group.refuse(tx, &nodes))
         .collect()
 }

@@ -1,12 +1,16 @@
 //! What a task requires of its node.
 
+use std::sync::Arc;
+
+use super::affinity::group_node;
 use super::{Constraint, Preference};
 use crate::ids::ServiceId;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::net::Protocol;
+use crate::objects::options::placement;
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerSpec, LogDriver, ResourceAmounts, TaskSpec};
-use crate::objects::{ContainerOptions, GenericAmounts, Service, SlotId, Task};
+use crate::objects::{ContainerOptions, GenericAmounts, Node, Service, SlotId, Task};
 use crate::store::State;
 
 /// A port that a task uses on its host only.
@@ -33,6 +37,10 @@ pub(super) struct Request {
     pub max_replicas: u64,
     /// Its volumes that are local to each host, and have the same name in all slots.
     pub volumes: Vec<String>,
+    /// Whether its service is in a placement group.
+    pub is_grouped: bool,
+    /// The node of that group, if it has one.
+    pub group_node: Option<Arc<Node>>,
 }
 
 impl Request {
@@ -47,6 +55,13 @@ impl Request {
             task.log_driver(),
             everywhere,
         ))
+    }
+
+    /// Looks up the node of the placement group again: the same pass may have chosen one.
+    pub(super) fn follow_group(&mut self, state: &State) {
+        if let Some(service) = state.service(&self.service).filter(|_| self.is_grouped) {
+            self.group_node = group_node(state, service);
+        }
     }
 
     /// What the next task of a service would require.
@@ -78,6 +93,7 @@ impl Request {
         let mut networks = networks.filter_map(|(id, _)| state.network(id));
         let volumes = spec.container.mounts.iter().filter_map(Mount::local_volume);
         let volumes = volumes.filter(|name| !name.contains("{{"));
+        let is_grouped = !everywhere && placement::group(&service.spec.labels).is_some();
         Self {
             is_encrypted: networks.any(|network| network.spec.is_encrypted()),
             service: service.id.clone(),
@@ -89,7 +105,7 @@ impl Request {
             constraints: constraints
                 .map(|text| (text.clone(), Constraint::from_store(text)))
                 .collect(),
-            platforms: placement.platforms.clone(),
+            platforms: platforms(state, spec),
             privileges: ContainerOptions::from_labels(&spec.container.labels)
                 .map_or(true, |options| options.need_permission()),
             plugins: plugins(&spec.container, log_driver),
@@ -98,7 +114,20 @@ impl Request {
                 false => placement.max_replicas,
             },
             volumes: volumes.map(str::to_owned).collect(),
+            is_grouped,
+            group_node: is_grouped.then(|| group_node(state, service)).flatten(),
         }
+    }
+}
+
+/// A pushed image has one platform. 32-bit ARM is not checked, as in Docker's clients: nodes report
+/// it with a version, such as `armv7l`.
+fn platforms(state: &State, spec: &TaskSpec) -> Vec<(String, String)> {
+    let pushed = state.pushed_image(&spec.container.image_ref());
+    match pushed.and_then(|image| image.platform.clone()) {
+        Some(only) if only.architecture == "arm" => vec![(only.os, String::new())],
+        Some(only) => vec![(only.os, only.architecture)],
+        None => spec.placement.platforms.clone(),
     }
 }
 

@@ -125,7 +125,8 @@ pub(super) fn reason_to_wait(
 ) -> Option<String> {
     let node = &home.node;
     let is_excluded = node.spec.availability == Availability::Drain
-        || Obstacle::Constraints.hinders(request, home);
+        || Obstacle::Constraints.hinders(request, home)
+        || Obstacle::Group.hinders(request, home);
     if is_excluded {
         return None;
     }
@@ -166,7 +167,11 @@ pub(super) fn reason_to_wait(
                 others.any(|other| is_of_slot(other) || !other.is_wanted() || takes_over(other)),
             )
         }
-        Obstacle::Plugins | Obstacle::Privileges | Obstacle::Constraints | Obstacle::Platform => {
+        Obstacle::Plugins
+        | Obstacle::Privileges
+        | Obstacle::Constraints
+        | Obstacle::Platform
+        | Obstacle::Group => {
             return None;
         }
     };
@@ -181,13 +186,20 @@ pub(super) fn left_behind(state: &State, task: &Task, chosen: &Node) -> String {
         names.filter(|name| volumes::replica(task).is_some() && !chosen.shares_volume(name));
     let warning = names.find_map(|name| {
         let claim = claims.iter().find(|claim| claim.key.volume == name);
+        if claim.is_some_and(|claim| volumes::has_no_data(state, claim)) {
+            return None;
+        }
         let is_here =
             chosen.has_volume(&name) || claim.is_some_and(|claim| claim.has_left(&chosen.id));
         let owners: BTreeSet<(&str, &NodeId)> = match claim.map(|claim| &claim.current) {
             Some(copy) => BTreeSet::from([(copy.hostname.as_str(), &copy.node)]),
             None if is_here => return None,
             None => {
-                let owners = || state.nodes().filter(|node| node.has_volume(&name));
+                let owners = || {
+                    state
+                        .nodes()
+                        .filter(|node| node.has_volume(&name) && !node.has_unchanged_volume(&name))
+                };
                 if owners().any(|node| is_used_by_others(state, task, node, &name)) {
                     return None;
                 }

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use imbl::{OrdMap, OrdSet};
 
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
-use crate::objects::options::{balancing, cron};
-use crate::objects::{FileKind, Network, Service, StoredFile, Task};
+use crate::objects::options::{balancing, cron, placement};
+use crate::objects::{Artifact, FileKind, Network, Service, StoredFile, Task};
 use crate::planted::{self, Fault};
 
 /// How many objects have an address.
@@ -82,6 +83,12 @@ pub(super) struct Index {
     pub loads: OrdMap<NodeId, Load>,
     /// The tasks that use generic resources, or have failed for lack of space.
     pub notable: OrdSet<TaskId>,
+    /// The services by their placement groups.
+    pub groups: Pairs<String, ServiceId>,
+    /// The images by their names.
+    pub images: Pairs<String, Digest>,
+    /// The artifacts by their holders.
+    pub held: Pairs<NodeId, Digest>,
 }
 
 /// The objects that have a key; `first` is the lowest id.
@@ -166,6 +173,12 @@ impl Index {
                 service.id.clone(),
             ))
         });
+        follow(&mut self.groups, change, |service| {
+            Some((
+                placement::group(&service.spec.labels)?.clone(),
+                service.id.clone(),
+            ))
+        });
         let ports = |service: Option<&Service>| service.map_or(0, |s| s.spec.endpoint.ports.len());
         if let Some(service) = new.or(old).filter(|_| ports(old) != ports(new)) {
             match ports(new) {
@@ -215,6 +228,22 @@ impl Index {
         });
         follow(&mut self.replaced, (old, new), |file| {
             file.is_replaced.then(|| file.id.clone())
+        });
+    }
+
+    /// Follows an artifact that was added, replaced or removed.
+    pub fn artifact(&mut self, old: Option<&Artifact>, new: Option<&Artifact>) {
+        follow(&mut self.images, (old, new), |artifact| {
+            artifact
+                .names
+                .iter()
+                .map(|name| (name.clone(), artifact.id))
+        });
+        follow(&mut self.held, (old, new), |artifact| {
+            artifact
+                .holders
+                .keys()
+                .map(|node| (node.clone(), artifact.id))
         });
     }
 

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::index::Index;
 use super::tables::{Changed, changed, stored_kinds};
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::objects::artifact::Digest;
 use crate::objects::{
-    ClaimKey, Cluster, Meta, Network, Node, Service, StoredFile, Task, VolumeClaim,
+    Artifact, ClaimKey, Cluster, Meta, Network, Node, Service, StoredFile, Task, VolumeClaim,
 };
 
 stored_kinds! {
@@ -73,6 +74,15 @@ stored_kinds! {
         table: claims,
         get: claim,
         changed: changed_claims,
+    }
+    /// A pushed image, or an archive of files.
+    Artifact(Artifact) {
+        key: id as Digest,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: artifacts,
+        get: artifact,
+        changed: changed_artifacts,
+        index: Index::artifact,
     }
 }
 

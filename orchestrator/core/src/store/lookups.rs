@@ -9,9 +9,12 @@ use imbl::OrdMap;
 use super::index::{self, Load, TakenAddresses};
 use super::kinds::State;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
+use crate::objects::options::placement;
 use crate::objects::{
-    ClaimKey, FileKind, Network, Service, ServiceSpec, StoredFile, Task, VolumeClaim,
+    Artifact, ClaimKey, FileKind, ImageRef, Network, Service, ServiceSpec, StoredFile, Task,
+    VolumeClaim,
 };
 
 /// The lowest address in their order.
@@ -29,6 +32,28 @@ fn by_prefix<'a, K: Ord + AsRef<str>, T>(
 }
 
 impl State {
+    /// The pushed image that a reference means, by its digest or else by its name.
+    pub fn pushed_image(&self, reference: &ImageRef<'_>) -> Option<&Arc<Artifact>> {
+        let id = match reference.digest {
+            Some(digest) => digest.parse().ok()?,
+            None => *index::of(&self.index.images, reference.tag_name()?, Digest::LOWEST).next()?,
+        };
+        self.artifact(&id)
+            .filter(|artifact| artifact.platform.is_some())
+    }
+
+    /// The artifacts that a node is assigned to keep.
+    pub fn artifacts_held_by(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Artifact>> {
+        index::of(&self.index.held, node.clone(), Digest::LOWEST).filter_map(|id| self.artifact(id))
+    }
+
+    /// The services in the placement group of a service, itself included; none without a group.
+    pub(crate) fn group_of(&self, service: &Service) -> impl Iterator<Item = &Arc<Service>> {
+        let group = placement::group(&service.spec.labels).cloned().into_iter();
+        let ids = group.flat_map(|group| index::of(&self.index.groups, group, ServiceId::LOWEST));
+        ids.filter_map(|id| self.service(id))
+    }
+
     /// The node labels that services name in `orch.endpoint.prefer`.
     pub(crate) fn locality_labels(&self) -> impl Iterator<Item = &String> {
         let pairs = &self.index.locality_labels;
@@ -96,7 +121,7 @@ impl State {
         spec: &'a ServiceSpec,
     ) -> Vec<(&'a NetworkId, &'a [String])> {
         let named = spec.networks();
-        if spec.is_on_host() {
+        if !spec.needs_network() {
             return Vec::new();
         }
         if named.is_empty() {

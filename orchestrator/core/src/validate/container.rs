@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::{Verdict, invalid};
 use crate::objects::ContainerOptions;
 use crate::objects::mount::{Mount, MountSource, Submounts};
+use crate::objects::options::files::{FILES, FilesMode, VolumeFiles};
 use crate::objects::task::{ContainerSpec, Healthcheck};
 
 /// Checks the container of a task.
@@ -101,6 +102,7 @@ fn mount(mount: &Mount) -> Verdict {
             mount.target
         ));
     }
+    files(mount)?;
     match &mount.source {
         MountSource::Bind { path, .. } if !path.starts_with('/') => invalid(format!(
             "invalid bind mount source, must be an absolute path: {path}"
@@ -128,6 +130,34 @@ fn mount(mount: &Mount) -> Verdict {
         }
         MountSource::Tmpfs { options, .. } => options.iter().try_for_each(|option| tmpfs(option)),
         MountSource::Bind { .. } | MountSource::Volume { .. } => Ok(()),
+    }
+}
+
+/// Checks the files that fill a volume.
+fn files(mount: &Mount) -> Verdict {
+    let MountSource::Volume {
+        name,
+        labels,
+        driver,
+        options,
+        ..
+    } = &mount.source
+    else {
+        return Ok(());
+    };
+    let is_plain = matches!(driver.as_deref(), None | Some("" | "local")) && options.is_empty();
+    match VolumeFiles::from_labels(labels) {
+        Err(error) => invalid(error.to_string()),
+        Ok(Some(_)) if name.is_none() || !is_plain => invalid(format!(
+            "label {FILES} needs a named volume without a driver or options"
+        )),
+        Ok(Some(files)) if files.mode == FilesMode::ReadOnly && !mount.read_only => {
+            invalid(format!(
+                "the mount of read-only files at {} must be read-only",
+                mount.target
+            ))
+        }
+        Ok(_) => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Verdict, container, invalid, unimplemented};
 use crate::ids::NetworkId;
+use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self, Schedule};
 use crate::objects::options::update::CANARY;
 use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
@@ -29,6 +30,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     networks(&spec.task.networks)?;
     networks(&spec.networks)?;
     on_host(spec)?;
+    without_network(spec)?;
     mode(spec)?;
     if let Some(update) = &spec.update {
         if spec.mode.is_job() {
@@ -41,6 +43,16 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     }
     canary(spec)?;
     endpoint(spec)
+}
+
+fn without_network(spec: &ServiceSpec) -> Verdict {
+    let needs_network = !spec.networks().is_empty() || !spec.endpoint.ports.is_empty();
+    match needs_network && spec.task.container.has_option(NO_NETWORK) {
+        true => invalid(format!(
+            "a service with {NO_NETWORK} cannot have networks or ports"
+        )),
+        false => Ok(()),
+    }
 }
 
 /// A canary runs beside the stable task of its slot, possibly on the same node.

@@ -17,6 +17,7 @@ use super::docker_socket::DockerSocket;
 use super::engine_rules;
 use super::files::Files;
 use super::networks::Networks;
+use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError, NewContainer, SpecError, new_container};
 use crate::listeners;
 use crate::templates::{self, Context};
@@ -35,6 +36,8 @@ pub enum Subject {
 pub struct Executor {
     pub engine: Engine,
     pub node: NodeId,
+    /// Provides pushed images and files.
+    pub(crate) artifacts: Artifacts,
     /// Makes the engine's networks.
     pub networks: Networks,
     /// Keeps the secrets and configs of the tasks.
@@ -109,21 +112,47 @@ impl Executor {
         let container = &mut Arc::make_mut(&mut task.spec).container;
         container.mounts.extend(files);
         let mut new = new_container(&task, &self.node, &networks)?;
-        let credentials = assignment.credentials.get(&task.id);
-        let policy = assignment.pull_policies.get(&task.id);
-        let policy = policy.copied().unwrap_or_default();
         let report_progress = |words| {
             // If the receiver is busy, it gets the next message.
             if self.progress.try_send((task.id.clone(), words)).is_err() {
                 tracing::debug!(task = %task.id, "skipped a report of progress");
             }
         };
-        let spec = &task.spec.container;
-        let image = self
-            .engine
-            .ensure_image(spec, policy, credentials, &report_progress);
-        new.body.image = Some(image.await?);
+        new.body.image = Some(self.image(&task, assignment, &report_progress).await?);
+        self.artifacts
+            .fetch_files(&task.spec.container, &report_progress)
+            .await?;
         self.create(&task, new).await
+    }
+
+    /// Provides a task's image: from the cluster if it was pushed, or else from its registry or
+    /// another node. Returns the reference to create the container from.
+    async fn image(
+        &self,
+        task: &Task,
+        assignment: &Assignment,
+        progress: &(dyn Fn(String) + Send + Sync),
+    ) -> Result<String, EngineError> {
+        let spec = &task.spec.container;
+        if let Some(reference) = self.artifacts.pushed_image(spec, progress).await? {
+            return Ok(reference);
+        }
+        let credentials = assignment.credentials.get(&task.id);
+        let policy = assignment
+            .pull_policies
+            .get(&task.id)
+            .copied()
+            .unwrap_or_default();
+        // Without a digest, a manager's version of the tag is no better than this node's.
+        let from_peers = |has_tag: bool| async move {
+            match has_tag && spec.pinned_digest().is_none() {
+                true => None,
+                false => self.artifacts.image_from_peers(task, progress).await,
+            }
+        };
+        self.engine
+            .ensure_image(spec, policy, credentials, progress, from_peers)
+            .await
     }
 
     /// The networks that a task is attached to, under the names that this host's engine has for
@@ -186,6 +215,7 @@ impl Executor {
         self.engine
             .connect_container(id, new.further_networks)
             .await?;
+        self.artifacts.place_files(&task.spec.container).await?;
         self.engine.start_container(id).await?;
         if engine_rules::are_in(task) {
             let started = vec![id.to_owned()];

@@ -59,6 +59,7 @@ use self::encryption::{BarrierFile, Keeper, KeyFile, Keys};
 use self::files::Files;
 use self::fitness::{EngineInfo, Status};
 use self::saved::SavedAssignment;
+use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError};
 use crate::netplane::NetPlane;
 use crate::options::Options;
@@ -148,8 +149,11 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     background.spawn(observing);
     let (progress_sender, progress) = mpsc::channel(64);
+    let artifacts = Artifacts::new(&options, client, assigned.clone());
+    background.spawn(artifacts.clone().keep());
     let executor = executor::Executor {
         engine,
+        artifacts,
         node: node_id,
         networks,
         files: Files::below(&options.run_dir),
@@ -265,6 +269,7 @@ pub async fn describe(
         volumes: volumes.names,
         more_volumes: volumes.marks,
         shared_volumes: volumes.shared,
+        unchanged_volumes: volumes.unchanged,
         ..description
     })
 }

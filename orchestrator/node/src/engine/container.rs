@@ -17,6 +17,7 @@ use bollard::query_parameters::{
 use ipnet::IpNet;
 use orch_core::agent::container_name;
 use orch_core::ids::{NetworkId, NodeId};
+use orch_core::objects::ContainerOptions;
 use orch_core::objects::task::{
     ContainerSpec, Healthcheck, INTERFACE_SYSCTLS, NetworkAttachment, TaskOwner,
 };
@@ -238,6 +239,9 @@ fn container_config(task: &Task, name: &str, node: &NodeId) -> ContainerCreateBo
         user: user.clone(),
         tty: Some(*tty),
         open_stdin: Some(*open_stdin),
+        stdin_once: ContainerOptions::from_labels(&task.spec.container.labels)
+            .ok()
+            .and_then(|options| options.attached.then_some(true)),
         env: filled(&variables(task)),
         // As in Swarm: a command replaces the image's entry point, arguments only its command.
         entrypoint: filled(command),

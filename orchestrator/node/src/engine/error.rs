@@ -128,6 +128,9 @@ pub enum SpecError {
     /// Its secrets and configs cannot be provided.
     #[error("cannot provide secrets and configs: {0}")]
     Files(String),
+    /// Its image or its files cannot be fetched from the cluster.
+    #[error("{0}")]
+    Artifact(String),
     /// It needs devices or privileges, which this host does not allow.
     #[error(
         "this node does not allow privileged containers or host devices: start its orchd with \

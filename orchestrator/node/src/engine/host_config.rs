@@ -3,9 +3,11 @@
 use std::collections::HashMap;
 
 use bollard::models::{
-    DeviceMapping, HostConfig, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
+    DeviceMapping, DeviceRequest, HostConfig, ResourcesUlimits, RestartPolicy,
+    RestartPolicyNameEnum,
 };
 use orch_core::objects::ContainerOptions;
+use orch_core::objects::options::container::Gpus;
 use orch_core::objects::task::{ContainerSpec, DnsConfig, ResourceAmounts, Resources, Ulimit};
 
 use super::error::SpecError;
@@ -97,6 +99,11 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         security: _,
         // Becomes a mount.
         engine_socket: _,
+        gpus,
+        // In `new_container`.
+        attached: _,
+        // The task has no attachments.
+        no_network: _,
     } = &options;
     let devices = devices.iter().map(|device| DeviceMapping {
         path_on_host: Some(device.host.clone()),
@@ -108,12 +115,24 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
     Ok(HostConfig {
         privileged: privileged.then_some(true),
         devices: filled(&devices.collect::<Vec<_>>()),
+        device_requests: gpus.as_ref().map(|gpus| vec![device_request(gpus)]),
         shm_size: shm_size.map(saturated),
         security_opt: filled(&security_options(spec, &options)),
         masked_paths: no_paths.clone(),
         readonly_paths: no_paths,
         ..config
     })
+}
+
+fn device_request(gpus: &Gpus) -> DeviceRequest {
+    let capabilities = [vec!["gpu".to_owned()], gpus.capabilities.clone()].concat();
+    DeviceRequest {
+        driver: Some(gpus.driver.clone()),
+        count: Some(gpus.count),
+        device_ids: filled(&gpus.ids),
+        capabilities: Some(vec![capabilities]),
+        options: None,
+    }
 }
 
 fn limits(resources: &Resources) -> HostConfig {

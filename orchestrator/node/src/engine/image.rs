@@ -43,13 +43,15 @@ enum Origin {
 
 impl Engine {
     /// Makes sure that the engine has the image of a container. Returns the reference to create the
-    /// container from.
-    pub async fn ensure_image(
+    /// container from. If the registry fails, `from_peers` may supply such a reference; it is told
+    /// whether the engine has some version of the tag.
+    pub async fn ensure_image<F: Future<Output = Option<String>>>(
         &self,
         spec: &ContainerSpec,
         policy: PullPolicy,
         credentials: Option<&RegistryCredentials>,
         report_progress: &(dyn Fn(String) + Send + Sync),
+        from_peers: impl FnOnce(bool) -> F,
     ) -> Result<String, EngineError> {
         let wanted = spec.pinned_image();
         let refreshes = spec.image_ref().is_mutable() && policy != PullPolicy::IfMissing;
@@ -70,11 +72,15 @@ impl Engine {
         {
             Ok(()) if spec.image_digest.is_some() => self.tag(&wanted).await.map(|()| wanted),
             Ok(()) => Ok(wanted),
-            Err(error) if has_fallback && !error.is_unreachable() => {
-                tracing::warn!(image = wanted, %error, "pull failed; using the local image");
-                Ok(spec.image.clone())
-            }
-            Err(error) => Err(error),
+            Err(error) if error.is_unreachable() => Err(error),
+            Err(error) => match from_peers(has_fallback).await {
+                Some(reference) => Ok(reference),
+                None if has_fallback => {
+                    tracing::warn!(image = wanted, %error, "pull failed; using the local image");
+                    Ok(spec.image.clone())
+                }
+                None => Err(error),
+            },
         }
     }
 

@@ -10,13 +10,14 @@ use bollard::models::EventMessage;
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::TryStreamExt as _;
 use orch_core::agent::{Container, ContainerState};
+use orch_core::objects::INTERRUPTED;
 
 use super::{CALL_TIMEOUT, Engine, EngineError, labels};
 
 /// The engine keeps this many events in memory. If it has fewer, they go back to its start.
 const REMEMBERED_EVENTS: usize = 256;
 
-/// The ids of containers that exited with code 0 before the engine last started. This includes
+/// The ids of containers that exited before the engine last started. This includes
 /// those that ended long ago, which is harmless: their tasks have their final state already.
 #[derive(Debug, Default)]
 pub struct Interrupted(BTreeSet<String>);
@@ -25,7 +26,7 @@ impl Engine {
     /// The task containers that the engine's last shutdown may have stopped.
     pub async fn interrupted_containers(&self) -> Result<Interrupted, EngineError> {
         let docker = self.docker(CALL_TIMEOUT)?;
-        let filters = HashMap::from([("exited", vec!["0"]), ("label", vec![labels::TASK_ID])]);
+        let filters = HashMap::from([("status", vec!["exited"]), ("label", vec![labels::TASK_ID])]);
         let options = ListContainersOptionsBuilder::new()
             .all(true)
             .filters(&filters);
@@ -73,8 +74,9 @@ impl Interrupted {
     pub fn mark(&self, mut container: Container) -> Container {
         if let ContainerState::Ended { error, .. } = &mut container.state
             && self.0.contains(&container.id)
+            && error.is_empty()
         {
-            "Docker Engine stopped the container when it shut down".clone_into(error);
+            INTERRUPTED.clone_into(error);
         }
         container
     }

@@ -3,6 +3,7 @@
 //! A thin layer over the Engine API. It uses this crate's types, and turns the engine's answers
 //! into errors that a caller can act on. It decides nothing: the agent does.
 
+mod archive;
 mod container;
 mod error;
 mod events;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use bollard::{API_DEFAULT_VERSION, Docker};
 
+pub use archive::LocalImage;
 pub use container::labels;
 pub use container::{NewContainer, new_container};
 pub use error::EngineError;
@@ -42,6 +44,7 @@ pub use logs::LogSelection;
 pub use network::{DRIVER, EngineNetwork, NETWORK_ID_OPTION, substitute_name};
 pub use security::makes_packet_rules;
 pub use swarm::{SWARM_OPTION, SwarmContainer};
+pub use volume::EngineVolume;
 
 /// Time limit for calls that need not take long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,20 +1,99 @@
 //! The engine's volumes.
 
+use std::collections::BTreeSet;
+
 use bollard::models::Volume;
-use bollard::query_parameters::ListVolumesOptionsBuilder;
+use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
+use orch_content::unpack::Directory;
+use orch_core::objects::options::files::{FilesMode, VolumeFiles};
+use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};
 
-use orch_core::objects::{HostVolumes, VolumeMark, is_on_server};
-
+use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError};
 
+/// A volume of the engine.
+#[derive(Debug, Clone)]
+pub struct EngineVolume {
+    /// Its name.
+    pub name: String,
+    /// Its labels, which are those of the mount that created it.
+    pub labels: Labels,
+    /// Its directory, if it has the driver `local`.
+    pub directory: Directory,
+}
+
+impl EngineVolume {
+    fn of(volume: &Volume) -> Self {
+        Self {
+            name: volume.name.clone(),
+            labels: volume.labels.clone().into_iter().collect(),
+            directory: Directory(volume.mountpoint.clone().into()),
+        }
+    }
+
+    /// The mode with which it was created, if orchd puts files into it.
+    pub fn files_mode(&self) -> Option<FilesMode> {
+        Some(VolumeFiles::from_labels(&self.labels).ok()??.mode)
+    }
+
+    /// Whether it is writable, and still has only the files that orchd has put there.
+    pub async fn is_unchanged(&self) -> bool {
+        let directory = self.directory.clone();
+        self.files_mode()
+            .is_some_and(|mode| mode != FilesMode::ReadOnly)
+            && tokio::task::spawn_blocking(move || directory.is_unchanged())
+                .await
+                .unwrap_or(false)
+    }
+}
+
 impl Engine {
+    /// All volumes.
+    pub async fn volumes(&self) -> Result<Vec<EngineVolume>, EngineError> {
+        Ok(self
+            .list_volumes()
+            .await?
+            .iter()
+            .map(EngineVolume::of)
+            .collect())
+    }
+
+    /// The volume with this name, if there is one.
+    pub async fn volume(&self, name: &str) -> Result<Option<EngineVolume>, EngineError> {
+        let volume = self.docker(CALL_TIMEOUT)?.inspect_volume(name).await;
+        Ok(found(volume.map_err(self.error()))?
+            .as_ref()
+            .map(EngineVolume::of))
+    }
+
+    /// Removes a volume with its data. Fails if a container has it.
+    pub async fn remove_volume(&self, name: &str) -> Result<(), EngineError> {
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let removed = docker
+            .remove_volume(name, None::<RemoveVolumeOptions>)
+            .await;
+        found(removed.map_err(self.error())).map(drop)
+    }
+
+    async fn list_volumes(&self) -> Result<Vec<Volume>, EngineError> {
+        let listed = self
+            .docker(CALL_TIMEOUT)?
+            .list_volumes(None::<ListVolumesOptions>)
+            .await;
+        Ok(listed.map_err(self.error())?.volumes.unwrap_or_default())
+    }
+
     /// The volumes that only this host has. Anonymous volumes are left out, because no service asks
     /// for them.
     pub async fn local_volumes(&self) -> Result<HostVolumes, EngineError> {
-        let options = ListVolumesOptionsBuilder::new().build();
-        let docker = self.docker(CALL_TIMEOUT)?;
-        let listed = docker.list_volumes(Some(options)).await;
-        let volumes = listed.map_err(self.error())?.volumes.unwrap_or_default();
+        let mut volumes = self.list_volumes().await?;
+        volumes.retain(|volume| EngineVolume::of(volume).files_mode() != Some(FilesMode::ReadOnly));
+        let mut unchanged = BTreeSet::new();
+        for volume in &volumes {
+            if EngineVolume::of(volume).is_unchanged().await {
+                unchanged.insert(VolumeMark::of(&volume.name));
+            }
+        }
         let shared = volumes.iter().filter(|volume| is_shared(volume));
         let shared = shared.map(|volume| VolumeMark::of(&volume.name)).collect();
         let local = volumes
@@ -22,6 +101,7 @@ impl Engine {
             .filter(|volume| volume.driver == "local");
         Ok(HostVolumes {
             shared,
+            unchanged,
             ..HostVolumes::of(local.filter_map(named).collect())
         })
     }

@@ -21,6 +21,8 @@ use orch_core::objects::node::Role;
 const ALPN: &[u8] = b"h2";
 /// The protocol of a connection that a node opens because a manager has asked for it.
 pub const CALL_BACK: &[u8] = b"orchd-call-back/1";
+/// The protocol of a connection on which a node fetches bulk data from a manager.
+pub const BULK: &[u8] = b"orchd-bulk/1";
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -54,7 +56,7 @@ pub fn server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(credentials.chain(), credentials.key())
         .map_err(unusable)?;
-    config.alpn_protocols = vec![ALPN.to_vec(), CALL_BACK.to_vec()];
+    config.alpn_protocols = vec![ALPN.to_vec(), CALL_BACK.to_vec(), BULK.to_vec()];
     Ok(config)
 }
 

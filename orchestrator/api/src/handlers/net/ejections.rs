@@ -8,11 +8,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::Json;
-use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use futures_util::{StreamExt as _, stream};
-use http::Request;
-use http::header::HOST;
+use http::Method;
 use orch_api_types::orch::{EjectedTask, Ejections};
 use orch_core::control::task_name;
 use orch_core::ids::NodeId;
@@ -24,14 +22,13 @@ use orchd_node::netplane::NetPlane;
 use serde::{Deserialize, Serialize};
 
 use crate::Api;
-use crate::engine::upstream::exchange;
+use crate::call;
 use crate::error::ApiError;
 
 /// The node's route, which only managers can call.
 pub const PATH: &str = "/orch/ejections";
 /// Limits a node's report: a port scan of a virtual IP can eject thousands of closed ports.
 const MAX_EJECTIONS: usize = 500;
-const MAX_REPORT_BYTES: usize = MAX_EJECTIONS * 128;
 /// For all nodes together. `why` is needed most when some of them hang.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PARALLEL_REQUESTS: usize = 64;
@@ -88,13 +85,9 @@ pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Eject
     }
 }
 
-async fn fetch(manager: Control, node: NodeId) -> anyhow::Result<(NodeId, Vec<Ejection>)> {
-    let request = Request::get(PATH)
-        .header(HOST, "orchd")
-        .body(Body::empty())?;
-    let response = exchange(manager.connect_to(&node).await?, request).await?;
-    let body = to_bytes(Body::new(response.into_body()), MAX_REPORT_BYTES).await?;
-    Ok((node, serde_json::from_slice(&body)?))
+async fn fetch(manager: Control, node: NodeId) -> Result<(NodeId, Vec<Ejection>), ApiError> {
+    let report = call::json(&manager, &node, Method::GET, PATH).await?;
+    Ok((node, report))
 }
 
 /// Those of `tasks` that are serving and appear in the nodes' reports, by slot.

@@ -4,6 +4,7 @@
 //! that host's permission (`orchd --allow-privileges`).
 
 use super::{Labels, OptionError, options_of};
+use crate::objects::task::ContainerSpec;
 
 /// Whether containers may do everything that the host's root may.
 pub const PRIVILEGED: &str = "orch.privileged";
@@ -16,6 +17,14 @@ pub const SECURITY_OPT: &str = "orch.security-opt";
 /// Whether a container that mounts the engine's socket gets the engine's own, instead of the
 /// swarm's.
 pub const ENGINE_SOCKET: &str = "orch.engine-socket";
+/// The GPUs that the engine gives to the container: `all`, a number, or `device=ID[,ID...]`,
+/// optionally followed by `;driver=NAME` and `;capabilities=NAME[,NAME...]`.
+pub const GPUS: &str = "orch.gpus";
+/// Whether the container waits until a client has attached to it and starts it. Its standard input
+/// ends with that client's.
+pub const ATTACHED: &str = "orch.attached";
+/// Whether the container has only a loopback interface.
+pub const NO_NETWORK: &str = "orch.no-network";
 
 /// The options of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +39,25 @@ pub struct ContainerOptions {
     pub security: Vec<String>,
     /// See [`ENGINE_SOCKET`].
     pub engine_socket: bool,
+    /// See [`GPUS`].
+    pub gpus: Option<Gpus>,
+    /// See [`ATTACHED`].
+    pub attached: bool,
+    /// See [`NO_NETWORK`].
+    pub no_network: bool,
+}
+
+/// A request for GPUs, as in `docker run --gpus`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Gpus {
+    /// How many; -1 for all, and 0 if they are named.
+    pub count: i64,
+    /// Their IDs.
+    pub ids: Vec<String>,
+    /// The driver; empty for any.
+    pub driver: String,
+    /// What the driver must support, besides `gpu`.
+    pub capabilities: Vec<String>,
 }
 
 /// A device of the host in a container.
@@ -62,6 +90,12 @@ impl ContainerOptions {
             match label.as_str() {
                 PRIVILEGED => options.privileged = yes()?,
                 ENGINE_SOCKET => options.engine_socket = yes()?,
+                ATTACHED => options.attached = yes()?,
+                NO_NETWORK => options.no_network = yes()?,
+                GPUS => {
+                    let invalid = || refuse("\"all\", a number or device=ID[,ID...]");
+                    options.gpus = Some(parse_gpus(value).ok_or_else(invalid)?);
+                }
                 DEVICES => {
                     let devices = list().map(parse_device).collect::<Option<_>>();
                     options.devices =
@@ -89,6 +123,13 @@ impl ContainerOptions {
     }
 }
 
+impl ContainerSpec {
+    /// Whether one of the options that are switches is on.
+    pub fn has_option(&self, label: &str) -> bool {
+        self.labels.get(label).is_some_and(|value| value == "true")
+    }
+}
+
 /// Whether Docker's API lets every service have a security option (`ContainerSpec.Privileges`).
 fn is_for_all(option: &str) -> bool {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
@@ -97,6 +138,22 @@ fn is_for_all(option: &str) -> bool {
         ("seccomp" | "label", _) | ("apparmor", "unconfined") => true,
         (_, _) => false,
     }
+}
+
+fn parse_gpus(text: &str) -> Option<Gpus> {
+    let mut gpus = Gpus::default();
+    let list = |text: &str| text.split(',').map(str::to_owned).collect();
+    for part in text.split(';') {
+        match part.split_once('=') {
+            None if part == "all" => gpus.count = -1,
+            None => gpus.count = part.parse::<u16>().ok()?.into(),
+            Some(("device", ids)) => gpus.ids = list(ids),
+            Some(("driver", driver)) => driver.clone_into(&mut gpus.driver),
+            Some(("capabilities", names)) => gpus.capabilities = list(names),
+            Some(_) => return None,
+        }
+    }
+    ((gpus.count == 0) != gpus.ids.is_empty()).then_some(gpus)
 }
 
 fn parse_device(text: &str) -> Option<Device> {
@@ -163,6 +220,8 @@ mod tests {
             (DEVICES, "/dev/fuse::x"),
             (SHM_SIZE, "much"),
             (SHM_SIZE, "0"),
+            (GPUS, "0"),
+            (GPUS, "2;device=a"),
             ("orch.privilege", "true"),
         ] {
             assert!(

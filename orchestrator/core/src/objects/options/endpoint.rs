@@ -1,13 +1,14 @@
 //! Options of a service's endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use super::balancing::{Algorithm, Locality};
 use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
+use super::placement;
 use super::rebalance::{REBALANCE, is_automatic};
 use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
 use super::{Labels, OptionError, cron, options_of, parse_option_time};
@@ -85,6 +86,8 @@ impl EndpointOptions {
                 CANARY => canary_percent(labels).map(drop)?,
                 HOST_LOSS_DELAY => host_loss_delay(labels).map(drop)?,
                 REBALANCE => is_automatic(labels).map(drop)?,
+                placement::FAILOVER => placement::always_fails_over(labels).map(drop)?,
+                placement::GROUP => {}
                 // A schedule depends on the service's mode too, so it is checked with the spec.
                 name if cron::LABELS.contains(&name) => {}
                 name if name.starts_with(OPTION_PREFIX) => options.set(label, value)?,
@@ -252,7 +255,10 @@ fn parse_address(value: &str) -> Result<IpAddr, &'static str> {
     const RIGHT: &str = "a valid host address (omit this label to publish on all addresses)";
     let address: IpAddr = value.parse().map_err(|_| RIGHT)?;
     let address = address.to_canonical();
-    if address.is_unspecified() || address.is_multicast() || address.is_loopback() {
+    // The data plane knows one loopback address of each family.
+    let is_other_loopback =
+        address.is_ipv4() && address.is_loopback() && address != Ipv4Addr::LOCALHOST;
+    if address.is_unspecified() || address.is_multicast() || is_other_loopback {
         return Err(RIGHT);
     }
     Ok(address)
@@ -388,7 +394,7 @@ mod tests {
             ),
             (
                 &format!("{port}.address"),
-                "127.0.0.1",
+                "127.0.0.2",
                 "a valid host address",
             ),
             (&format!("{port}.address"), "n1", "a valid host address"),

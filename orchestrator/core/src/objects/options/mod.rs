@@ -12,7 +12,9 @@ pub mod cluster;
 pub mod container;
 pub mod cron;
 pub mod endpoint;
+pub mod files;
 pub mod node;
+pub mod placement;
 pub mod rebalance;
 pub mod update;
 
@@ -23,7 +25,9 @@ use ipnet::IpNet;
 use super::Labels;
 use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
-use container::{DEVICES, ENGINE_SOCKET, PRIVILEGED, SECURITY_OPT, SHM_SIZE};
+use container::{
+    ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT, SHM_SIZE,
+};
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
 /// Labels below this belong to orchd.
@@ -44,11 +48,13 @@ pub enum OptionError {
     /// There is no such option of a service.
     #[error(
         "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, {}, \
-         {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
+         {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
         update::CANARY,
-        update::PROGRESS_DEADLINE
+        update::PROGRESS_DEADLINE,
+        placement::GROUP,
+        placement::FAILOVER
     )]
     UnknownOfService {
         /// The label's key.
@@ -75,7 +81,8 @@ pub enum OptionError {
     /// There is no such option of a container.
     #[error(
         "label {label} is not known; a container's labels under \"orch.\" are: {PRIVILEGED}, \
-         {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}"
+         {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}, {GPUS}, {ATTACHED}, \
+         {NO_NETWORK}"
     )]
     UnknownOfContainer {
         /// The label's key.

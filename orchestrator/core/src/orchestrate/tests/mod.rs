@@ -20,6 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 mod add_on;
 mod canary;
+mod compose;
 mod cron;
 mod drain;
 mod failover;

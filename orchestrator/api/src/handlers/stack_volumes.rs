@@ -1,0 +1,171 @@
+//! `/orch/stacks/{name}/volumes`: the volumes of a stack on all nodes.
+//!
+//! The nodes are asked, because their reports are up to 10 s old, and a deployment must know
+//! whether a task has just written to a volume.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use futures_util::{StreamExt as _, stream};
+use http::Method;
+use orch_api_types::orch::{NodeVolume, StackVolumes};
+use orch_core::objects::{Level, Node};
+use orchd_cluster::rpc::control::Control;
+use orchd_node::engine::EngineVolume;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::Api;
+use crate::call;
+use crate::error::ApiError;
+use crate::wire::extract::{Params, Path};
+
+/// A node's route, which only managers can call.
+pub const NODE_PATH: &str = "/orch/stack-volumes/{stack}";
+/// The labels by which a volume belongs to a stack, or to the Compose project of the same name.
+const OWNER_LABELS: [&str; 2] = ["com.docker.stack.namespace", "com.docker.compose.project"];
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
+const PARALLEL_REQUESTS: usize = 64;
+
+/// `GET`: the stack's volumes, and any others in `names=A,B`.
+pub async fn list(
+    State(api): State<Api>,
+    Path(stack): Path,
+    params: Params,
+) -> Result<Json<StackVolumes>, ApiError> {
+    Ok(Json(
+        ask_all(api.manager()?, Method::GET, &stack, &params).await,
+    ))
+}
+
+/// `DELETE`: removes those of the stack's volumes that are in `names=A,B`.
+pub async fn remove(
+    State(api): State<Api>,
+    Path(stack): Path,
+    params: Params,
+) -> Result<Json<StackVolumes>, ApiError> {
+    Ok(Json(
+        ask_all(api.manager()?, Method::DELETE, &stack, &params).await,
+    ))
+}
+
+fn names(params: &Params) -> BTreeSet<&str> {
+    params.text("names").split(',').collect()
+}
+
+async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
+    let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+    let path = format!(
+        "{}?names={}",
+        NODE_PATH.replace("{stack}", &encode(stack)),
+        encode(params.text("names"))
+    );
+    let timeout = if method == Method::GET {
+        LIST_TIMEOUT
+    } else {
+        REMOVE_TIMEOUT
+    };
+    let nodes: Vec<_> = manager
+        .state()
+        .nodes()
+        .filter(|node| node.level() >= Level::FOURTH)
+        .cloned()
+        .collect();
+    let responses = stream::iter(nodes).map(|node| {
+        let (manager, method, path) = (manager.clone(), method.clone(), path.clone());
+        async move {
+            let response =
+                tokio::time::timeout(timeout, call::json(&manager, &node.id, method, &path)).await;
+            (
+                node,
+                response.unwrap_or_else(|_| Err(ApiError::unavailable("it does not respond"))),
+            )
+        }
+    });
+    let mut responses = responses.buffered(PARALLEL_REQUESTS);
+    let mut all = StackVolumes::default();
+    while let Some((node, response)) = responses.next().await {
+        let own = response.unwrap_or_else(|error| StackVolumes {
+            volumes: Vec::from_iter(reported(&node, params).filter(|_| method == Method::GET)),
+            errors: vec![error.to_string()],
+        });
+        all.errors.extend(
+            own.errors
+                .iter()
+                .map(|error| format!("node {}: {error}", node.name())),
+        );
+        all.volumes
+            .extend(own.volumes.into_iter().map(|volume| NodeVolume {
+                node: node.name().to_owned(),
+                reported: node.has_volume(&volume.name),
+                ..volume
+            }));
+    }
+    all
+}
+
+/// The named volumes in a node's last report.
+fn reported<'a>(node: &'a Node, params: &'a Params) -> impl Iterator<Item = NodeVolume> + 'a {
+    names(params)
+        .into_iter()
+        .filter(|name| node.has_volume(name))
+        .map(|name| NodeVolume {
+            name: name.to_owned(),
+            unchanged: node.has_unchanged_volume(name),
+            ..NodeVolume::default()
+        })
+}
+
+fn belongs_to(volume: &EngineVolume, stack: &str) -> bool {
+    OWNER_LABELS.iter().any(|label| {
+        volume
+            .labels
+            .get(*label)
+            .is_some_and(|owner| owner == stack)
+    })
+}
+
+/// Responds to `GET` at [`NODE_PATH`].
+pub async fn list_here(
+    State(api): State<Api>,
+    Path(stack): Path,
+    params: Params,
+) -> Result<Json<StackVolumes>, ApiError> {
+    let (names, mut found) = (names(&params), StackVolumes::default());
+    for volume in api.engine().volumes().await.map_err(io::Error::other)? {
+        if belongs_to(&volume, &stack) || names.contains(volume.name.as_str()) {
+            let unchanged = volume.is_unchanged().await;
+            found.volumes.push(NodeVolume {
+                name: volume.name,
+                labels: volume.labels,
+                unchanged,
+                ..NodeVolume::default()
+            });
+        }
+    }
+    Ok(Json(found))
+}
+
+/// Responds to `DELETE` at [`NODE_PATH`].
+pub async fn remove_here(
+    State(api): State<Api>,
+    Path(stack): Path,
+    params: Params,
+) -> Result<Json<StackVolumes>, ApiError> {
+    let (names, engine, mut removed) = (names(&params), api.engine(), StackVolumes::default());
+    for volume in engine.volumes().await.map_err(io::Error::other)? {
+        if belongs_to(&volume, &stack) && names.contains(volume.name.as_str()) {
+            match engine.remove_volume(&volume.name).await {
+                Ok(()) => removed.volumes.push(NodeVolume {
+                    name: volume.name,
+                    ..NodeVolume::default()
+                }),
+                Err(error) => removed.errors.push(error.to_string()),
+            }
+        }
+    }
+    Ok(Json(removed))
+}

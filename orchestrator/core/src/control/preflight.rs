@@ -1,0 +1,56 @@
+//! Finds the mistakes in a spec before a deployment has changed anything.
+
+use super::ControlError;
+use super::artifact::check_platform;
+use super::command::Command;
+use crate::objects::{ContainerOptions, Node, ServiceSpec};
+use crate::schedule::may_run_on;
+use crate::store::State;
+use crate::{allocate, validate};
+
+/// Fails if creating or updating the service would, or if no node could ever run it. Networks,
+/// secrets, configs and files are not checked: the deployment creates them first.
+pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+    Command::CreateService {
+        spec: Box::new(spec.clone()),
+        credentials: None,
+    }
+    .check_level(state)?;
+    validate::service_spec(spec)?;
+    validate::schedule(spec)?;
+    let existing = state.service_by_name(&spec.name);
+    allocate::check_ports(state, existing.map(|service| &service.id), spec)?;
+    check_platform(state, &spec.task.container)?;
+    let task = &spec.task;
+    let options = ContainerOptions::from_labels(&task.container.labels).unwrap_or_default();
+    let mut nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
+    let mut require = |what: String, has: &dyn Fn(&Node) -> bool| {
+        nodes.retain(|node| has(node));
+        match nodes.is_empty() && spec.replicas() != Some(0) {
+            true => Err(ControlError::FailedPrecondition(format!(
+                "no suitable node {what}"
+            ))),
+            false => Ok(()),
+        }
+    };
+    let constraints = task.placement.constraints.join(", ");
+    require(format!("meets the constraints {constraints}"), &|node| {
+        may_run_on(&task.placement, node)
+    })?;
+    require(
+        "allows privileged containers or host devices: start orchd with --allow-privileges"
+            .to_owned(),
+        &|node| {
+            !options.need_permission() || node.description.iter().any(|host| host.allows_privileges)
+        },
+    )?;
+    let kinds = Vec::from_iter(task.resources.generic.keys().cloned()).join(", ");
+    require(
+        format!("announces the resource {kinds}: see dockerd --node-generic-resource"),
+        &|node| {
+            node.description
+                .iter()
+                .any(|host| host.generic.covers(&task.resources.generic))
+        },
+    )
+}

@@ -1,0 +1,42 @@
+//! A node's side of bulk transfers.
+//!
+//! Each transfer has its own TLS connection to a manager's usual port, on which the node is an HTTP
+//! client. So it shares no flow control with heartbeats and Raft, and survives elections.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use orch_core::objects::artifact::{Digest, Inventory};
+use orch_proto::ReportArtifactsRequest;
+use orchd_trust::pki::tls;
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+
+use super::connection::CONNECT_TIMEOUT;
+use super::{ManagerClient, RpcError, call_back, wire};
+
+impl ManagerClient {
+    /// Opens a connection for bulk transfers to any manager.
+    pub async fn connect_bulk(&self, manager: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+        let (manager, credentials) = (manager.to_string(), Arc::clone(&self.credentials.borrow()));
+        let connecting = call_back::connect(&manager, &credentials, tls::BULK);
+        tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
+    }
+
+    /// Reports which artifacts this node has. Returns the loaded images that it may remove.
+    pub async fn report_artifacts(
+        &self,
+        inventory: &Inventory,
+    ) -> Result<BTreeSet<Digest>, RpcError> {
+        let request = ReportArtifactsRequest {
+            inventory: wire::encode(inventory)?,
+        };
+        let response = self.call(
+            request,
+            |mut c, r| async move { c.report_artifacts(r).await },
+        );
+        wire::decode_answer(&response.await?.removable)
+    }
+}

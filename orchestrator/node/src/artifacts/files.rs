@@ -1,0 +1,108 @@
+//! Puts the files that travel with a task into its volumes.
+//!
+//! They are fetched while the task is prepared, and copied just before it starts: by then its
+//! predecessor has stopped, and cannot write any more.
+
+use std::io;
+
+use orch_content::unpack::{Update, Wanted};
+use orch_core::objects::mount::{Mount, MountSource};
+use orch_core::objects::options::files::{FilesMode, VolumeFiles};
+use orch_core::objects::task::ContainerSpec;
+
+use super::{Artifacts, Progress};
+use crate::engine::{EngineError, SpecError};
+
+/// The volumes of a container that get files, with their mounts.
+fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Mount, &String, Wanted)> {
+    spec.mounts.iter().filter_map(|mount| {
+        let MountSource::Volume { name, .. } = &mount.source else {
+            return None;
+        };
+        let VolumeFiles {
+            archive,
+            mode,
+            sync,
+        } = mount.files()?;
+        let update = match mode {
+            FilesMode::ReadOnly | FilesMode::Files => Update::Always,
+            FilesMode::Auto => Update::UnlessWritten,
+            FilesMode::Data => Update::Never,
+        };
+        Some((
+            mount,
+            name.as_ref()?,
+            Wanted {
+                archive,
+                update,
+                sync,
+            },
+        ))
+    })
+}
+
+fn failed(mount: &Mount) -> impl Fn(io::Error) -> EngineError + '_ {
+    |error| {
+        SpecError::Artifact(format!(
+            "cannot provide the files at {}: {error}",
+            mount.target
+        ))
+        .into()
+    }
+}
+
+impl Artifacts {
+    /// Fetches the archives that a container's volumes will need.
+    pub(crate) async fn fetch_files(
+        &self,
+        spec: &ContainerSpec,
+        progress: Progress<'_>,
+    ) -> Result<(), EngineError> {
+        for (mount, name, wanted) in Vec::from_iter(volumes(spec)) {
+            let volume = self.engine.volume(name).await?;
+            let is_needed = self.on_disk(move |_| {
+                volume.map_or(Ok(true), |volume| volume.directory.is_outdated(&wanted))
+            });
+            if is_needed.await.map_err(failed(mount))? {
+                self.fetch_archive(&wanted, progress)
+                    .await
+                    .map_err(failed(mount))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the volumes of a container that exists and is about to start.
+    pub(crate) async fn place_files(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
+        self.fetch_files(spec, &|_| {}).await?;
+        for (mount, name, wanted) in Vec::from_iter(volumes(spec)) {
+            let volume = self.engine.volume(name).await?;
+            let placing = async {
+                let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
+                let permit = self.volumes.acquire(name.clone()).await?;
+                self.on_disk(move |store| {
+                    let _permit = permit;
+                    directory.update(&wanted, || store.open(&wanted.archive))
+                })
+                .await
+            };
+            placing.await.map_err(failed(mount))?;
+        }
+        Ok(())
+    }
+
+    async fn fetch_archive(&self, wanted: &Wanted, progress: Progress<'_>) -> io::Result<()> {
+        let assignment = self.assignment();
+        let archive = assignment.artifacts.get(&wanted.archive);
+        let archive = archive.ok_or_else(|| io::Error::other("the cluster does not have them"))?;
+        let id = wanted.archive;
+        // Nothing after this checks the content.
+        drop(
+            self.on_disk(move |store| store.remove_if_corrupt(&id))
+                .await,
+        );
+        self.download("files", &archive.blobs, progress)
+            .await
+            .map(drop)
+    }
+}

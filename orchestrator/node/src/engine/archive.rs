@@ -1,0 +1,127 @@
+//! The engine's images as archives: `docker save` and `docker load`.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use bollard::query_parameters::{ImportImageOptions, ListImagesOptions, RemoveImageOptions};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use orch_content::{Blob, Digest, Store, image, pipe};
+
+use super::error::found;
+use super::{CALL_TIMEOUT, Engine, EngineError};
+
+/// The classic store copies a whole image before it responds to either call.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3600);
+const PARALLEL_INSPECTIONS: usize = 8;
+
+/// An image of the engine.
+#[derive(Debug, Clone)]
+pub struct LocalImage {
+    /// The engine's ID for it.
+    pub id: String,
+    /// Its names.
+    pub tags: Vec<String>,
+    /// The digests of its uncompressed layers, the lowest first.
+    pub layers: Vec<Digest>,
+}
+
+impl Engine {
+    /// Inspects an image, if the engine has it.
+    pub async fn image(&self, reference: &str) -> Result<Option<LocalImage>, EngineError> {
+        let image = self.docker(CALL_TIMEOUT)?.inspect_image(reference).await;
+        Ok(found(image.map_err(self.error()))?.map(|image| {
+            let layers = image
+                .root_fs
+                .and_then(|root| root.layers)
+                .unwrap_or_default();
+            LocalImage {
+                id: image.id.unwrap_or_default(),
+                tags: image.repo_tags.unwrap_or_default(),
+                layers: layers
+                    .iter()
+                    .map_while(|layer| layer.parse().ok())
+                    .collect(),
+            }
+        }))
+    }
+
+    /// The IDs and names of all images.
+    pub async fn image_tags(&self) -> Result<Vec<(String, Vec<String>)>, EngineError> {
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let listed = docker
+            .list_images(None::<ListImagesOptions>)
+            .await
+            .map_err(self.error())?;
+        Ok(listed
+            .into_iter()
+            .map(|image| (image.id, image.repo_tags))
+            .collect())
+    }
+
+    /// All images that can be inspected.
+    pub async fn images(&self) -> Result<Vec<LocalImage>, EngineError> {
+        let inspect = |(id, _): (String, _)| async move { self.image(&id).await.ok().flatten() };
+        let images = stream::iter(self.image_tags().await?).map(inspect);
+        let images: Vec<_> = images.buffered(PARALLEL_INSPECTIONS).collect().await;
+        Ok(images.into_iter().flatten().collect())
+    }
+
+    /// Whether the engine keeps its images in containerd's store.
+    pub async fn uses_containerd_store(&self) -> Result<bool, EngineError> {
+        let info = self
+            .docker(CALL_TIMEOUT)?
+            .info()
+            .await
+            .map_err(self.error())?;
+        let mut status = info.driver_status.iter().flatten().flatten();
+        Ok(status.any(|word| word.starts_with("io.containerd.snapshotter")))
+    }
+
+    /// Copies an image into `store`, and returns its blobs.
+    pub async fn export_image(&self, reference: &str, store: &Store) -> io::Result<Vec<Blob>> {
+        let docker = self.docker(ARCHIVE_TIMEOUT).map_err(io::Error::other)?;
+        let archive = docker.export_image(reference).map_err(self.error());
+        let store = store.clone();
+        pipe::consume(archive, move |archive| {
+            let id = image::ingest(&store, archive, |digest| store.retain(digest).is_some())?;
+            image::blobs(&store, &id)
+        })
+        .await
+    }
+
+    /// Loads an archive.
+    pub async fn load_image(
+        &self,
+        archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<(), EngineError> {
+        let docker = self.docker(ARCHIVE_TIMEOUT)?;
+        let options = ImportImageOptions {
+            quiet: true,
+            ..ImportImageOptions::default()
+        };
+        let mut messages = pin!(docker.import_image_stream(options, archive, None));
+        while let Some(message) = messages.try_next().await.map_err(self.error())? {
+            // containerd's store reports this as progress, and keeps the unusable image.
+            if let Some(text) = message
+                .stream
+                .filter(|text| text.starts_with("Error unpacking"))
+            {
+                return Err(EngineError::Refused(text.trim().to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a name, and with the last one its image. Fails if a container needs it.
+    pub async fn remove_image(&self, name: &str) -> Result<(), EngineError> {
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let options = RemoveImageOptions {
+            noprune: true,
+            ..RemoveImageOptions::default()
+        };
+        let removed = docker.remove_image(name, Some(options), None).await;
+        found(removed.map_err(self.error())).map(drop)
+    }
+}
