@@ -86,6 +86,15 @@ pub fn text_of(source: Source<'_>) -> Result<String, Diagnostic> {
     Ok(text.into_owned())
 }
 
+/// Parses one file as it is: variables, paths and short forms stay as they are written.
+///
+/// # Errors
+///
+/// The first syntax error, with its place.
+pub fn parse(source: Source<'_>) -> Result<Node, Diagnostic> {
+    Ok(yaml::load(source.name, source.bytes)?.0)
+}
+
 /// Reads files and merges them; later ones override earlier ones.
 ///
 /// # Errors

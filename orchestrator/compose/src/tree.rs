@@ -156,6 +156,14 @@ impl Node {
     }
 
     /// The items of a list; empty for other values.
+    pub fn items(&self) -> &[Self] {
+        match &self.value {
+            Value::List(items) => items,
+            Value::Null | Value::Text { .. } | Value::Map(_) => &[],
+        }
+    }
+
+    /// The items of a list; empty for other values.
     pub(crate) fn items_mut(&mut self) -> &mut [Self] {
         match &mut self.value {
             Value::List(items) => items,

@@ -5,7 +5,7 @@ use clap::error::ContextKind;
 use crate::args::said;
 
 /// Top-level commands that `docker` has and orchctl lacks.
-const ENGINE_COMMANDS: &str = "build compose container create image images inspect kill load login \
+const ENGINE_COMMANDS: &str = "build container create images inspect kill load login \
                                port ps pull push restart rm run save start stop tag";
 
 /// A hint for an error about an unknown subcommand.

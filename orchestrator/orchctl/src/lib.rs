@@ -3,8 +3,9 @@
 //! The way of a command: `args` (clap) and `flags` (values parsed at the edge) → `spec` (pure:
 //! flags to the API's JSON) → `client` (the only place that knows HTTP) → `view` and `format`
 //! (pure: models to docker's text) → stdout. `progress` follows a service until it converges;
-//! `stack` makes specs of compose files; `top` watches everything; `shell` connects the terminal
-//! to a process in a task, and `copy` packs and unpacks its files.
+//! `stack` makes specs of compose files, and `project` makes a stack of a Compose project; `top`
+//! watches everything; `shell` connects the terminal to a process in a task, and `copy` packs and
+//! unpacks its files.
 
 pub mod adopt;
 pub mod args;
@@ -20,6 +21,7 @@ pub mod input;
 pub mod model;
 pub mod output;
 pub mod progress;
+pub mod project;
 pub mod shell;
 pub mod spec;
 pub mod stack;

@@ -14,6 +14,14 @@ use crate::format::{Tone, paint_table};
 /// Whether `--debug` was typed.
 static IS_DEBUGGING: AtomicBool = AtomicBool::new(false);
 
+/// Whether stdout belongs to a process in a task.
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Sends the command's own output to stderr from now on.
+pub fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
 /// Switches the output of [`debug`] on or off.
 pub fn set_debugging(wanted: bool) {
     IS_DEBUGGING.store(wanted, Ordering::Relaxed);
@@ -28,6 +36,9 @@ pub fn debug(text: &str) {
 
 /// Writes `text` to stdout as it is.
 pub fn print(text: &str) -> io::Result<()> {
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        return io::stderr().lock().write_all(text.as_bytes());
+    }
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()

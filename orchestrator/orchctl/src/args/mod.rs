@@ -5,11 +5,13 @@
     reason = "the comments are help texts"
 )]
 
+mod compose;
 mod connection;
 mod context;
 #[cfg(test)]
 mod documented;
 mod file;
+mod image;
 mod net;
 mod network;
 mod node;
@@ -33,9 +35,14 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
+pub use compose::{
+    Compose, ComposeBuild, ComposeCommand, ComposeLogs, ComposeRun, ComposeUp, Process,
+    ProjectFlags, Pull,
+};
 pub use connection::{ConnectionFlags, PRECEDENCE};
 pub use context::ContextCommand;
 pub use file::{FileCommand, FileCreate, FileInspect, FileUpdate};
+pub use image::ImageCommand;
 pub use net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
 pub use network::{
     NetworkCommand, NetworkConnect, NetworkCreate, NetworkInspect, NetworkList, NetworkPrune,
@@ -108,6 +115,11 @@ pub enum Command {
     /// Manage stacks deployed from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Run a Docker Compose project on the cluster
+    Compose(Compose),
+    /// Manage images that the cluster stores without a registry
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(FileCommand),

@@ -48,7 +48,7 @@ pub struct Exec {
         value_names = ["TASK", "COMMAND"],
         num_args = 1..
     )]
-    words: Vec<String>,
+    pub words: Vec<String>,
 }
 
 impl Exec {

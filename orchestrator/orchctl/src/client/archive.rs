@@ -59,7 +59,7 @@ impl<'a> Files<'a> {
         for_its_user: bool,
         write: impl FnOnce(&mut dyn Write) -> Result<()> + Send + 'static,
     ) -> Result<()> {
-        let (sender, pieces) = mpsc::channel(4);
+        let (sender, mut pieces) = mpsc::channel(4);
         let (report, mut failure) = oneshot::channel();
         // Not a task of the runtime, which would wait at its end for a read of standard input.
         std::thread::spawn(move || {
@@ -75,6 +75,7 @@ impl<'a> Files<'a> {
         if for_its_user {
             call = call.query("copyUIDGID", "true");
         }
+        let pieces = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
         let call = call.query("noOverwriteDirNonDir", "true").archive(pieces);
         let sent = call.done().await;
         failure.try_recv().map_or(Ok(()), Err)?;

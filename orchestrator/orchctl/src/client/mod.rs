@@ -21,6 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::Stream;
 use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
 use hyper::{
     Method, Request, Response, StatusCode,
@@ -33,7 +34,6 @@ use orch_api_types::without_nulls;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use tokio::sync::mpsc;
 
 pub use archive::Files;
 pub use context::{Context, DEFAULT as DEFAULT_CONTEXT, DockerConfig};
@@ -120,7 +120,7 @@ impl Client {
     }
 
     /// An upload to the Engine API.
-    fn put(&self, path: &str) -> Call<'_> {
+    pub fn put(&self, path: &str) -> Call<'_> {
         self.call(Method::PUT, path.to_owned())
     }
 
@@ -176,8 +176,10 @@ impl Call<'_> {
 
     /// Sets a tar archive as the body, which is sent as its pieces come. An error among them
     /// aborts the request.
-    fn archive(mut self, mut pieces: mpsc::Receiver<io::Result<Bytes>>) -> Self {
-        let pieces = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
+    pub fn archive(
+        mut self,
+        pieces: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
+    ) -> Self {
         let frames = futures_util::TryStreamExt::map_ok(pieces, Frame::data);
         self.body = Some(("application/x-tar", StreamBody::new(frames).boxed()));
         self

@@ -3,6 +3,7 @@
 mod adopt;
 mod attach;
 mod backup;
+mod compose;
 mod context;
 mod cp;
 mod doctor;
@@ -11,6 +12,7 @@ mod fields;
 mod file;
 mod filters;
 mod flows;
+mod image;
 mod inspect;
 mod lookup;
 mod manual;
@@ -46,7 +48,8 @@ pub async fn run(cli: Cli) -> Result<()> {
         use_config(folder);
     }
     // Created only for commands that need a daemon, so that others work with a wrong address.
-    let client = || Client::new(Endpoint::choose(&cli.connection, &environment)?);
+    let endpoint = || Endpoint::choose(&cli.connection, &environment);
+    let client = || Client::new(endpoint()?);
     match cli.command {
         Command::Swarm(command) => swarm::run(&client()?, command).await,
         Command::Node(command) => node::run(&client()?, command).await,
@@ -54,6 +57,8 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Network(command) => network::run(&client()?, command).await,
         Command::Volume(command) => volume::run(&client()?, command).await,
         Command::Stack(command) => stack::run(&client()?, command).await,
+        Command::Compose(args) => compose::run(endpoint(), args).await,
+        Command::Image(command) => image::run(endpoint()?, command).await,
         Command::Secret(command) => file::run(&client()?, "/secrets", command).await,
         Command::Config(command) => file::run(&client()?, "/configs", command).await,
         Command::Exec(args) => exec::run(&client()?, &args).await,

@@ -50,6 +50,9 @@ pub struct TaskStatus {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerStatus {
+    /// The engine's ID of the container.
+    #[serde(rename = "ContainerID")]
+    pub container_id: String,
     pub exit_code: i64,
 }
 

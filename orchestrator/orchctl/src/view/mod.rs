@@ -1,5 +1,6 @@
 //! Turns models into the text that docker prints. Pure: the current time is a parameter.
 
+mod artifact;
 mod context;
 mod doctor;
 mod file;
@@ -12,6 +13,7 @@ mod node_pretty;
 mod plan;
 mod ports;
 mod processes;
+mod project;
 mod schedule;
 mod service;
 mod service_pretty;
@@ -26,6 +28,7 @@ mod waiting;
 
 use orch_api_types::{failure, image};
 
+pub use artifact::{IMAGES, image_rows};
 pub use context::{CONTEXTS, context_rows};
 pub use doctor::doctor;
 pub use failure::in_short;
@@ -38,6 +41,7 @@ pub use node::{NODES, node_rows};
 pub use node_pretty::node_pretty;
 pub use plan::{reasons, steps};
 pub use processes::processes;
+pub use project::{REPLICAS, replica_row, task_error};
 pub use schedule::{local_time, schedule_summary};
 pub use service::{mode_name, service_list};
 pub use service_pretty::service_pretty;

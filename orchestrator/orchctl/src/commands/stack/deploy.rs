@@ -6,22 +6,23 @@ use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::{Reasons, Suitability};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::remade::{self, mode};
-use super::{failed, files, objects, remove_one, text, until_ended};
+use super::resources::{check_encryption, check_external, keep_files, make_networks};
+use super::{failed, files, objects, remove_one, started, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
-use crate::commands::{fail_with, file, schedule::announce, warn};
-use crate::model::{self, Created, Task};
+use crate::commands::{fail_with, schedule::announce, warn};
+use crate::model::{Created, Task};
+use crate::output;
 use crate::progress::{self, Followed, Outcome, Wish};
 use crate::spec::schedule;
-use crate::stack::{self, Condition, IMAGE, Network, Project, Service, Stack, StoredFile};
-use crate::{output, view};
+use crate::stack::{self, Condition, IMAGE, Project, Service, Stack};
 
 /// Changes the cluster to what the files describe. Errors that are visible in the files are found
 /// before the first change; those that only the manager knows, when it is the service's turn.
@@ -37,29 +38,49 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
     let stack = stack::read(&document, &project)?;
     let warnings = stack.warnings.iter().map(ToString::to_string);
     warn(&warnings.collect::<Vec<_>>());
-    check_external(client, &stack).await?;
-    check_encryption(client, &stack).await?;
-    let there = objects(client, "/services", &args.stack).await?;
-    remade::check(&stack.services, &there)?;
+    check(client, &args.stack, &stack).await?;
     if args.prune {
         prune(client, args, &stack).await?;
     }
-    make_networks(client, &args.stack, &stack).await?;
-    let names = stack.services.iter().map(|service| service.name.as_str());
-    let names = names.collect::<Vec<_>>().join(",");
-    let mut deployment = Deployment {
-        client,
-        args,
-        secrets: keep_files(client, ("secret", "/secrets"), &stack.secrets, &names).await?,
-        configs: keep_files(client, ("config", "/configs"), &stack.configs, &names).await?,
-        services: BTreeMap::new(),
-        stop: Box::pin(stop(args.wait_timeout.map(|limit| limit.0))),
+    let options = Options {
+        stack: &args.stack,
+        quiet: args.quiet,
+        resolve_image: args.resolve_image,
+        with_registry_auth: args.with_registry_auth,
+        timeout: args.wait_timeout.map(|limit| limit.0),
+        like_compose: false,
+        force: false,
     };
+    let mut deployment = Deployment::begin(client, options, &stack).await?;
     deployment.deploy(stack.services).await?;
     match args.detach {
         Some(false) => deployment.wait_for_all().await,
         Some(true) | None => Ok(()),
     }
+}
+
+/// Finds what the cluster lacks for a stack, before anything changes.
+pub async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
+    check_external(client, stack).await?;
+    check_encryption(client, stack).await?;
+    remade::check(&stack.services, &objects(client, "/services", name).await?)
+}
+
+/// How a stack is deployed.
+#[derive(Debug, Clone, Copy)]
+pub struct Options<'a> {
+    /// Its name.
+    pub stack: &'a str,
+    pub quiet: bool,
+    pub resolve_image: ResolveImage,
+    pub with_registry_auth: bool,
+    /// The longest wait, in nanoseconds.
+    pub timeout: Option<i64>,
+    /// Whether unchanged services are left alone, ended replicas start again, and `service_started`
+    /// is waited for.
+    pub like_compose: bool,
+    /// Whether unchanged tasks are replaced.
+    pub force: bool,
 }
 
 /// Why the command stops waiting.
@@ -87,20 +108,38 @@ async fn stop(limit: Option<i64>) -> Stop {
 }
 
 /// A stack that is being deployed.
-struct Deployment<'a> {
+pub struct Deployment<'a> {
     client: &'a Client,
-    args: &'a StackDeploy,
+    args: Options<'a>,
     /// Ids by name.
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
     /// Ids of the services that are already deployed, and what to wait for, by name.
     services: BTreeMap<String, (String, Wish)>,
+    /// What they were like before, by name; only for a deployment like Compose's.
+    before: BTreeMap<String, started::Before>,
     stop: Pin<Box<dyn Future<Output = Stop> + 'a>>,
 }
 
-impl Deployment<'_> {
+impl<'a> Deployment<'a> {
+    /// Creates the stack's networks, secrets and configs.
+    pub async fn begin(client: &'a Client, args: Options<'a>, stack: &Stack) -> Result<Self> {
+        make_networks(client, args.stack, stack).await?;
+        let names = stack.services.iter().map(|service| service.name.as_str());
+        let names = names.collect::<Vec<_>>().join(",");
+        Ok(Self {
+            client,
+            args,
+            secrets: keep_files(client, ("secret", "/secrets"), &stack.secrets, &names).await?,
+            configs: keep_files(client, ("config", "/configs"), &stack.configs, &names).await?,
+            services: BTreeMap::new(),
+            before: BTreeMap::new(),
+            stop: Box::pin(stop(args.timeout)),
+        })
+    }
+
     /// Deploys each service when those that it depends on are in the state that it needs.
-    async fn deploy(&mut self, services: Vec<Service>) -> Result<()> {
+    pub async fn deploy(&mut self, services: Vec<Service>) -> Result<()> {
         let mut left = services.into_iter();
         while let Some(mut service) = left.next() {
             if let Err(error) = self.wait_for_needed(&service).await {
@@ -126,14 +165,19 @@ impl Deployment<'_> {
         Ok(())
     }
 
-    async fn wait_for_needed(&mut self, service: &Service) -> Result<()> {
+    /// Waits until the services that this one depends on are in the state that it needs.
+    pub async fn wait_for_needed(&mut self, service: &Service) -> Result<()> {
         for (name, need) in &service.depends_on {
             let wanted = match need.condition {
-                Condition::Started => continue,
+                Condition::Started => {
+                    self.wait_for_start(&stack::full_name(self.args.stack, name))
+                        .await?;
+                    continue;
+                }
                 Condition::Healthy => "healthy",
                 Condition::Completed => "complete",
             };
-            let name = stack::full_name(&self.args.stack, name);
+            let name = stack::full_name(self.args.stack, name);
             let Some((id, wish)) = self.services.get(&name) else {
                 continue;
             };
@@ -164,6 +208,29 @@ impl Deployment<'_> {
         Ok(())
     }
 
+    /// Waits until every replica of every service has started once.
+    pub async fn wait_for_starts(&mut self) -> Result<()> {
+        for name in Vec::from_iter(self.before.keys().cloned()) {
+            self.wait_for_start(&name).await?;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_start(&mut self, name: &str) -> Result<()> {
+        let (Some(before), Some((id, _))) = (self.before.remove(name), self.services.get(name))
+        else {
+            return Ok(());
+        };
+        let starting = started::wait(self.client, id, &before, self.args.quiet);
+        tokio::select! {
+            started = starting => started.map_err(failed(name)),
+            stop = self.stop.as_mut() => match stop {
+                Stop::Interrupted => bail!("{name} has not started yet; the cluster continues"),
+                Stop::TimeIsUp => bail!("{name} did not start in time: see \"orchctl why {name}\""),
+            },
+        }
+    }
+
     /// Whether no host allows the privileges that the service asks for. False for a daemon that is
     /// not orchd.
     async fn is_allowed_nowhere(&self, id: &str) -> bool {
@@ -181,13 +248,13 @@ impl Deployment<'_> {
         remove_one(self.client, ("service", "/services"), name, id).await?;
         let is_its = |task: &Task| task.service_id == id;
         tokio::select! {
-            ended = until_ended(self.client, &self.args.stack, is_its) => ended,
+            ended = until_ended(self.client, self.args.stack, is_its) => ended,
             _ = self.stop.as_mut() => bail!("its tasks are still stopping: deploy again later"),
         }
     }
 
-    /// Creates or updates a service. Returns its id, and what to wait for.
-    async fn put(&mut self, name: &str, spec: &mut ServiceSpec) -> Result<(String, Wish)> {
+    /// Fills in the IDs of a spec's secrets and configs.
+    pub fn link_files(&self, spec: &mut ServiceSpec) {
         let container = &mut spec.task_template.container_spec;
         let id = |ids: &BTreeMap<String, String>, name| ids.get(name).cloned().unwrap_or_default();
         for secret in &mut container.secrets {
@@ -196,15 +263,25 @@ impl Deployment<'_> {
         for config in &mut container.configs {
             config.config_id = id(&self.configs, &config.config_name);
         }
+    }
+
+    /// Creates or updates a service. Returns its id, and what to wait for.
+    async fn put(&mut self, name: &str, spec: &mut ServiceSpec) -> Result<(String, Wish)> {
+        self.link_files(spec);
+        let container = &spec.task_template.container_spec;
         let auth = registry_auth(self.args.with_registry_auth, &container.image)?;
         // Read only now, because the version may change while this waits for other services.
-        let mut there = objects(self.client, "/services", &self.args.stack).await?;
+        let mut there = objects(self.client, "/services", self.args.stack).await?;
         let mut known = there.remove(name);
         if let Some(before) = &known
             && remade::has_other_mode(&mode(before)?, &spec.mode)
         {
             self.remove(name, &text(&before["ID"])).await?;
             known = None;
+        }
+        if self.args.like_compose {
+            let before = started::Before::of(self.client, known.as_ref()).await?;
+            self.before.insert(name.to_owned(), before);
         }
         let Some(known) = known else {
             output::line(&format!("Creating service {name}"))?;
@@ -214,23 +291,52 @@ impl Deployment<'_> {
             warn(&created.warnings);
             return Ok((created.id, Wish::Spec));
         };
-        let id = text(&known["ID"]);
-        output::line(&format!("Updating service {name} (id: {id})"))?;
+        self.update(&known, spec, auth).await
+    }
+
+    async fn update(
+        &self,
+        known: &Value,
+        spec: &mut ServiceSpec,
+        auth: Option<String>,
+    ) -> Result<(String, Wish)> {
+        let (id, name) = (text(&known["ID"]), spec.name.clone());
+        if !self.args.like_compose {
+            output::line(&format!("Updating service {name} (id: {id})"))?;
+        }
         let before: ServiceSpec = client::from_value(known["Spec"].clone())?;
         let resolve = keep_what_is_known(spec, &before, self.args.resolve_image);
-        let call = self
+        spec.task_template.force_update += u64::from(self.args.force);
+        let mut call = self
             .client
             .post(&format!("/services/{}/update", segment(&id)));
+        if self.args.like_compose {
+            call = call.query("ifChanged", "true");
+        }
         let call = call.query("version", &known["Version"]["Index"].to_string());
         let call = call.query("registryAuthFrom", "spec").registry_auth(auth);
-        let answer: Created = resolve_image(call, resolve).body(spec)?.json().await?;
-        warn(&answer.warnings);
+        let answer: Value = resolve_image(call, resolve).body(spec)?.json().await?;
+        warn(&client::from_value::<Created>(answer.clone())?.warnings);
         let state = &known["UpdateStatus"]["State"];
-        let wish = wish(self.client, &id, state, &known["Spec"]).await?;
+        let mut wish = wish(self.client, &id, state, &known["Spec"]).await?;
+        if self.args.like_compose {
+            self.client
+                .post_orch(&format!("/services/{}/start", segment(&id)))
+                .done()
+                .await?;
+            if answer["Unchanged"] == true {
+                // An earlier rollback to this very spec is not a failure.
+                wish = Wish::Rollback;
+                output::line(&format!("Service {name} is up to date"))?;
+            } else {
+                output::line(&format!("Updating service {name}"))?;
+            }
+        }
         Ok((id, wish))
     }
 
-    async fn wait_for_all(mut self) -> Result<()> {
+    /// Waits until all services have converged.
+    pub async fn wait_for_all(mut self) -> Result<()> {
         let mut failures = Vec::new();
         for (name, (id, wish)) in &self.services {
             let quiet = self.args.quiet;
@@ -246,7 +352,7 @@ impl Deployment<'_> {
                     break;
                 }
                 Ok(Outcome::Stopped(Stop::Interrupted, _)) => {
-                    let stack = &self.args.stack;
+                    let stack = self.args.stack;
                     output::diagnostic(&format!(
                         "Operation continuing in background.\n\
                          Use `orchctl stack ps {stack}` to check progress."
@@ -289,70 +395,6 @@ fn keep_what_is_known(spec: &mut ServiceSpec, before: &ServiceSpec, resolve: Res
     resolve
 }
 
-/// The secret or config with exactly this name. A request for a single one would also match the
-/// beginning of an id.
-async fn find(client: &Client, path: &str, name: &str) -> Result<Option<Value>> {
-    let filters = json!({ "name": { name: true } }).to_string();
-    let found: Vec<Value> = client.get(path).query("filters", &filters).json().await?;
-    let mut found = found.into_iter();
-    Ok(found.find(|object| client::name(object) == Some(name)))
-}
-
-/// Checks that everything exists that the files declare as external.
-async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
-    let external = stack.networks.iter().filter(|n| n.request.is_none());
-    for Network { name, .. } in external.filter(|network| !network.is_hosts_own()) {
-        let one = format!("/networks/{}", segment(name));
-        let found: Value = match client.get(&one).json().await {
-            Err(error) if error.is_not_found() => bail!(
-                "network \"{name}\" is declared as external, but could not be found. You need to \
-                 create a swarm-scoped network before the stack is deployed"
-            ),
-            found => found?,
-        };
-        let scope = text(&found["Scope"]);
-        ensure!(
-            scope == "swarm",
-            "network \"{name}\" is declared as external, but it is not in the right scope: \
-             \"{scope}\" instead of \"swarm\""
-        );
-    }
-    for (noun, path, files) in [
-        ("secret", "/secrets", &stack.secrets),
-        ("config", "/configs", &stack.configs),
-    ] {
-        for StoredFile { name, .. } in files.iter().filter(|file| file.spec.is_none()) {
-            ensure!(
-                find(client, path, name).await?.is_some(),
-                "{noun} \"{name}\" is declared as external, but could not be found: create it \
-                 before the stack is deployed"
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Fails if a network exists and is plain, while the files ask for encryption. A deployment does
-/// not change existing networks, so the stack's traffic would stay readable.
-async fn check_encryption(client: &Client, stack: &Stack) -> Result<()> {
-    let wanted = stack.networks.iter().filter(|n| n.needs_encryption);
-    let wanted: Vec<&str> = wanted.map(|network| network.name.as_str()).collect();
-    if wanted.is_empty() {
-        return Ok(());
-    }
-    // All networks, because external ones do not have the stack's label.
-    let there: Vec<model::Network> = client.get("/networks").json().await?;
-    let is_plain = |name: &str| there.iter().any(|n| n.name == name && n.is_plain());
-    let failures = wanted.into_iter().filter(|name| is_plain(name)).map(|name| {
-        let command = view::encrypt_command(name);
-        format!(
-            "network \"{name}\" is declared as encrypted, but it exists and is not encrypted: run \
-             `{command}`, then deploy again"
-        )
-    });
-    fail_with(failures.collect())
-}
-
 /// Removes services that are no longer in the files.
 async fn prune(client: &Client, args: &StackDeploy, stack: &Stack) -> Result<()> {
     for (name, known) in objects(client, "/services", &args.stack).await? {
@@ -361,56 +403,6 @@ async fn prune(client: &Client, args: &StackDeploy, stack: &Stack) -> Result<()>
         }
     }
     Ok(())
-}
-
-async fn make_networks(client: &Client, name: &str, stack: &Stack) -> Result<()> {
-    let there = objects(client, "/networks", name).await?;
-    for network in &stack.networks {
-        let name = &network.name;
-        let Some(request) = network
-            .request
-            .as_ref()
-            .filter(|_| !there.contains_key(name))
-        else {
-            continue;
-        };
-        output::line(&format!("Creating network {name}"))?;
-        let call = client.post("/networks/create").body(request)?;
-        let created = call.json::<Created>().await;
-        let created = created.map_err(failed(format!("failed to create network {name}")))?;
-        warn(&created.warnings);
-    }
-    Ok(())
-}
-
-/// Creates secrets or configs, and updates the labels and the content of existing ones. The stack's
-/// own `services` get the new content later, each in its turn. Returns their ids by name.
-async fn keep_files(
-    client: &Client,
-    (noun, path): (&str, &str),
-    files: &[StoredFile],
-    services: &str,
-) -> Result<BTreeMap<String, String>> {
-    let mut ids = BTreeMap::new();
-    for StoredFile { name, spec } in files {
-        let id = match (find(client, path, name).await?, spec) {
-            // The API does not show a secret's content, so the manager compares it.
-            (Some(known), Some(spec)) if known["Spec"] != *spec => {
-                file::replace(client, path, &known, spec, services).await?
-            }
-            (Some(known), _) => text(&known["ID"]),
-            (None, _) => {
-                output::line(&format!("Creating {noun} {name}"))?;
-                let call = client.post(&format!("{path}/create")).body(spec)?;
-                let created = call.json::<Created>().await;
-                created
-                    .map_err(failed(format!("failed to create {noun} {name}")))?
-                    .id
-            }
-        };
-        ids.insert(name.clone(), id);
-    }
-    Ok(ids)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! `stack ...`
 
 mod config;
-mod deploy;
-mod files;
+pub(super) mod deploy;
+pub(super) mod files;
 mod remade;
+mod resources;
+pub(super) mod started;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -54,7 +56,11 @@ fn of(stack: &str) -> Assignment {
 }
 
 /// The stack's services, networks, secrets or configs as the cluster has them, by name.
-async fn objects(client: &Client, path: &str, stack: &str) -> Result<BTreeMap<String, Value>> {
+pub(super) async fn objects(
+    client: &Client,
+    path: &str,
+    stack: &str,
+) -> Result<BTreeMap<String, Value>> {
     let filters = filters::encode(&[of(stack)]).unwrap_or_default();
     let found: Vec<Value> = client.get(path).query("filters", &filters).json().await?;
     let named = found.into_iter().filter_map(|object| {
@@ -106,7 +112,7 @@ async fn tasks(client: &Client, args: &StackPs) -> Result<()> {
     print_tasks(client, query, &args.view, Timestamp::now()).await
 }
 
-async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
+pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
     let mut any = false;
     let mut failures = Vec::new();
     for (noun, path) in [
@@ -171,7 +177,7 @@ async fn has_tasks(client: &Client, stack: &str, meant: &impl Fn(&Task) -> bool)
     Ok(tasks.iter().any(runs))
 }
 
-async fn remove_one(
+pub(super) async fn remove_one(
     client: &Client,
     (noun, path): (&str, &str),
     name: &str,

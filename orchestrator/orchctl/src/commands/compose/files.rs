@@ -1,0 +1,224 @@
+//! Reads the project's directories, and sends those to the cluster that it lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
+use orch_api_types::ServiceSpec;
+use orch_api_types::orch::NodeVolume;
+use orch_content::pack::Tree;
+use orch_content::{Blob, Digest};
+
+use crate::client::Client;
+use crate::commands::image;
+use crate::project::directory::{Directory, Facts, Shipment, Version, shown};
+use crate::project::{Project, normalized};
+use crate::{input, output};
+
+/// Files that only keep an empty directory in version control.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
+/// What the cluster has of a project.
+#[derive(Default)]
+pub struct Deployed {
+    /// The specs by the services' names in the project.
+    pub services: BTreeMap<String, ServiceSpec>,
+    /// Its volumes on all nodes.
+    pub volumes: Vec<NodeVolume>,
+}
+
+/// The directories of a project.
+#[derive(Default)]
+pub struct Files {
+    /// What each one is.
+    pub shipments: BTreeMap<PathBuf, Shipment>,
+    /// The local files, by the digests of their archives.
+    archives: BTreeMap<Digest, (Tree, Blob)>,
+    /// The data whose local directory has other files.
+    differing: BTreeSet<PathBuf>,
+}
+
+impl Files {
+    /// Reads all directories. Only those that are `needed` must be readable. `sync` has the paths
+    /// that the user has typed.
+    pub fn read(
+        project: &Project,
+        needed: &BTreeSet<PathBuf>,
+        deployed: &Deployed,
+        sync: &[PathBuf],
+    ) -> Result<Self> {
+        let synced = sync.iter().map(|path| find(project, needed, path));
+        let synced: BTreeSet<&PathBuf> = synced.collect::<Result<_>>()?;
+        let mut files = Self::default();
+        let empty = files.add(Tree::default())?.archive;
+        for (key, directory) in &project.directories {
+            let volume = project.volume_of(key);
+            let mounts = deployed
+                .services
+                .values()
+                .flat_map(|spec| &spec.task_template.container_spec.mounts);
+            let facts = Facts {
+                local: files.scan(directory).map_err(|error| format!("{error:#}")),
+                empty,
+                running: mounts
+                    .filter(|mount| mount.source == volume)
+                    .filter_map(Shipment::of)
+                    .max_by_key(|shipment| shipment.sync),
+                copies: deployed
+                    .volumes
+                    .iter()
+                    .filter(|copy| copy.name == volume)
+                    .collect(),
+                sync: synced
+                    .contains(key)
+                    .then(|| Timestamp::now().as_second().unsigned_abs()),
+            };
+            let shipment = match directory.decide(&facts) {
+                Err(_) if !needed.contains(key) => continue,
+                decided => decided?,
+            };
+            if !facts
+                .local
+                .is_ok_and(|(version, is_empty)| is_empty || version == shipment.version)
+            {
+                files.differing.insert(key.clone());
+            }
+            files.shipments.insert(key.clone(), shipment);
+        }
+        synced.into_iter().try_for_each(|key| files.list(key))?;
+        Ok(files)
+    }
+
+    fn scan(&mut self, directory: &Directory) -> Result<(Version, bool)> {
+        let path = &directory.path;
+        ensure!(
+            !directory.must_exist || path.exists(),
+            "bind source path does not exist: {}",
+            path.display()
+        );
+        let is_plain = path
+            .metadata()
+            .map_or(true, |file| file.is_dir() || file.is_file());
+        ensure!(
+            is_plain,
+            "{} is a socket, a pipe or a device",
+            path.display()
+        );
+        let tree = Tree::scan(path, &directory.excluded)?;
+        let is_placeholder = |file: &Path| PLACEHOLDERS.iter().any(|name| file.ends_with(name));
+        let is_empty = match tree.is_file() {
+            true => path.metadata()?.len() == 0,
+            false => tree.files().all(is_placeholder),
+        };
+        Ok((self.add(tree)?, is_empty))
+    }
+
+    fn add(&mut self, tree: Tree) -> io::Result<Version> {
+        let (blob, is_file) = (tree.blob()?, tree.is_file());
+        self.archives.insert(blob.digest, (tree, blob));
+        Ok(Version {
+            archive: blob.digest,
+            is_file,
+        })
+    }
+
+    fn list(&self, key: &Path) -> Result<()> {
+        let (tree, _) = &self.archives[&self.shipments[key].version.archive];
+        output::line(&format!(
+            "Syncing {} overwrites these files in its data, and deletes none:",
+            shown(key)
+        ))?;
+        Ok(tree
+            .files()
+            .try_for_each(|file| output::report(&format!("  {}\n", file.display())))?)
+    }
+
+    /// On a terminal, asks before data is overwritten.
+    pub fn confirm(sync: &[PathBuf]) -> Result<()> {
+        let must_ask = !sync.is_empty() && io::stdin().is_terminal();
+        ensure!(
+            !must_ask || input::agreed("Continue? [y/N] ")?,
+            "nothing was changed"
+        );
+        Ok(())
+    }
+
+    /// Sends those `needed` directories that the cluster lacks. Returns their digests.
+    pub async fn push(
+        &mut self,
+        client: &Client,
+        needed: &BTreeSet<PathBuf>,
+    ) -> Result<BTreeSet<Digest>> {
+        let (stored, mut pushed) = (image::artifacts(client).await?, BTreeSet::new());
+        for (key, shipment) in self
+            .shipments
+            .iter()
+            .filter(|(key, _)| needed.contains(*key))
+        {
+            let id = shipment.version.archive;
+            let is_stored = stored
+                .iter()
+                .any(|artifact| artifact.id == id && super::is_available(artifact));
+            if !is_stored && let Some((tree, blob)) = self.archives.remove(&id) {
+                image::push_files(client, &shown(key), tree, blob).await?;
+                pushed.insert(id);
+            }
+        }
+        Ok(pushed)
+    }
+
+    /// Says where each data directory lives, and which local files were left out.
+    pub fn describe_data(
+        &self,
+        project: &Project,
+        needed: &BTreeSet<PathBuf>,
+        volumes: &[NodeVolume],
+    ) {
+        for (key, _) in self
+            .shipments
+            .iter()
+            .filter(|(key, shipment)| shipment.is_data && needed.contains(*key))
+        {
+            let (path, volume) = (shown(key), project.volume_of(key));
+            let copies = Vec::from_iter(volumes.iter().filter(|copy| copy.name == volume));
+            let written = copies
+                .iter()
+                .filter(|copy| !copy.unchanged || copies.iter().all(|other| other.unchanged));
+            let place = match Vec::from_iter(written.map(|copy| copy.node.as_str())).as_slice() {
+                [] => String::new(),
+                [node] => format!(" on node {node}"),
+                nodes => format!(", with separate copies on the nodes {}", nodes.join(", ")),
+            };
+            output::diagnostic(&format!(
+                "{path} is data: it lives in the volume {volume}{place}"
+            ));
+            if self.differing.contains(key) {
+                output::diagnostic(&format!(
+                    "The local files of {path} were not copied into it. To do that once, add --sync {path}; \
+                     to do it always, add \"x-orch: {{files: [{path}]}}\" to the Compose file"
+                ));
+            }
+        }
+    }
+}
+
+/// The directory that a user means: as the file has it, or relative to the working directory.
+fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> Result<&'a PathBuf> {
+    let absolute = normalized(&std::path::absolute(typed)?);
+    let mut directories = project
+        .directories
+        .iter()
+        .filter(|(key, _)| needed.contains(*key));
+    let found = directories
+        .find(|(key, directory)| **key == normalized(typed) || directory.path == absolute);
+    Ok(found
+        .with_context(|| {
+            format!(
+                "--sync {}: none of these services mounts that path",
+                typed.display()
+            )
+        })?
+        .0)
+}

@@ -1,0 +1,192 @@
+//! What ties a project to one host: its former containers there, and the paths that it writes to.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use orch_api_types::ServiceSpec;
+use serde_json::{Value, json};
+
+use crate::client::{Client, segment};
+use crate::model::{Network, Node};
+use crate::output;
+use crate::project::{ANONYMOUS, ONE_OFF};
+
+const PROJECT: &str = "com.docker.compose.project";
+/// Label of the config that remembers a project's home node. It is not part of the stack, so it
+/// outlives `down`, as the data on that node does.
+const HOME: &str = "orch.compose.node";
+/// Nodes report their volumes every 10 s.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Anonymous volumes by service and target, then by replica.
+pub type Adopted = BTreeMap<(String, String), BTreeMap<u64, String>>;
+
+/// Fails while the project runs under Compose on the manager. Otherwise returns the anonymous
+/// volumes of its stopped containers, and those that deployed services have taken over.
+pub async fn former_volumes(
+    client: &Client,
+    project: &str,
+    deployed: &BTreeMap<String, ServiceSpec>,
+) -> Result<Adopted> {
+    let filters = of_project(project);
+    let listed = client
+        .get("/containers/json")
+        .query("all", "1")
+        .query("filters", &filters);
+    let mut containers: Vec<Value> = listed.json().await?;
+    // Images that Compose has built pass their labels on to tasks.
+    containers.retain(|container| {
+        container["Labels"][ONE_OFF].is_string()
+            && container["Labels"]["com.docker.swarm.task.id"].is_null()
+    });
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let running = containers.iter().filter(|container| {
+        !["exited", "created", "dead"].contains(&text(&container["State"]).as_str())
+    });
+    let running: Vec<String> = running
+        .map(|container| text(&container["Names"][0]).replace('/', ""))
+        .collect();
+    ensure!(
+        running.is_empty(),
+        "project {project} is running under Docker Compose on this node ({}): run \"docker compose stop\" \
+         first. Its volumes keep their data",
+        running.join(", ")
+    );
+    let mut adopted = taken_over(deployed);
+    for container in containers
+        .iter()
+        .filter(|container| container["Labels"][ONE_OFF] == "False")
+    {
+        let label = |name: &str| text(&container["Labels"][format!("com.docker.compose.{name}")]);
+        let mounts = container["Mounts"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|_| !deployed.contains_key(&label("service")));
+        for mount in mounts.filter(|mount| is_anonymous(&text(&mount["Name"]))) {
+            let replicas = adopted
+                .entry((label("service"), text(&mount["Destination"])))
+                .or_default();
+            replicas.insert(
+                label("container-number").parse().unwrap_or(1),
+                text(&mount["Name"]),
+            );
+        }
+    }
+    Ok(adopted)
+}
+
+/// Removes the bridge networks that `docker compose stop` leaves on the manager. They have the
+/// names of the project's overlay networks.
+pub async fn remove_former_networks(client: &Client, project: &str) -> Result<()> {
+    let listed = client
+        .get("/networks")
+        .query("filters", &of_project(project));
+    for network in listed
+        .json::<Vec<Network>>()
+        .await?
+        .iter()
+        .filter(|network| network.scope == "local")
+    {
+        output::line(&format!(
+            "Removing Docker Compose's local network {}",
+            network.name
+        ))?;
+        client
+            .delete(&format!("/networks/{}", segment(&network.id)))
+            .done()
+            .await?;
+    }
+    Ok(())
+}
+
+/// The filter of what Docker Compose has created for a project.
+fn of_project(project: &str) -> String {
+    json!({"label": [format!("{PROJECT}={project}")]}).to_string()
+}
+
+fn is_anonymous(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Reads the templates of the form `{{if eq .Task.Slot "1"}}NAME{{else}}...{{end}}`.
+fn taken_over(deployed: &BTreeMap<String, ServiceSpec>) -> Adopted {
+    let mut adopted = Adopted::new();
+    for (service, spec) in deployed {
+        let mounts = spec.task_template.container_spec.mounts.iter();
+        for mount in mounts.filter(|mount| mount.volume_options.labels.contains_key(ANONYMOUS)) {
+            let branches = mount
+                .source
+                .split("{{if eq .Task.Slot \"")
+                .filter_map(|branch| branch.split_once("\"}}"));
+            for (slot, name) in
+                branches.filter_map(|(slot, rest)| Some((slot.parse().ok()?, rest.get(..64)?)))
+            {
+                adopted
+                    .entry((service.clone(), mount.target.clone()))
+                    .or_default()
+                    .insert(slot, name.to_owned());
+            }
+        }
+    }
+    adopted
+}
+
+/// The node for the services of a project that depend on one host.
+pub struct Home {
+    pub node: Node,
+    /// The config that is still to be created.
+    record: Option<Value>,
+}
+
+impl Home {
+    /// The node that was chosen before. Otherwise the manager, where the project may have run,
+    /// unless it takes no tasks and `has_run_here` is false.
+    pub async fn choose(client: &Client, project: &str, has_run_here: bool) -> Result<Self> {
+        let (name, mut nodes) = (
+            format!("{project}_home"),
+            client.get("/nodes").json::<Vec<Node>>().await?,
+        );
+        match client
+            .get(&format!("/configs/{}", segment(&name)))
+            .json::<Value>()
+            .await
+        {
+            Ok(config) => {
+                let node = nodes
+                    .into_iter()
+                    .find(|node| config["Spec"]["Labels"][HOME] == node.id);
+                let node = node.with_context(|| format!(
+                    "the node with the host paths of project {project} has left the cluster: to start \
+                     on another one without that data, run \"orchctl config rm {name}\""
+                ))?;
+                return Ok(Self { node, record: None });
+            }
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
+        }
+        let info: Value = client.get("/info").json().await?;
+        nodes.sort_by_key(|node| {
+            let (is_here, is_active) = (
+                info["Swarm"]["NodeID"] == node.id,
+                node.spec.availability == "active" && node.status.state == "ready",
+            );
+            (is_active || (is_here && has_run_here), is_here)
+        });
+        let node = nodes.pop().context("the cluster has no nodes")?;
+        let record = json!({"Name": name, "Labels": {HOME: node.id}, "Data": "Cg=="});
+        Ok(Self {
+            node,
+            record: Some(record),
+        })
+    }
+
+    /// Stores the choice, if it is new.
+    pub async fn remember(&self, client: &Client) -> Result<()> {
+        if let Some(record) = &self.record {
+            client.post("/configs/create").body(record)?.done().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! `compose run`: a job with the spec of a service. Its task waits until this command has attached,
+//! so no output is lost.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use orch_api_types::{EndpointSpec, Healthcheck, Job, Mode, RestartPolicy, ServiceSpec};
+use serde_json::json;
+
+use super::up::{self, Prepared};
+use super::{Cluster, has_terminal};
+use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
+use crate::client::{Client, credentials, segment};
+use crate::commands::stack::deploy::Deployment;
+use crate::commands::stack::started::tasks;
+use crate::commands::{task, warn};
+use crate::container_options::split_words;
+use crate::model::{Created, Task};
+use crate::output;
+use crate::project::{ANONYMOUS, ONE_OFF};
+use crate::shell::{self, End, Session, Signals};
+use crate::stack::{NAMESPACE, full_name};
+
+const POLL: Duration = Duration::from_millis(50);
+/// Longest name of a service.
+const MAX_NAME: usize = 63;
+
+pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> Result<()> {
+    let (client, service) = (&cluster.client, &args.process.words[0]);
+    output::reserve_stdout();
+    let up = ComposeUp {
+        build: args.build,
+        no_deps: args.no_deps,
+        services: vec![service.clone()],
+        ..ComposeUp::default()
+    };
+    let mut prepared = Prepared::new(cluster, flags, &up, false).await?;
+    prepared.send(cluster).await?;
+    let project = &prepared.project.name;
+    let mut deployment =
+        Deployment::begin(client, up::options(project, &up), &prepared.stack).await?;
+    let (mut own, needed): (Vec<_>, _) = prepared
+        .stack
+        .services
+        .into_iter()
+        .partition(|other| other.name == full_name(project, service));
+    let own = own
+        .pop()
+        .with_context(|| format!("no such service: {service}"))?;
+    deployment.deploy(needed).await?;
+    deployment.wait_for_needed(&own).await?;
+    let mut spec = one_off(own.spec, args)?;
+    deployment.link_files(&mut spec);
+
+    let mut signals = Signals::ending()?;
+    let auth = credentials(&spec.task_template.container_spec.image)?;
+    let created: Created = client
+        .post("/services/create")
+        .registry_auth(auth)
+        .body(&spec)?
+        .json()
+        .await?;
+    warn(&created.warnings);
+    let attached = attach(client, &created.id, spec.task_template.container_spec.tty);
+    let (result, is_removed) = tokio::select! {
+        result = attached => match result {
+            Ok(Some(code)) => (shell::exit_as(code), args.rm),
+            Ok(None) => (Ok(()), false),
+            Err(error) => (Err(error), true),
+        },
+        (_, exit) = signals.next() => (Err(exit.into()), true),
+    };
+    if is_removed {
+        client
+            .delete(&format!("/services/{}", segment(&created.id)))
+            .done()
+            .await?;
+    }
+    result
+}
+
+/// The spec of the job. It is not reachable under the service's names or ports.
+fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
+    let suffix = format!(
+        "-run-{:06x}",
+        jiff::Timestamp::now().as_microsecond() & 0xff_ffff
+    );
+    spec.name = spec
+        .name
+        .chars()
+        .take(MAX_NAME - suffix.len())
+        .collect::<String>()
+        + &suffix;
+    spec.labels
+        .retain(|key, _| key == NAMESPACE || key == "orch.placement.group");
+    spec.labels.insert(ONE_OFF.to_owned(), "True".to_owned());
+    spec.mode = Mode {
+        replicated_job: Some(Job {
+            max_concurrent: Some(1),
+            total_completions: Some(1),
+        }),
+        ..Mode::default()
+    };
+    (spec.update_config, spec.rollback_config, spec.endpoint_spec) =
+        (None, None, EndpointSpec::default());
+    let task = &mut spec.task_template;
+    task.restart_policy = Some(RestartPolicy {
+        condition: "none".to_owned(),
+        ..RestartPolicy::default()
+    });
+    task.networks
+        .iter_mut()
+        .for_each(|network| network.aliases.clear());
+    let (container, process) = (&mut task.container_spec, &args.process);
+    container
+        .labels
+        .insert("orch.attached".to_owned(), "true".to_owned());
+    container.healthcheck = Some(Healthcheck {
+        test: vec!["NONE".to_owned()],
+        ..Healthcheck::default()
+    });
+    (container.tty, container.open_stdin) = (has_terminal(process), true);
+    for mount in container.mounts.iter_mut().filter(|mount| {
+        mount.volume_options.labels.contains_key(ANONYMOUS) && mount.source.contains("{{")
+    }) {
+        (mount.source, mount.volume_options) = Default::default();
+    }
+    if let Some(entrypoint) = &args.entrypoint {
+        (container.command, container.args) =
+            (split_words("--entrypoint", entrypoint)?, Vec::new());
+    }
+    if let Some(command) = process.words.get(1..).filter(|command| !command.is_empty()) {
+        let has_no_entrypoint = args.entrypoint.as_deref() == Some("");
+        *(if has_no_entrypoint {
+            &mut container.command
+        } else {
+            &mut container.args
+        }) = command.to_vec();
+    }
+    for entry in process.env.iter().filter_map(|entry| entry.0.clone()) {
+        container
+            .env
+            .retain(|old| old.split('=').next() != entry.split('=').next());
+        container.env.push(entry);
+    }
+    container.user = process.user.clone().unwrap_or(container.user.clone());
+    container.dir = process.workdir.clone().unwrap_or(container.dir.clone());
+    Ok(spec)
+}
+
+/// Returns the exit code; `None` if the user has detached.
+async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>> {
+    let ready = until(client, service, |task| task.status.state == "ready").await?;
+    if ready.is_over() {
+        bail!("{}", ready.status.err);
+    }
+    let container = ready
+        .status
+        .container_status
+        .context("the task has no container")?
+        .container_id;
+    let path = format!("/containers/{}", segment(&container));
+    let session = Session {
+        has_input: true,
+        tty,
+        keys: task::detach_keys(None)?,
+    };
+    let attach = ["stream", "stdin", "stdout", "stderr"]
+        .iter()
+        .fold(client.post(&format!("{path}/attach")), |call, flag| {
+            call.query(flag, "1")
+        });
+    let connection = attach
+        .query("detachKeys", &session.keys.text)
+        .upgrade()
+        .await?;
+    client
+        .post_orch(&format!("/services/{}/start", segment(service)))
+        .done()
+        .await?;
+    let sizes = async {
+        if tty
+            && until(client, service, |task| task.status.state == "running")
+                .await
+                .is_ok()
+        {
+            shell::follow_size(client, &path).await;
+        }
+    };
+    // The engine keeps the connection open if the command cannot be started.
+    let not_started = async {
+        match until(client, service, |task| task.status.state == "running").await {
+            Ok(task)
+                if task.is_over()
+                    && task.status.message != "started"
+                    && task.status.message != "finished" => {}
+            Ok(_) | Err(_) => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        end = session.run(connection, sizes) => if end? == End::Detached { return Ok(None) },
+        () = not_started => {}
+    }
+    let status = until(client, service, |_| false).await?.status;
+    match status.container_status.map(|container| container.exit_code) {
+        Some(code) if status.state == "complete" || (status.message == "started" && code != 0) => {
+            Ok(Some(code))
+        }
+        Some(_) | None => bail!("the task is {}: {}", status.state, status.err),
+    }
+}
+
+/// Waits until the job's task meets a condition, or has ended. Shows why it is pending.
+async fn until(client: &Client, service: &str, is_met: impl Fn(&Task) -> bool) -> Result<Task> {
+    let mut shown = String::new();
+    loop {
+        if let Some(task) = tasks(client, json!({"service": [service]})).await?.pop() {
+            if is_met(&task) || task.is_over() || task.desired_state == "shutdown" {
+                return Ok(task);
+            }
+            if task.status.err != shown && !task.status.err.is_empty() {
+                output::diagnostic(&task.status.err);
+                shown = task.status.err;
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}

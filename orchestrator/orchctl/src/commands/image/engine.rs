@@ -1,0 +1,176 @@
+//! The Docker Engines from which a command takes images: this machine's and the manager's.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use orch_content::Digest;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::client::{Client, Endpoint, Host, credentials, decode, environment, json_lines};
+use crate::progress::Display;
+
+/// Docker Desktop's socket accepts connections while its engine sleeps, and wakes it.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An engine.
+pub struct Engine {
+    /// Its address.
+    pub endpoint: Endpoint,
+    /// Its client.
+    pub client: Client,
+    /// Whether it is the engine of the manager that the command talks to.
+    pub is_managers: bool,
+}
+
+/// An image of an engine.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Image {
+    /// The engine's ID for it.
+    pub id: String,
+    /// `REPOSITORY@DIGEST` for each registry that it came from, or was pushed to.
+    pub repo_digests: Vec<String>,
+    #[serde(rename = "RootFS")]
+    root_fs: RootFs,
+    config: Config,
+    metadata: Metadata,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct RootFs {
+    layers: Vec<Digest>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Config {
+    volumes: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Metadata {
+    last_tag_time: String,
+}
+
+impl Image {
+    /// The digests of its uncompressed layers.
+    pub fn layers(&self) -> &[Digest] {
+        &self.root_fs.layers
+    }
+
+    /// The paths of its `VOLUME` instructions.
+    pub fn volumes(&self) -> Vec<String> {
+        self.config.volumes.keys().cloned().collect()
+    }
+
+    /// When it last got a tag, by a pull for instance.
+    pub fn tagged_at(&self) -> Option<jiff::Timestamp> {
+        self.metadata.last_tag_time.parse().ok()
+    }
+}
+
+impl Engine {
+    /// This machine's engine, if the manager is elsewhere and there is one; then the manager's.
+    pub async fn candidates(endpoint: Endpoint) -> Result<Vec<Self>> {
+        let mut engines = Vec::new();
+        let is_remote = !matches!(endpoint.host, Host::Unix(_));
+        for socket in local_sockets()
+            .into_iter()
+            .filter(|socket| is_remote && socket.exists())
+        {
+            let local = Self::new(
+                Endpoint {
+                    host: Host::Unix(socket),
+                    tls: None,
+                    context: None,
+                },
+                false,
+            )?;
+            if let Ok(Ok(())) =
+                tokio::time::timeout(PING_TIMEOUT, local.client.get("/_ping").done()).await
+            {
+                engines.push(local);
+                break;
+            }
+        }
+        engines.push(Self::new(endpoint, true)?);
+        Ok(engines)
+    }
+
+    fn new(endpoint: Endpoint, is_managers: bool) -> Result<Self> {
+        Ok(Self {
+            client: Client::new(endpoint.clone())?,
+            endpoint,
+            is_managers,
+        })
+    }
+
+    /// The first of `engines` that has an image.
+    pub async fn find<'a>(engines: &'a [Self], name: &str) -> Result<Option<(&'a Self, Image)>> {
+        for engine in engines {
+            if let Some(image) = engine.image(name).await? {
+                return Ok(Some((engine, image)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Inspects an image, if the engine has it.
+    pub async fn image(&self, name: &str) -> Result<Option<Image>> {
+        let path = format!("/images/{}/json", crate::client::segment(name));
+        match self.client.get(&path).json().await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    /// Pulls an image, and shows the progress.
+    pub async fn pull(&self, name: &str, platform: &str) -> Result<()> {
+        let call = self
+            .client
+            .post("/images/create")
+            .query("fromImage", name)
+            .query("platform", platform);
+        let messages = call.registry_auth(credentials(name)?).stream().await?;
+        let (mut display, mut layers) = (Display::new(false), BTreeMap::new());
+        display.lines(&[format!("{name}: pulling")])?;
+        json_lines(messages, |line| {
+            let message: Value = decode(line)?;
+            if let Some(error) = message["errorDetail"]["message"].as_str() {
+                bail!("{error}");
+            }
+            let detail = |key: &str| message["progressDetail"][key].as_u64();
+            if let (Some(current), Some(total)) = (detail("current"), detail("total"))
+                && message["status"] == "Downloading"
+            {
+                layers.insert(message["id"].to_string(), (current, total));
+                let (current, total) = layers
+                    .values()
+                    .fold((0, 0), |sum, layer| (sum.0 + layer.0, sum.1 + layer.1));
+                display.lines(&[format!(
+                    "{name}: pulling, {} %",
+                    current * 10 / total.max(1) * 10
+                )])?;
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(display.finish(&[])?)
+    }
+}
+
+/// The sockets of Docker Engine, of its rootless mode and of Docker Desktop.
+fn local_sockets() -> Vec<PathBuf> {
+    let below = |variable: &str, path: &str| Some(PathBuf::from(environment(variable)?).join(path));
+    let sockets = [
+        Some(PathBuf::from("/var/run/docker.sock")),
+        below("XDG_RUNTIME_DIR", "docker.sock"),
+        below("HOME", ".docker/desktop/docker.sock"),
+    ];
+    sockets.into_iter().flatten().collect()
+}

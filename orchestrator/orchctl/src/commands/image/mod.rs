@@ -1,0 +1,69 @@
+//! `image ...`
+
+mod engine;
+mod push;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use jiff::Timestamp;
+
+pub(super) use engine::{Engine, Image};
+pub(super) use push::{artifacts, await_copies, push, push_files};
+
+use super::fail_with;
+use crate::args::ImageCommand;
+use crate::client::{Client, Endpoint, with_causes};
+use crate::{output, view};
+
+pub async fn run(endpoint: Endpoint, command: ImageCommand) -> Result<()> {
+    let client = &Client::new(endpoint.clone())?;
+    match command {
+        ImageCommand::Push { detach, names } => push_all(client, endpoint, &names, detach).await,
+        ImageCommand::Ls { all, format, quiet } => {
+            let rows = view::image_rows(&artifacts(client).await?, all, Timestamp::now());
+            Ok(output::print(&view::IMAGES.render(
+                &rows,
+                format.as_deref(),
+                quiet,
+            )?)?)
+        }
+        ImageCommand::Rm { names } => {
+            let remove = async |name: &str| {
+                client
+                    .delete("/orch/images")
+                    .query("name", name)
+                    .done()
+                    .await?;
+                Ok(name.to_owned())
+            };
+            super::each(&names, remove).await
+        }
+    }
+}
+
+async fn push_all(
+    client: &Client,
+    endpoint: Endpoint,
+    names: &[String],
+    detach: bool,
+) -> Result<()> {
+    let engines = Engine::candidates(endpoint).await?;
+    let push_one = async |name: &str| {
+        let found = Engine::find(&engines, name).await?;
+        let (engine, image) =
+            found.with_context(|| format!("No such image: {name}; build or pull it first"))?;
+        push(client, engine, &image, (name, true)).await
+    };
+    let (mut pushed, mut failures) = (BTreeSet::new(), Vec::new());
+    for name in names {
+        match push_one(name).await {
+            Ok(id) => pushed.extend([id]),
+            Err(error) => failures.push(with_causes(error.as_ref())),
+        }
+    }
+    if !detach {
+        await_copies(client, &pushed).await?;
+    }
+    fail_with(failures)
+}

@@ -1,0 +1,204 @@
+//! Decides what a directory of the project is on the cluster: files that travel with its services,
+//! or data that stays where tasks write it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow};
+use orch_api_types::Labels;
+use orch_api_types::orch::NodeVolume;
+use orch_content::Digest;
+
+const FILES: &str = "orch.files";
+const MODE: &str = "orch.files.mode";
+const SYNC: &str = "orch.files.sync";
+
+/// A directory or file that services mount by a relative path.
+#[derive(Debug, Clone)]
+pub struct Directory {
+    /// Its absolute path on this machine.
+    pub path: PathBuf,
+    /// Whether some service mounts it without `ro`.
+    pub is_writable: bool,
+    /// Whether Compose would refuse to create it.
+    pub must_exist: bool,
+    /// What `x-orch` says that it is.
+    pub stated: Option<Kind>,
+    /// Directories inside it that are mounted by themselves.
+    pub excluded: Vec<PathBuf>,
+}
+
+/// The lists of `x-orch`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Local changes always reach the tasks.
+    Files,
+    /// They never do.
+    Data,
+}
+
+/// The values of the label `orch.files.mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Each version has its own volume.
+    ReadOnly,
+    /// The volume follows the local files.
+    Files,
+    /// It does until a task writes to it.
+    Auto,
+    /// It does not.
+    Data,
+}
+
+const MODES: [(Mode, &str); 4] = [
+    (Mode::ReadOnly, "read-only"),
+    (Mode::Files, "files"),
+    (Mode::Auto, "auto"),
+    (Mode::Data, "data"),
+];
+
+/// One version of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Version {
+    /// The digest of its archive.
+    pub archive: Digest,
+    /// Whether it is a single file.
+    pub is_file: bool,
+}
+
+/// What the mounts of a directory say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shipment {
+    /// The files.
+    pub version: Version,
+    /// When they replace what a volume has.
+    pub mode: Mode,
+    /// The time of the last `--sync`, in seconds since 1970.
+    pub sync: u64,
+    /// Whether it counts as data now.
+    pub is_data: bool,
+}
+
+/// What is known about a directory.
+#[derive(Debug, Clone)]
+pub struct Facts<'a> {
+    /// The local files and whether they amount to nothing, or why they cannot be read.
+    pub local: Result<(Version, bool), String>,
+    /// The digest of an archive without files.
+    pub empty: Digest,
+    /// What a deployed service mounts.
+    pub running: Option<Shipment>,
+    /// Its writable volumes.
+    pub copies: Vec<&'a NodeVolume>,
+    /// The current time, if the user asks to sync it.
+    pub sync: Option<u64>,
+}
+
+/// A directory as users write it.
+pub fn shown(key: &Path) -> String {
+    match key.starts_with(".") || key.starts_with("..") {
+        true => key.display().to_string(),
+        false => format!("./{}", key.display()),
+    }
+}
+
+impl Directory {
+    pub(super) fn at(path: PathBuf) -> Self {
+        Self {
+            path,
+            is_writable: false,
+            must_exist: false,
+            stated: None,
+            excluded: Vec::new(),
+        }
+    }
+
+    /// Decides what its mounts say from now on.
+    pub fn decide(&self, facts: &Facts<'_>) -> Result<Shipment> {
+        let local = facts.local.clone().map_err(|error| {
+            anyhow!("{error}: mount it by an absolute path to keep it on one node, or build it into an image")
+        });
+        let is_written = facts.copies.iter().any(|copy| !copy.unchanged);
+        let running = facts
+            .running
+            .filter(|running| running.mode != Mode::ReadOnly);
+        let sync = running.map_or(0, |running| running.sync);
+        let files = |mode, version| Shipment {
+            version,
+            mode,
+            sync,
+            is_data: false,
+        };
+        let mode = match self.stated {
+            Some(Kind::Files) | None if !self.is_writable && !is_written => {
+                return Ok(files(Mode::ReadOnly, local?.0));
+            }
+            Some(Kind::Files) => return Ok(files(Mode::Files, local?.0)),
+            Some(Kind::Data) => Mode::Data,
+            None => Mode::Auto,
+        };
+        let data = |version| Shipment {
+            is_data: true,
+            ..files(mode, version)
+        };
+        if let Some(now) = facts.sync {
+            return Ok(Shipment {
+                sync: now.max(sync + 1),
+                is_data: is_written || mode == Mode::Data,
+                ..data(local?.0)
+            });
+        }
+        Ok(match running {
+            // The same labels as before, so that no task is replaced.
+            Some(running) if is_written || mode == Mode::Data => data(running.version),
+            // A node without a copy must not start from files that the data has long outgrown.
+            None if is_written => match local {
+                Ok((version, _)) if version.is_file => data(version),
+                Ok(_) | Err(_) => data(Version {
+                    archive: facts.empty,
+                    is_file: false,
+                }),
+            },
+            Some(_) | None => {
+                let (version, is_empty) = local?;
+                Shipment {
+                    is_data: is_empty || mode == Mode::Data,
+                    ..data(version)
+                }
+            }
+        })
+    }
+}
+
+impl Shipment {
+    /// The labels of its volume.
+    pub(super) fn labels(&self) -> Labels {
+        let mode = MODES
+            .iter()
+            .find(|(mode, _)| *mode == self.mode)
+            .map_or("", |(_, name)| name);
+        let mut labels = Labels::from([
+            (FILES.to_owned(), self.version.archive.to_string()),
+            (MODE.to_owned(), mode.to_owned()),
+        ]);
+        labels.extend((self.sync > 0).then(|| (SYNC.to_owned(), self.sync.to_string())));
+        labels
+    }
+
+    /// What a deployed mount says.
+    pub fn of(mount: &orch_api_types::Mount) -> Option<Self> {
+        let labels = &mount.volume_options.labels;
+        let mode = labels.get(MODE)?;
+        Some(Self {
+            version: Version {
+                archive: labels.get(FILES)?.parse().ok()?,
+                is_file: !mount.volume_options.subpath.is_empty(),
+            },
+            mode: MODES.iter().find(|(_, name)| name == mode)?.0,
+            sync: labels
+                .get(SYNC)
+                .and_then(|sync| sync.parse().ok())
+                .unwrap_or(0),
+            is_data: false,
+        })
+    }
+}

@@ -1,0 +1,266 @@
+//! Translates a Compose project into a stack.
+//!
+//! Docker Compose loads the files, so `extends`, `include`, overrides and variables are exactly its
+//! own. This module gets the result, and writes a stack file in which nothing refers to one host:
+//!
+//! 1. [`Project::read`] replaces the keys that a stack lacks (`keys`, `network`), and finds the
+//!    project's directories among the mounts (`mounts`).
+//! 2. The caller makes a [`Plan`]: the images, and what each [`directory`] is.
+//! 3. [`Project::stack`] writes the file, with volumes and placement (`volumes`).
+//!
+//! Pure: files, images and the cluster's state come from the caller.
+
+pub mod directory;
+mod keys;
+mod mounts;
+mod network;
+#[cfg(test)]
+mod tests;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use orch_compose::{Document, Node, Options, Source};
+use serde_json::{Map, Value, json};
+
+pub use keys::PullPolicy;
+pub use mounts::normalized;
+pub use volumes::ANONYMOUS;
+
+use directory::{Directory, Shipment};
+use mounts::Mount;
+
+/// Label of a service: the ID of its image in the engine that it was pushed from.
+pub const IMAGE_ID: &str = "com.docker.compose.image";
+/// Label of the services of `compose run`.
+pub const ONE_OFF: &str = "com.docker.compose.oneoff";
+/// Container label of a service without networks.
+pub const NO_NETWORK: &str = "orch.no-network";
+
+/// A project, as Docker Compose has loaded it.
+#[derive(Debug, Clone)]
+pub struct Project {
+    /// Its name, which is also the stack's.
+    pub name: String,
+    /// Its enabled services.
+    pub services: BTreeMap<String, Service>,
+    /// The directories and files that its services mount by relative paths.
+    pub directories: BTreeMap<PathBuf, Directory>,
+    /// The top-level `networks`, `volumes`, `secrets` and `configs`.
+    sections: Map<String, Value>,
+    warnings: Vec<String>,
+}
+
+/// A service of a project.
+#[derive(Debug, Clone, Default)]
+pub struct Service {
+    /// The name of its image, with a tag.
+    pub image: String,
+    /// Whether Compose can build that.
+    pub is_built: bool,
+    /// When the image is pulled or built.
+    pub pull_policy: PullPolicy,
+    /// `OS/ARCHITECTURE`, or empty.
+    pub platform: String,
+    /// The keys that a stack reads, without `image` and `volumes`.
+    keys: Value,
+    mounts: Vec<Mount>,
+    /// `volumes_from`: services, and whether their mounts become read-only.
+    inherits: Vec<(String, bool)>,
+    warnings: Vec<String>,
+    /// Why it cannot run on a cluster.
+    refusals: Vec<String>,
+}
+
+/// What the project's files do not say.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    /// The images by service. Without an entry, a service keeps the name in its file.
+    pub images: BTreeMap<String, PinnedImage>,
+    /// What each directory is.
+    pub directories: BTreeMap<PathBuf, Shipment>,
+    /// Anonymous volumes from a run under Compose, by service and target, then by replica.
+    pub adopted: BTreeMap<(String, String), BTreeMap<u64, String>>,
+    /// The node for services that depend on one host.
+    pub home: Option<String>,
+}
+
+/// The image that a service runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PinnedImage {
+    /// `NAME:TAG@DIGEST`.
+    pub reference: String,
+    /// See [`IMAGE_ID`]; empty for an image from a registry.
+    pub source_id: String,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
+}
+
+impl Project {
+    /// Reads the output of `docker compose config --format json`. `written` is that of `config
+    /// --no-path-resolution`: only there are relative paths and `x-orch` still visible.
+    pub fn read(mut config: Value, written: &Node) -> Result<Self> {
+        unescape(&mut config);
+        let mut project = Self {
+            name: text(&config["name"]).to_owned(),
+            services: BTreeMap::new(),
+            directories: BTreeMap::new(),
+            sections: Map::new(),
+            warnings: Vec::new(),
+        };
+        for (name, keys) in entries(&config["services"]) {
+            let mut service = keys::read(&project.name, name, keys.clone());
+            let written = written
+                .get("services")
+                .and_then(|services| services.get(name));
+            service.read_mounts(name, written, &mut project.directories);
+            project.services.insert(name.clone(), service);
+        }
+        for section in ["networks", "volumes", "secrets", "configs"] {
+            project.sections.extend(
+                config
+                    .get(section)
+                    .map(|value| (section.to_owned(), value.clone())),
+            );
+        }
+        project.inherit_mounts();
+        project.read_stated_kinds(written)?;
+        project.connect();
+        Ok(project)
+    }
+
+    /// The named services, with those that they depend on if `with_dependencies`. All, if none is
+    /// named.
+    pub fn select(&self, names: &[String], with_dependencies: bool) -> Result<BTreeSet<String>> {
+        let mut left = if names.is_empty() {
+            self.services.keys().cloned().collect()
+        } else {
+            names.to_vec()
+        };
+        let mut selected = BTreeSet::new();
+        while let Some(name) = left.pop() {
+            let service = self
+                .services
+                .get(&name)
+                .ok_or_else(|| anyhow!("no such service: {name}"))?;
+            if selected.insert(name) && with_dependencies {
+                let needed = entries(&service.keys["depends_on"]).map(|(name, _)| name.clone());
+                left.extend(needed.filter(|name| self.services.contains_key(name)));
+            }
+        }
+        ensure!(!selected.is_empty(), "no service selected");
+        Ok(selected)
+    }
+
+    /// Fails if one of these services cannot run on a cluster. Returns the warnings about them.
+    pub fn check(&self, selected: &BTreeSet<String>) -> Result<Vec<String>> {
+        let all = |pick: fn(&Service) -> &Vec<String>| -> Vec<String> {
+            let services = self
+                .services
+                .iter()
+                .filter(|(name, _)| selected.contains(*name));
+            let lines = services.flat_map(|(name, service)| {
+                pick(service)
+                    .iter()
+                    .map(move |line| format!("services.{name}.{line}"))
+            });
+            lines.collect()
+        };
+        match all(|service| &service.refusals).join("\n") {
+            refusals if refusals.is_empty() => {
+                Ok([self.warnings.clone(), all(|service| &service.warnings)].concat())
+            }
+            refusals => bail!(refusals),
+        }
+    }
+
+    /// The stack file for these services.
+    pub fn stack(&self, selected: &BTreeSet<String>, plan: &Plan) -> Result<Document> {
+        let mut root = Value::Object(self.sections.clone());
+        let placements = self.placements(plan);
+        for (name, service) in self
+            .services
+            .iter()
+            .filter(|(name, _)| selected.contains(*name))
+        {
+            let mut keys = service.keys.clone();
+            let image = plan.images.get(name);
+            keys["image"] = json!(image.map_or(&service.image, |image| &image.reference));
+            if let Some(image) = image.filter(|image| !image.source_id.is_empty()) {
+                keys["deploy"]["labels"][IMAGE_ID] = json!(image.source_id);
+            }
+            if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
+                needed.retain(|name, _| selected.contains(name));
+            }
+            keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
+            placements[name].write(&mut keys["deploy"]);
+            root["services"][name] = keys;
+        }
+        let json = orch_api_types::without_nulls(root).to_string();
+        let options = Options {
+            folder: Path::new("/"),
+            variables: &|_| None,
+            interpolate: false,
+        };
+        let document = orch_compose::load(
+            &[Source {
+                name: "",
+                bytes: json.as_bytes(),
+            }],
+            options,
+        );
+        Ok(Document {
+            interpolated: true,
+            ..document.map_err(|fault| anyhow!(fault.words))?
+        })
+    }
+
+    /// The top-level volumes by their names in the cluster, with whether they are external.
+    pub fn volumes(&self) -> impl Iterator<Item = (&str, bool)> {
+        let declared = self.sections.get("volumes").into_iter().flat_map(entries);
+        declared.map(|(_, volume)| (text(&volume["name"]), volume["external"] == true))
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Removes a key from a map, and returns its value or null.
+fn take(map: &mut Value, key: &str) -> Value {
+    map.as_object_mut()
+        .and_then(|map| map.remove(key))
+        .unwrap_or_default()
+}
+
+fn push(list: &mut Value, item: impl Into<Value>) {
+    let (mut all, item) = (Vec::from_iter(items(list).cloned()), item.into());
+    if !all.contains(&item) {
+        all.push(item);
+    }
+    *list = Value::Array(all);
+}
+
+/// Compose doubles each `$`, so that its output can be read again.
+fn unescape(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = text.replace("$$", "$"),
+        Value::Array(items) => items.iter_mut().for_each(unescape),
+        Value::Object(map) => {
+            let entries = std::mem::take(map).into_iter();
+            map.extend(entries.map(|(key, value)| (key.replace("$$", "$"), value)));
+            map.values_mut().for_each(unescape);
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}

@@ -1,0 +1,242 @@
+//! Reads the mounts of services, and finds the project's directories among them.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Result, bail};
+use orch_compose::Node;
+use serde_json::{Value, json};
+
+use super::directory::{Directory, Kind};
+use super::{Project, Service, items, take, text};
+
+const EXTENSION: &str = "x-orch";
+
+/// A mount of a service.
+#[derive(Debug, Clone)]
+pub(super) struct Mount {
+    pub source: Source,
+    pub target: String,
+    pub read_only: bool,
+    /// As Compose has written it.
+    pub keys: Value,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A top-level volume, by its key.
+    Volume(String),
+    /// An anonymous volume of this service.
+    Anonymous(String),
+    /// A key of [`Project::directories`].
+    Directory(PathBuf),
+    /// A path of the node.
+    Host(PathBuf),
+    /// A tmpfs.
+    Memory,
+}
+
+/// A relative path without `.` and with `..` only at its start; `.` if it is empty.
+pub fn normalized(path: &Path) -> PathBuf {
+    let mut parts = Vec::new();
+    for part in path.components().filter(|part| *part != Component::CurDir) {
+        match (part, parts.last()) {
+            (Component::ParentDir, Some(Component::Normal(_))) => parts.truncate(parts.len() - 1),
+            _ => parts.push(part),
+        }
+    }
+    if parts.is_empty() {
+        ".".into()
+    } else {
+        parts.iter().collect()
+    }
+}
+
+impl Service {
+    pub(super) fn read_mounts(
+        &mut self,
+        name: &str,
+        written: Option<&Node>,
+        directories: &mut BTreeMap<PathBuf, Directory>,
+    ) {
+        let as_written = written
+            .and_then(|service| service.get("volumes"))
+            .map_or(&[][..], Node::items);
+        if written
+            .into_iter()
+            .chain(as_written)
+            .any(|node| node.get(EXTENSION).is_some())
+        {
+            self.refusals
+                .push(format!("{EXTENSION} belongs at the top level of the file"));
+        }
+        for (index, keys) in items(&take(&mut self.keys, "volumes")).enumerate() {
+            let (source, read_only) = (text(&keys["source"]), keys["read_only"] == true);
+            let written = as_written
+                .get(index)
+                .and_then(|mount| mount.get("source")?.as_text());
+            let source = match (
+                text(&keys["type"]),
+                written.filter(|path| !path.starts_with(['/', '~'])),
+            ) {
+                ("volume", _) if source.is_empty() => Source::Anonymous(name.to_owned()),
+                ("volume", _) => Source::Volume(source.to_owned()),
+                ("tmpfs", _) => Source::Memory,
+                ("bind", None) => Source::Host(source.into()),
+                ("bind", Some(relative)) => {
+                    let key = normalized(Path::new(&relative.replace("$$", "$")));
+                    let directory = directories
+                        .entry(key.clone())
+                        .or_insert_with(|| Directory::at(source.into()));
+                    directory.is_writable |= !read_only;
+                    directory.must_exist |= !creates_source(keys);
+                    Source::Directory(key)
+                }
+                (other, _) => {
+                    self.refuse(
+                        &format!("volumes of the type {other}"),
+                        "use a volume or a bind mount",
+                    );
+                    continue;
+                }
+            };
+            if matches!(&source, Source::Host(path) if path.ends_with("docker.sock")) {
+                self.warnings.push(
+                    "volumes has Docker's socket, which shows only the containers of the task's own node; \
+                     on a manager, a program's Swarm mode shows all services".to_owned(),
+                );
+            }
+            self.mounts.push(Mount {
+                source,
+                target: text(&keys["target"]).to_owned(),
+                read_only,
+                keys: keys.clone(),
+            });
+        }
+    }
+}
+
+/// Whether a missing source of a bind mount is created. Compose 2 writes `true`, and Compose 5 an
+/// empty `bind`.
+pub(super) fn creates_source(mount: &Value) -> bool {
+    mount["bind"].is_object() && mount["bind"]["create_host_path"] != json!(false)
+}
+
+impl Project {
+    /// Applies `volumes_from`.
+    pub(super) fn inherit_mounts(&mut self) {
+        let sources: Vec<(String, Value)> = self
+            .services
+            .iter_mut()
+            .map(|(name, service)| (name.clone(), take(&mut service.keys, "volumes_from")))
+            .collect();
+        for (name, from) in &sources {
+            for other in items(from).map(text) {
+                let (other, mode) = other.split_once(':').unwrap_or((other, ""));
+                let Some(service) = self.services.get_mut(name) else {
+                    continue;
+                };
+                match other {
+                    "container" => {
+                        service.refuse("volumes_from a container", "name a service, or the volumes")
+                    }
+                    _ => service.inherits.push((other.to_owned(), mode == "ro")),
+                }
+            }
+        }
+    }
+
+    /// The mounts of a service: its own, those of `volumes_from`, and its image's volumes, each of
+    /// which `image_volumes` names. Compose refuses cycles.
+    pub(super) fn mounts_of(
+        &self,
+        name: &str,
+        image_volumes: &dyn Fn(&str) -> Vec<String>,
+    ) -> Vec<Mount> {
+        let Some(service) = self.services.get(name) else {
+            return Vec::new();
+        };
+        let mut all = service.mounts.clone();
+        for (other, read_only) in &service.inherits {
+            let inherited = self
+                .mounts_of(other, image_volumes)
+                .into_iter()
+                .filter(|mount| mount.source != Source::Memory);
+            all.extend(inherited.map(|mount| Mount {
+                read_only: mount.read_only || *read_only,
+                ..mount
+            }));
+        }
+        let in_memory = |target: &str| {
+            items(&service.keys["tmpfs"]).any(|tmpfs| text(tmpfs).split(':').next() == Some(target))
+        };
+        all.extend(
+            image_volumes(name)
+                .into_iter()
+                .filter(|target| !in_memory(target))
+                .map(|target| Mount {
+                    source: Source::Anonymous(name.to_owned()),
+                    target: target.trim_end_matches('/').to_owned(),
+                    read_only: false,
+                    keys: Value::Null,
+                }),
+        );
+        let mut targets = std::collections::BTreeSet::new();
+        all.retain(|mount| targets.insert(PathBuf::from(&mount.target)));
+        all
+    }
+
+    /// Reads `x-orch: {files: [PATH...], data: [PATH...]}`, and separates nested directories.
+    pub(super) fn read_stated_kinds(&mut self, written: &Node) -> Result<()> {
+        let extension = written.get(EXTENSION);
+        if extension.is_some_and(|node| node.as_map().is_none()) {
+            bail!("{EXTENSION} must be a map with the lists \"files\" and \"data\"");
+        }
+        for (key, paths) in extension.and_then(Node::as_map).into_iter().flatten() {
+            let kind = match key.as_str() {
+                "files" => Kind::Files,
+                "data" => Kind::Data,
+                _ => bail!("{EXTENSION}.{key} is not a known key: use \"files\" or \"data\""),
+            };
+            for path in paths
+                .items()
+                .iter()
+                .chain([paths])
+                .filter_map(Node::as_text)
+            {
+                match self.directories.get_mut(&normalized(Path::new(path))) {
+                    Some(directory) if directory.stated.is_none_or(|other| other == kind) => {
+                        directory.stated = Some(kind)
+                    }
+                    Some(_) => bail!("{EXTENSION} lists {path} as both files and data"),
+                    None => self.warnings.push(format!(
+                        "{EXTENSION}.{key} has {path}, which no enabled service mounts"
+                    )),
+                }
+            }
+        }
+        self.separate_directories();
+        Ok(())
+    }
+
+    /// A writable directory is left out of those that contain it: it may be a database.
+    fn separate_directories(&mut self) {
+        let all = self.directories.clone();
+        for (key, outer) in &mut self.directories {
+            let inside = all
+                .iter()
+                .filter(|(other, inner)| *other != key && inner.path.starts_with(&outer.path));
+            for (other, inner) in Vec::from_iter(inside) {
+                if inner.is_writable {
+                    outer.excluded.push(inner.path.clone());
+                }
+                if inner.is_writable || outer.is_writable {
+                    let [inner, outer] = [other, key].map(|path| super::directory::shown(path));
+                    self.warnings.push(format!(
+                        "{inner} is inside {outer}, but they are separate on a cluster: a write through one mount does not show in the other"
+                    ));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Translates networks, the names under which services are found, and published ports.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+use super::{NO_NETWORK, Project, Service, entries, items, push, take, text};
+
+/// The name of the host's network in the stack file.
+const HOST_NETWORK: &str = "orch-host";
+/// Keys of a service's network that only one container can have.
+const FIXED: [(&str, &str); 5] = [
+    (
+        "ipv4_address",
+        "use the service's name; its virtual IP does not change",
+    ),
+    (
+        "ipv6_address",
+        "use the service's name; its virtual IP does not change",
+    ),
+    (
+        "link_local_ips",
+        "use the service's name, or network_mode: host",
+    ),
+    (
+        "mac_address",
+        "a task's MAC address follows its IP address; use network_mode: host",
+    ),
+    ("interface_name", "find the interface by its address"),
+];
+
+impl Project {
+    pub(super) fn connect(&mut self) {
+        let mut networks = self
+            .sections
+            .remove("networks")
+            .unwrap_or_else(|| json!({}));
+        let mut links: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for service in self.services.values_mut() {
+            for link in items(&take(&mut service.keys, "links")) {
+                if let Some((target, alias)) = text(link).split_once(':') {
+                    links
+                        .entry(target.to_owned())
+                        .or_default()
+                        .push(alias.to_owned());
+                }
+            }
+        }
+        for (name, service) in &mut self.services {
+            let mut aliases = links.remove(name).unwrap_or_default();
+            let container = take(&mut service.keys, "container_name");
+            aliases.push(
+                container
+                    .as_str()
+                    .map_or_else(|| format!("{}-{name}-1", self.name), str::to_owned),
+            );
+            aliases.extend(
+                service.keys["hostname"]
+                    .as_str()
+                    .filter(|host| !host.contains("{{"))
+                    .map(str::to_owned),
+            );
+            aliases.retain(|alias| alias != name);
+            service.translate_ports();
+            service.translate_networks(&aliases, &mut networks);
+        }
+        for network in networks
+            .as_object_mut()
+            .into_iter()
+            .flat_map(|all| all.values_mut())
+        {
+            if network["external"] != true {
+                // `docker run --network` works with Compose's networks.
+                network["attachable"] = json!(true);
+                take(network, "driver");
+            }
+        }
+        self.sections.insert("networks".to_owned(), networks);
+    }
+}
+
+impl Service {
+    fn translate_networks(&mut self, aliases: &[String], declared: &mut Value) {
+        match text(&take(&mut self.keys, "network_mode")) {
+            "" | "default" | "bridge" => {}
+            "host" => {
+                declared[HOST_NETWORK] = json!({"external": true, "name": "host"});
+                take(&mut self.keys, "ports");
+                self.keys["networks"] = json!([HOST_NETWORK]);
+                return;
+            }
+            "none" => {
+                take(&mut self.keys, "ports");
+                self.keys["labels"][NO_NETWORK] = json!("true");
+                return;
+            }
+            _ => {
+                let alternative = "tasks cannot share a network namespace; run both programs in one \
+                                   service, or send the traffic through the other as a proxy";
+                return self.refuse("network_mode", alternative);
+            }
+        }
+        let attached = take(&mut self.keys, "networks");
+        let attached = if attached.is_null() {
+            json!({"default": null})
+        } else {
+            attached
+        };
+        for (name, options) in entries(&attached) {
+            let mut options = options.clone();
+            for (key, alternative) in FIXED {
+                if !take(&mut options, key).is_null() {
+                    self.refuse(&format!("networks.{name}.{key}"), alternative);
+                }
+            }
+            let driver = text(&declared[name]["driver"]);
+            if !["", "bridge", "overlay"].contains(&driver) {
+                self.refuse(
+                    &format!("networks.{name} with the driver {driver}"),
+                    "publish ports, or use network_mode: host",
+                );
+            }
+            aliases
+                .iter()
+                .for_each(|alias| push(&mut options["aliases"], alias.as_str()));
+            self.keys["networks"][name] = if options.is_null() {
+                json!({})
+            } else {
+                options
+            };
+        }
+    }
+
+    /// A stack does not publish ports on loopback addresses, so these become labels here.
+    fn translate_ports(&mut self) {
+        let mut ports = Vec::from_iter(items(&take(&mut self.keys, "ports")).cloned());
+        let mut addresses: BTreeMap<String, Option<IpAddr>> = BTreeMap::new();
+        for port in &mut ports {
+            // Compose takes any free port of a range.
+            if let Some((first, _)) = text(&port["published"]).split_once('-') {
+                port["published"] = json!(first);
+            }
+            let address = text(&take(port, "host_ip"))
+                .parse::<IpAddr>()
+                .ok()
+                .filter(|address| !address.is_unspecified());
+            let target = format!(
+                "{}/{}",
+                port["target"],
+                port["protocol"].as_str().unwrap_or("tcp")
+            );
+            if addresses
+                .insert(target.clone(), address)
+                .is_some_and(|other| other != address)
+            {
+                self.refuse(
+                    &format!("ports with several addresses for {target}"),
+                    "publish it on one address, or on all",
+                );
+            }
+            if let Some(address) = address {
+                self.keys["deploy"]["labels"][format!("orch.endpoint.publish.{target}.address")] =
+                    json!(address);
+            }
+        }
+        if !ports.is_empty() {
+            self.keys["ports"] = json!(ports);
+        }
+    }
+}

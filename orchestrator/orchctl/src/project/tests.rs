@@ -1,0 +1,245 @@
+//! Tests of the translation of Compose projects into stacks.
+
+use orch_api_types::ServiceSpec;
+use orch_api_types::orch::NodeVolume;
+use orch_content::Digest;
+
+use super::directory::{Facts, Kind, Mode, Version};
+use super::*;
+
+fn version(number: u8) -> Version {
+    Version {
+        archive: Digest([number; 32]),
+        is_file: false,
+    }
+}
+
+fn facts(number: u8) -> Facts<'static> {
+    Facts {
+        local: Ok((version(number), number == 0)),
+        empty: version(0).archive,
+        running: None,
+        copies: Vec::new(),
+        sync: None,
+    }
+}
+
+/// The specs for services as Compose prints them, with relative paths below `/p`.
+fn translate(services: &Value) -> Result<BTreeMap<String, ServiceSpec>> {
+    let mut config = json!({"name": "p", "services": services, "volumes": {"a": {"name": "p_a"}, "b": {"name": "p_b"}}});
+    for service in config["services"].as_object_mut().unwrap().values_mut() {
+        service["image"] = json!("x");
+    }
+    let text = config.to_string();
+    let written = orch_compose::parse(Source {
+        name: "",
+        bytes: text.as_bytes(),
+    })?;
+    let project = Project::read(
+        serde_json::from_str(&text.replace("\"./", "\"/p/"))?,
+        &written,
+    )?;
+    let all = project.select(&[], true)?;
+    project.check(&all)?;
+    let directories = project
+        .directories
+        .iter()
+        .map(|(key, of)| (key.clone(), of.decide(&facts(1)).unwrap()));
+    let plan = Plan {
+        directories: directories.collect(),
+        home: Some("n".to_owned()),
+        ..Plan::default()
+    };
+    let source = crate::stack::Project {
+        name: "p",
+        profiles: &[],
+        variables: &|_| None,
+        read: &|_| Ok(Vec::new()),
+    };
+    let stack = crate::stack::read(&project.stack(&all, &plan)?, &source)?;
+    assert_eq!(stack.warnings, []);
+    Ok(stack
+        .services
+        .into_iter()
+        .map(|service| (service.name, service.spec))
+        .collect())
+}
+
+fn mounts(sources: &[&str]) -> Value {
+    let mount = |(index, text): (usize, &&str)| {
+        let source = text.trim_end_matches(":ro");
+        let kind = if source.contains('/') {
+            "bind"
+        } else {
+            "volume"
+        };
+        json!({"type": kind, "source": source, "target": format!("/{index}"), "read_only": text.ends_with(":ro")})
+    };
+    json!({"volumes": Vec::from_iter(sources.iter().enumerate().map(mount))})
+}
+
+#[test]
+fn keys_of_one_host_get_their_equivalents() {
+    let specs = translate(&json!({"web": {
+        "cpu_quota": 50_000, "mem_limit": "67108864", "pids_limit": -1, "platform": "linux/arm64",
+        "container_name": "site", "command": ["echo", "$$HOME"], "entrypoint": [], "expose": ["80"],
+        "environment": {"UNSET": null, "ZERO": "010"},
+        "gpus": [{"device_ids": ["0", "2"], "driver": "nvidia", "capabilities": ["gpu", "video"]}],
+        "ports": [{"host_ip": "127.0.0.1", "target": 80, "published": "8000-8005", "protocol": "tcp"}],
+    }}));
+    let spec = &specs.unwrap()["p_web"];
+    let (task, container) = (&spec.task_template, &spec.task_template.container_spec);
+    let limits = &task.resources.limits;
+    assert_eq!(
+        (limits.nano_cpus, limits.memory_bytes, limits.pids),
+        (500_000_000, 64 << 20, 0)
+    );
+    assert_eq!(task.placement.constraints, ["node.platform.arch==aarch64"]);
+    assert_eq!(task.networks[0].aliases, ["site", "web"]);
+    assert_eq!(
+        [container.command.join(" "), container.env.join(" ")],
+        ["echo $HOME", "ZERO=010"]
+    );
+    assert_eq!(
+        container.labels["orch.gpus"],
+        "device=0,2;driver=nvidia;capabilities=video"
+    );
+    assert_eq!(task.restart_policy.as_ref().unwrap().condition, "none");
+    assert_eq!(
+        spec.labels["orch.endpoint.publish.80/tcp.address"],
+        "127.0.0.1"
+    );
+    assert_eq!(spec.endpoint_spec.ports[0].published_port, 8000);
+}
+
+#[test]
+fn keys_that_change_what_runs_are_refused_by_name() {
+    let port = |address| json!({"host_ip": address, "target": 80, "published": "80"});
+    for (keys, named) in [
+        (
+            json!({"network_mode": "service:vpn"}),
+            "services.web.network_mode",
+        ),
+        (
+            json!({"networks": {"default": {"ipv4_address": "10.0.0.9"}}}),
+            "default.ipv4_address",
+        ),
+        (json!({"pid": "host"}), "services.web.pid"),
+        (json!({"post_start": [{"command": "x"}]}), "post_start"),
+        (
+            json!({"ports": [port("127.0.0.1"), port("0.0.0.0")]}),
+            "several addresses for 80/tcp",
+        ),
+        (json!({"volumes_from": ["container:other"]}), "volumes_from"),
+        (json!({"x-orch": {"files": []}}), "belongs at the top level"),
+        (
+            json!({"key_of_a_later_compose": 1}),
+            "key_of_a_later_compose",
+        ),
+    ] {
+        let error = translate(&json!({ "web": keys })).unwrap_err().to_string();
+        assert!(error.contains(named), "{error}");
+    }
+}
+
+#[test]
+fn services_that_are_connected_by_data_share_a_group_and_its_constraints() {
+    let specs = translate(&json!({
+        "left": mounts(&["a"]), "right": mounts(&["b:ro", "/srv/log"]), "middle": mounts(&["a", "b"]),
+        "log-reader": mounts(&["/srv/log/app:ro"]), "clock": mounts(&["/etc/localtime:ro", "./conf", "./static:ro"]),
+        "php": mounts(&["./www", "./static:ro"]), "nginx": mounts(&["./www:ro"]),
+    }))
+    .unwrap();
+    let group = |name: &str| {
+        specs[&format!("p_{name}")]
+            .labels
+            .get("orch.placement.group")
+            .cloned()
+    };
+    let is_pinned = |name: &str| {
+        specs[&format!("p_{name}")]
+            .task_template
+            .placement
+            .constraints
+            == ["node.id==n"]
+    };
+    assert_eq!(
+        ["left", "middle", "right"].map(group),
+        ["p_a"; 3].map(|name| Some(name.to_owned()))
+    );
+    assert!(group("php").is_some() && group("php") == group("nginx") && group("clock").is_none());
+    assert_eq!(
+        ["left", "log-reader", "clock", "php"].map(is_pinned),
+        [true, true, false, false]
+    );
+}
+
+#[test]
+fn directory_follows_local_files_until_it_is_written_to() {
+    let writable = Directory {
+        is_writable: true,
+        ..Directory::at("/p/d".into())
+    };
+    let first = writable.decide(&facts(1)).unwrap();
+    assert_eq!((first.mode, first.is_data), (Mode::Auto, false));
+    assert!(writable.decide(&facts(0)).unwrap().is_data);
+
+    let (unchanged, written) = (
+        NodeVolume {
+            unchanged: true,
+            ..NodeVolume::default()
+        },
+        NodeVolume::default(),
+    );
+    let later = |copy| Facts {
+        running: Some(first),
+        copies: vec![copy],
+        ..facts(2)
+    };
+    assert_eq!(
+        writable.decide(&later(&unchanged)).unwrap().version,
+        version(2)
+    );
+    // Neither an oversized directory nor a new `ro` makes data into files again.
+    let oversized = Facts {
+        local: Err("too large".to_owned()),
+        ..later(&written)
+    };
+    for directory in [&writable, &Directory::at("/p/d".into())] {
+        let kept = directory.decide(&oversized).unwrap();
+        assert_eq!((kept.labels(), kept.is_data), (first.labels(), true));
+    }
+    let after_down = writable
+        .decide(&Facts {
+            running: None,
+            ..later(&written)
+        })
+        .unwrap();
+    assert_eq!(after_down.version, version(0));
+    let synced = writable
+        .decide(&Facts {
+            sync: Some(7),
+            ..later(&written)
+        })
+        .unwrap();
+    assert_eq!((synced.version, synced.sync), (version(2), 7));
+
+    let stated = |kind| Directory {
+        stated: Some(kind),
+        ..writable.clone()
+    };
+    assert_eq!(
+        stated(Kind::Files)
+            .decide(&later(&written))
+            .unwrap()
+            .version,
+        version(2)
+    );
+    assert_eq!(
+        stated(Kind::Data)
+            .decide(&later(&unchanged))
+            .unwrap()
+            .version,
+        version(1)
+    );
+}
