@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 23] = [
+const PAGES: [&str; 25] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -37,6 +37,8 @@ const PAGES: [&str; 23] = [
     "stacks.md",
     "engine-api.md",
     "command-line.md",
+    "compose.md",
+    "images.md",
     "shells-and-logs.md",
     "service-options.md",
     "service-discovery.md",

@@ -7,7 +7,7 @@ use orch_lab::story::{self, STEPS};
 use crate::harness::in_watched_lab;
 
 #[test]
-fn all_nine_steps_of_the_demo_work() -> Result<()> {
+fn all_steps_of_the_demo_work() -> Result<()> {
     in_watched_lab(Options::daemons(3), |stage, mut watch| {
         watch.expect_killed_tasks();
         let hosts = stage.cluster.hosts();

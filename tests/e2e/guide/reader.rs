@@ -49,7 +49,7 @@ impl Reader {
             .map(|host| host.name())
             .chain([CLIENT.to_owned()])
         {
-            fs::create_dir_all(reader.folder(&place)?)?;
+            lab::projects::enable_plugins(&reader.folder(&place)?)?;
         }
         if reader.host(CLIENT)?.kind() == Kind::Full {
             return Ok(reader);
@@ -89,7 +89,9 @@ impl Reader {
     pub fn write(&self, name: &str, text: &str) -> Result<()> {
         let names = self.hosts.iter().map(|host| host.name());
         for place in names.chain([CLIENT.to_owned()]) {
-            fs::write(self.folder(&place)?.join(name), text)?;
+            let path = self.folder(&place)?.join(name);
+            fs::create_dir_all(path.parent().context("a file is in a directory")?)?;
+            fs::write(path, text)?;
         }
         Ok(())
     }

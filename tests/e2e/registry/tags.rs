@@ -40,7 +40,8 @@ fn moved_tag_is_fetched_and_a_registry_outage_takes_no_service_down() -> Result<
         drop(of_n2);
         let _of_n1 = start(n1, n1)?;
         log_in(n1)?;
-        scene.failed_pull()
+        scene.failed_pull()?;
+        scene.fetch_from_the_manager()
     })
 }
 
@@ -128,6 +129,13 @@ impl Scene<'_> {
         self.stage
             .engine(self.stage.host(2)?, &["kill", &task.container])?;
         self.replaced("edge", &["v4"], &before)
+    }
+
+    /// n2 still has no registry, but now the manager's engine has the digest.
+    fn fetch_from_the_manager(&self) -> Result<()> {
+        self.docker(&format!("pull {APP}"))?;
+        self.docker(&format!("{UPDATE} --force edge"))?;
+        self.runs("edge", &["v5"]).map(drop)
     }
 
     /// Moves the tag to an image that has `version` in its environment.

@@ -5,6 +5,7 @@
 
 pub mod arch;
 pub mod cmd;
+pub mod compose;
 pub mod ebpf;
 pub mod engines;
 pub mod interrupt;

@@ -12,7 +12,7 @@ use anyhow::{Result, bail};
 
 use crate::arch::Arch;
 use crate::engines::Engine;
-use crate::suite;
+use crate::{compose, suite};
 
 pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find, nightly};
 
@@ -86,6 +86,12 @@ const AUTHORITIES: &[Need] = &[
 
 /// Needed by tests: an ssh server, because readers of the guide use ssh to reach their hosts.
 const SSH: &[Need] = &[program("sshd", &["openssh-server"])];
+
+/// Needed by tests: the programs in the images of Compose projects.
+const PROJECTS: &[Need] = &[
+    program("nginx", &["nginx"]),
+    program("pg_createcluster", &["postgresql"]),
+];
 
 /// Debian's rustc, with a `core` library for the BPF target.
 const BPF_COMPILER: Need = file(
@@ -163,7 +169,14 @@ const FOR_AMD64: &[Need] = &[
 /// that they use. Tools for BPF, full hosts and emulated machines are installed only when needed.
 pub fn run() -> Result<()> {
     let tests = LAB.iter().chain(REGISTRY).chain(SDK).chain(BROWSER);
-    bring(tests.chain(AUTHORITIES).chain(SSH).chain(COMPILERS))?;
+    bring(
+        tests
+            .chain(AUTHORITIES)
+            .chain(SSH)
+            .chain(PROJECTS)
+            .chain(COMPILERS),
+    )?;
+    compose::bring()?;
     Engine::all().iter().try_for_each(|engine| engine.bring())
 }
 
@@ -171,6 +184,7 @@ pub fn run() -> Result<()> {
 /// for building the workspace. Leaves out programs that only tests need.
 pub fn lab() -> Result<()> {
     bring(LAB.iter().chain(COMPILERS))?;
+    compose::bring()?;
     Engine::chosen()?.bring()
 }
 

@@ -7,6 +7,7 @@
 
 mod balance;
 mod cluster;
+mod compose;
 mod curves;
 mod fixed_tunnel;
 mod growth;
@@ -72,6 +73,8 @@ pub enum Subject {
     Growth,
     /// Cost of metrics and of the page for a manager
     Monitoring,
+    /// Compose projects and image transfers, compared with Docker on one host
+    Compose,
 }
 
 /// Options of `cargo xtask bench`.
@@ -137,6 +140,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Monitoring => {
             prepare(workspace::build_released)?;
             monitoring::run(options.pairs)
+        }
+        Subject::Compose => {
+            prepare(workspace::build_released)?;
+            compose::run(options.pairs)
         }
     }?;
     println!("\n{}", results.page);

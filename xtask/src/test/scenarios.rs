@@ -30,13 +30,16 @@ const LONG: &[&str] = &[
     "command_lines::swarm::docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded",
     "survival::managers_keep_their_leader_while_clients_read_long_lists",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
+    "compose::web_projects_answer_as_under_docker_compose",
+    "compose::jobs_data_and_commands_behave_as_under_docker_compose",
+    "compose::data::project_keeps_its_writes_and_outlives_the_node_that_built_it",
     "engines::demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases",
     "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
     "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
     "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
     "broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
-    "story::all_nine_steps_of_the_demo_work",
+    "story::all_steps_of_the_demo_work",
     "matrix::every_cell_of_the_connectivity_matrix_answers",
 ];
 
@@ -87,6 +90,7 @@ pub fn play(
     // Images are made before the scenarios run. A scenario has no network from which it could
     // download Debian packages.
     lab::prepare_images()?;
+    lab::projects::prepare()?;
     if names.iter().any(|name| name.starts_with(REAL_HOSTS)) {
         lab::debian::prepare()?;
     }

@@ -5,6 +5,7 @@ pub const SMOKE: &[&str] = &[
     "backup::swarm_that_lost",
     "bad_input::invalid_input",
     "balancing::",
+    "compose::data::",
     "draining::start_first_drain",
     "encryption::encrypted_network_leaks",
     "files::files_of_secrets",

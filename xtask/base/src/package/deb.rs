@@ -52,6 +52,7 @@ Maintainer: {maintainer}
 Installed-Size: {size}
 Depends: libc6 (>= {major}.{minor}), libgcc-s1
 Recommends: docker.io (>= 20.10) | docker-ce | moby-engine
+Suggests: docker-compose (>= 2) | docker-compose-plugin | docker-compose-v2
 Section: admin
 Priority: optional
 Description: container orchestrator that carries service traffic in eBPF

@@ -21,6 +21,7 @@ pub mod place;
 pub mod power;
 pub mod probe;
 pub mod processors;
+pub mod projects;
 pub mod proxies;
 mod sweep;
 mod thin;

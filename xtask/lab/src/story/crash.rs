@@ -1,4 +1,4 @@
-//! Step 8 of the user's story: orchd is killed while clients send requests.
+//! Step 9 of the user's story: orchd is killed while clients send requests.
 
 use std::time::Duration;
 

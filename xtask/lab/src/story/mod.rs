@@ -1,4 +1,4 @@
-//! The user's story in nine steps, for `cargo xtask demo` and the end-to-end tests.
+//! The user's story in ten steps, for `cargo xtask demo` and the end-to-end tests.
 //!
 //! Each step runs commands that a user would type, and checks their output and effects. It
 //! continues with the cluster that the steps before it have left. [`stage`] runs and prints the
@@ -6,6 +6,7 @@
 //! right.
 
 pub mod cluster;
+mod compose;
 mod crash;
 pub mod names;
 mod overlay;
@@ -30,10 +31,14 @@ pub struct Step {
 }
 
 /// The story, in order.
-pub const STEPS: [Step; 9] = [
+pub const STEPS: [Step; 10] = [
     Step {
         title: "Three hosts become one swarm",
         play: swarm::form,
+    },
+    Step {
+        title: "A Compose project runs on all nodes, unchanged and without a registry",
+        play: compose::deploy,
     },
     Step {
         title: "A service runs, and can be listed and inspected",

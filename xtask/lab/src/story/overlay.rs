@@ -1,4 +1,4 @@
-//! Steps 4, 6 and 7 of the user's story: an overlay network, the names on it, and containers that
+//! Steps 5, 7 and 8 of the user's story: an overlay network, the names on it, and containers that
 //! are not tasks.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use super::names;
 use super::stage::{Stage, ensure};
 use crate::lab::{self, Daemon};
 
-/// Step 4: a task of one service reaches another service, which runs on another host, by name.
+/// Step 5: a task of one service reaches another service, which runs on another host, by name.
 pub fn meet(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
     let create = "network create --driver overlay --subnet 10.0.10.0/24 --attachable sandbox";
@@ -47,7 +47,7 @@ pub fn meet(stage: &Stage) -> Result<()> {
     })
 }
 
-/// Step 6: containers that a user starts with `docker run` reach the services from every host. Such
+/// Step 7: containers that a user starts with `docker run` reach the services from every host. Such
 /// one-off containers are not tasks of a service.
 pub fn one_off(stage: &Stage) -> Result<()> {
     let vip = stage.cluster.vip("redis2", "sandbox")?;
@@ -101,7 +101,7 @@ pub fn ran_once(stage: &Stage) -> Result<()> {
     })
 }
 
-/// Step 7: a service with `--endpoint-mode dnsrr` has no virtual address. Its name resolves to the
+/// Step 8: a service with `--endpoint-mode dnsrr` has no virtual address. Its name resolves to the
 /// addresses of its tasks.
 pub fn dnsrr(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;

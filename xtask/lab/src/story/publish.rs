@@ -1,4 +1,4 @@
-//! Steps 2 and 3 of the user's story: a service is created and inspected, and its port is published
+//! Steps 3 and 4 of the user's story: a service is created and inspected, and its port is published
 //! on every host.
 
 use anyhow::{Context, Result};
@@ -8,7 +8,7 @@ use xtask_base::cmd::Cmd;
 use super::stage::{Stage, contains, ensure};
 use crate::lab::{self, CLIENT, Daemon, client_address};
 
-/// Step 2: creates a service and checks that the command shows its progress. Creates another one
+/// Step 3: creates a service and checks that the command shows its progress. Creates another one
 /// with `-d`, which shows only an id. Then checks the lists and details of services that users
 /// read.
 pub fn create(stage: &Stage) -> Result<()> {
@@ -59,7 +59,7 @@ pub fn create(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-/// Step 3: publishes a port of a service. The port must answer at the IPv4 address of every host,
+/// Step 4: publishes a port of a service. The port must answer at the IPv4 address of every host,
 /// and on each host also at 127.0.0.1 and ::1. The server must see the client's own address if the
 /// client connects to the address of another machine.
 pub fn publish(stage: &Stage) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Step 5 of the user's story: a service gets more tasks, one of its tasks is killed, and then the
+//! Step 6 of the user's story: a service gets more tasks, one of its tasks is killed, and then the
 //! service has no tasks.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use xtask_base::wait;
 use super::cluster::Task;
 use super::stage::{SOON, Stage, ensure};
 
-/// Step 5: checks that connections are spread over the tasks of a service, that a killed task is
+/// Step 6: checks that connections are spread over the tasks of a service, that a killed task is
 /// replaced, and that a service without tasks refuses connections at once.
 pub fn scale(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;

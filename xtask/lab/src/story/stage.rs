@@ -8,6 +8,7 @@ use xtask_base::cmd::{Cmd, Output};
 use xtask_base::wait;
 
 use super::cluster::{Cluster, Task};
+use crate::lab::projects::Project;
 use crate::lab::{self, Daemon, Host, host};
 
 /// Time limit for the cluster to reach a desired state.
@@ -65,6 +66,18 @@ impl Stage {
     pub fn on(&self, place: &str, words: &str) -> Result<Output> {
         let (program, args) = words.split_once(' ').unwrap_or((words, ""));
         show(place, host::cmd_on(place, program)?.words(args))
+    }
+
+    /// Runs a shell script in a project's directory, and returns all of its output. Fails if the
+    /// script fails.
+    pub fn typed(&self, host: Host, project: &Project, script: &str) -> Result<String> {
+        let output = project.shell(script)?.output()?;
+        shown(&host.name(), script, &output);
+        ensure(
+            output.success(),
+            format!("`{script}` failed: {}", output.shown()),
+        )?;
+        Ok(output.shown())
     }
 
     /// Runs a command in a task's container. Prints and returns its output, whatever the exit

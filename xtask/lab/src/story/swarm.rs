@@ -1,4 +1,4 @@
-//! Steps 1 and 9 of the user's story: the swarm is made, and removed without leaving anything
+//! Steps 1 and 10 of the user's story: the swarm is made, and removed without leaving anything
 //! behind.
 
 use std::fs;
@@ -124,7 +124,7 @@ fn token_in(text: &str) -> Result<String> {
     Ok(token.to_owned())
 }
 
-/// Step 9: removes the services, the network and the swarm. Checks that no container, network,
+/// Step 10: removes the services, the network and the swarm. Checks that no container, network,
 /// network interface or BPF object of the story is left on the hosts.
 pub fn dissolve(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);

@@ -1,0 +1,57 @@
+//! A project is deployed from a machine outside the cluster, with and without its own engine.
+
+use anyhow::{Result, ensure};
+use orch_lab::lab::{Daemon, Options};
+use orch_lab::story::stage::contains;
+
+use super::project;
+use crate::guide::reader::Reader;
+use crate::harness::in_unwatched_lab;
+
+#[test]
+fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
+    let options = Options {
+        bystanders: 1,
+        ..Options::swarm(3)
+    };
+    in_unwatched_lab(options, |stage| {
+        let (manager, laptop) = (stage.host(1)?, stage.host(3)?);
+        Reader::new(stage.cluster.hosts())?;
+        let project = project(laptop, "site")?;
+        let typed = |script: &str| {
+            let script =
+                format!("unset DOCKER_HOST ORCH_HOST; export XDG_RUNTIME_DIR=$PWD; {script}");
+            stage.typed(laptop, &project, &script)
+        };
+        let has_built = |host| {
+            anyhow::Ok(
+                stage
+                    .engine(host, &["image", "ls"])?
+                    .stdout
+                    .lines()
+                    .any(|line| line.starts_with("site-web")),
+            )
+        };
+        let answer = |replica| {
+            typed(&format!(
+                "orchctl compose exec --index {replica} web cat /www/build /www/conf/setting"
+            ))
+        };
+        typed(&format!(
+            "orchctl context create prod --docker host=ssh://root@{}; orchctl context use prod",
+            manager.address()
+        ))?;
+
+        let socket = laptop.socket(Daemon::Engine);
+        typed(&format!(
+            "ln -s {} docker.sock; orchctl compose up -d web",
+            socket.display()
+        ))?;
+        ensure!(has_built(laptop)? && !has_built(manager)?);
+        (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["first build", "one"]))?;
+
+        typed("rm docker.sock; echo 'second build' >web/build; orchctl compose up -d --build web")?;
+        ensure!(has_built(manager)?);
+        (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["second build", "one"]))
+    })
+}

@@ -1,0 +1,85 @@
+//! `orchctl compose`: projects give the same answers as under Docker Compose, and their images,
+//! files and data behave well when nodes come and go.
+
+mod data;
+mod images;
+mod laptop;
+
+use std::fs;
+use std::thread;
+
+use anyhow::{Context, Result, ensure};
+use orch_lab::lab::projects::{NGINX, POSTGRES, Project};
+use orch_lab::lab::{Daemon, Host, Options};
+use orch_lab::story::stage::Stage;
+use xtask_base::workspace;
+
+use crate::harness::in_unwatched_lab;
+
+const PROJECTS: &str = "tests/e2e/compose/projects";
+
+fn project(host: Host, name: &str) -> Result<Project> {
+    Project::copy(host, &format!("{PROJECTS}/{name}"))
+}
+
+#[test]
+fn web_projects_answer_as_under_docker_compose() -> Result<()> {
+    compare(&["shop", "uploads", "source", "networks"])
+}
+
+#[test]
+fn jobs_data_and_commands_behave_as_under_docker_compose() -> Result<()> {
+    compare(&["migration", "datadir", "overrides", "commands"])
+}
+
+/// Plays each project's story with Compose on n4, and with orchd on n1 to n3. Only n1 has the
+/// larger images, so the other nodes must get them from there.
+fn compare(names: &[&str]) -> Result<()> {
+    in_unwatched_lab(
+        Options {
+            bystanders: 1,
+            ..Options::swarm(4)
+        },
+        |stage: &Stage| {
+            let (manager, single) = (stage.host(1)?, stage.host(4)?);
+            for host in [manager, single]
+                .into_iter()
+                .filter(|_| names.contains(&"shop"))
+            {
+                NGINX.import_into(host)?;
+                POSTGRES.import_into(host)?;
+            }
+            let compose = format!(
+                "docker -H unix://{} compose",
+                single.socket(Daemon::Engine).display()
+            );
+            for name in names {
+                let (expected, answer) = thread::scope(|scope| {
+                    let expected = scope.spawn(|| play(single, name, &compose));
+                    let answer = play(manager, name, "orchctl compose");
+                    (expected.join(), answer)
+                });
+                let expected = expected
+                    .ok()
+                    .context("the story panicked")?
+                    .context("with Docker Compose")?;
+                let answer = answer.context("with orchd")?;
+                let is_same = !answer.is_empty() && answer == expected;
+                ensure!(
+                    is_same,
+                    "{name}: Docker Compose answers\n{expected}\nbut orchd\n{answer}"
+                );
+                stage.holds(&format!("{name} answers the same:\n{answer}"), Ok(()))?;
+            }
+            Ok(())
+        },
+    )
+}
+
+fn play(host: Host, name: &str, command: &str) -> Result<String> {
+    let prelude = fs::read_to_string(workspace::root().join(PROJECTS).join("prelude.sh"))?;
+    let script = format!("COMPOSE='{command}'\n{prelude}\n. ./story.sh");
+    let output = project(host, name)?.shell(&script)?.output()?;
+    ensure!(output.success(), "{name} failed: {}", output.shown());
+    Ok(output.stdout)
+}

@@ -1,0 +1,3 @@
+FROM postgres
+COPY products /www/cgi-bin/
+CMD ["httpd", "-f", "-h", "/www"]

@@ -1,0 +1,3 @@
+FROM busybox:1.35
+COPY library /app/modules/
+CMD ["httpd", "-f", "-h", "/app"]

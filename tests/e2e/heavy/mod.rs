@@ -1,0 +1,3 @@
+//! Gigabyte transfers and kill matrices, which `cargo xtask test heavy` runs outside of CI.
+
+mod transfer;
