@@ -19,8 +19,7 @@ fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
         Reader::new(stage.cluster.hosts())?;
         let project = project(laptop, "site")?;
         let typed = |script: &str| {
-            let script =
-                format!("unset DOCKER_HOST ORCH_HOST; export XDG_RUNTIME_DIR=$PWD; {script}");
+            let script = format!("unset DOCKER_HOST ORCH_HOST; {script}");
             stage.typed(laptop, &project, &script)
         };
         let has_built = |host| {
@@ -42,15 +41,12 @@ fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
             manager.address()
         ))?;
 
-        let socket = laptop.socket(Daemon::Engine);
-        typed(&format!(
-            "ln -s {} docker.sock; orchctl compose up -d web",
-            socket.display()
-        ))?;
+        typed("orchctl compose up -d web")?;
         ensure!(has_built(laptop)? && !has_built(manager)?);
         (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["first build", "one"]))?;
 
-        typed("rm docker.sock; echo 'second build' >web/build; orchctl compose up -d --build web")?;
+        laptop.end(Daemon::Engine, "TERM")?;
+        typed("echo 'second build' >web/build; orchctl compose up -d --build web")?;
         ensure!(has_built(manager)?);
         (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["second build", "one"]))
     })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Service, items, push, take, text};
+use super::{Service, items, literal, push, take, text};
 use crate::spec::with_tag;
 
 /// Keys whose loss would change what runs, and what to use instead.
@@ -248,6 +248,15 @@ impl Service {
     }
 
     fn translate_process(&mut self) {
+        let variables = self
+            .keys
+            .get_mut("environment")
+            .and_then(Value::as_object_mut);
+        for value in variables.into_iter().flat_map(|all| all.values_mut()) {
+            if let Value::String(text) = value {
+                *text = literal(text);
+            }
+        }
         // The API cannot tell an empty entry point from the image's.
         if self.keys["entrypoint"] == json!([]) || self.keys["entrypoint"] == json!([""]) {
             self.keys["entrypoint"] = take(&mut self.keys, "command");

@@ -36,6 +36,8 @@ use mounts::Mount;
 pub const IMAGE_ID: &str = "com.docker.compose.image";
 /// Label of the services of `compose run`.
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
+/// Label of a service whose name in the project differs from its [`stack_key`]: that name.
+pub const SERVICE: &str = "com.docker.compose.service";
 /// Container label of a service without networks.
 pub const NO_NETWORK: &str = "orch.no-network";
 
@@ -192,11 +194,21 @@ impl Project {
                 keys["deploy"]["labels"][IMAGE_ID] = json!(image.source_id);
             }
             if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
-                needed.retain(|name, _| selected.contains(name));
+                let all = std::mem::take(needed).into_iter();
+                let kept = all.filter(|(name, _)| selected.contains(name));
+                needed.extend(kept.map(|(name, condition)| (stack_key(&name), condition)));
+            }
+            if stack_key(name) != *name {
+                keys["deploy"]["labels"][SERVICE] = json!(name);
             }
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
-            root["services"][name] = keys;
+            let key = stack_key(name);
+            ensure!(
+                key == *name || !self.services.contains_key(&key),
+                "services {name} and {key} would have the same name on a cluster: rename one"
+            );
+            root["services"][key] = keys;
         }
         let json = orch_api_types::without_nulls(root).to_string();
         let options = Options {
@@ -222,6 +234,16 @@ impl Project {
         let declared = self.sections.get("volumes").into_iter().flat_map(entries);
         declared.map(|(_, volume)| (text(&volume["name"]), volume["external"] == true))
     }
+}
+
+/// A service's name in the stack. It cannot have dots there, because they separate a task's slot.
+pub fn stack_key(service: &str) -> String {
+    service.replace('.', "-")
+}
+
+/// A template for exactly this text. A cluster expands `{{...}}` in variables; Compose does not.
+pub fn literal(text: &str) -> String {
+    text.replace("{{", "{{\"{{\"}}")
 }
 
 fn text(value: &Value) -> &str {

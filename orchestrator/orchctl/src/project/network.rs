@@ -5,10 +5,14 @@ use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
-use super::{NO_NETWORK, Project, Service, entries, items, push, take, text};
+use super::{NO_NETWORK, Project, Service, entries, items, push, stack_key, take, text};
 
 /// The name of the host's network in the stack file.
 const HOST_NETWORK: &str = "orch-host";
+/// The driver options that an overlay network understands.
+const OVERLAY_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "encrypted"];
+/// The driver option that only names a bridge's device.
+const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 /// Keys of a service's network that only one container can have.
 const FIXED: [(&str, &str); 5] = [
     (
@@ -61,7 +65,8 @@ impl Project {
                     .filter(|host| !host.contains("{{"))
                     .map(str::to_owned),
             );
-            aliases.retain(|alias| alias != name);
+            aliases.push(name.clone());
+            aliases.retain(|alias| *alias != stack_key(name));
             service.translate_ports();
             service.translate_networks(&aliases, &mut networks);
         }
@@ -74,6 +79,7 @@ impl Project {
                 // `docker run --network` works with Compose's networks.
                 network["attachable"] = json!(true);
                 take(network, "driver");
+                take(&mut network["driver_opts"], BRIDGE_NAME);
             }
         }
         self.sections.insert("networks".to_owned(), networks);
@@ -114,13 +120,7 @@ impl Service {
                     self.refuse(&format!("networks.{name}.{key}"), alternative);
                 }
             }
-            let driver = text(&declared[name]["driver"]);
-            if !["", "bridge", "overlay"].contains(&driver) {
-                self.refuse(
-                    &format!("networks.{name} with the driver {driver}"),
-                    "publish ports, or use network_mode: host",
-                );
-            }
+            self.check_driver(name, &declared[name]);
             aliases
                 .iter()
                 .for_each(|alias| push(&mut options["aliases"], alias.as_str()));
@@ -129,6 +129,25 @@ impl Service {
             } else {
                 options
             };
+        }
+    }
+
+    fn check_driver(&mut self, name: &str, network: &Value) {
+        let driver = text(&network["driver"]);
+        if !["", "bridge", "overlay"].contains(&driver) {
+            return self.refuse(
+                &format!("networks.{name} with the driver {driver}"),
+                "publish ports, or use network_mode: host",
+            );
+        }
+        for (option, _) in entries(&network["driver_opts"]) {
+            let key = format!("networks.{name} with the option {option}");
+            if option == BRIDGE_NAME {
+                self.warnings
+                    .push(format!("{key}: a cluster has no bridge"));
+            } else if !OVERLAY_OPTIONS.contains(&option.as_str()) {
+                self.refuse(&key, "use internal: true, or addresses in ports");
+            }
         }
     }
 

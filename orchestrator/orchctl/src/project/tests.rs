@@ -243,3 +243,38 @@ fn directory_follows_local_files_until_it_is_written_to() {
         version(1)
     );
 }
+
+#[test]
+fn dotted_name_stays_a_dns_name_and_must_not_collide() {
+    let needs = json!({"depends_on": {"app.test": {"condition": "service_started"}}});
+    let specs = translate(&json!({"app.test": {}, "proxy": needs})).unwrap();
+    let app = &specs["p_app-test"];
+    assert_eq!(app.labels[SERVICE], "app.test");
+    assert!(
+        app.task_template.networks[0]
+            .aliases
+            .contains(&"app.test".to_owned())
+    );
+    let error = translate(&json!({"a.b": {}, "a-b": {}})).unwrap_err();
+    assert!(error.to_string().contains("a.b and a-b"), "{error}");
+}
+
+#[test]
+fn braces_in_variables_stay_text() {
+    for text in [
+        "{{range .}}{{.Message}}{{end}}",
+        "{{{x}}}",
+        "{{{{",
+        "{ {{- a",
+        "}}",
+    ] {
+        let specs = translate(&json!({"web": {"environment": {"A": text}}})).unwrap();
+        let variable = &specs["p_web"].task_template.container_spec.env[0];
+        let template = orch_template::Template::parse(variable).unwrap();
+        let data = orch_template::Data::parse("{}").unwrap();
+        assert_eq!(
+            orch_template::render(&template, &data).unwrap(),
+            format!("A={text}")
+        );
+    }
+}

@@ -27,7 +27,7 @@ use crate::args::{
 };
 use crate::client::{self, Client, Endpoint, segment};
 use crate::model::{Service, Task};
-use crate::project::{ANONYMOUS, NO_NETWORK, ONE_OFF, Plan, Project};
+use crate::project::{ANONYMOUS, NO_NETWORK, ONE_OFF, Plan, Project, SERVICE, stack_key};
 use crate::stack::{self, Stack, full_name};
 use crate::{output, view};
 use files::{Deployed, Files};
@@ -105,9 +105,11 @@ impl Cluster {
     async fn services(&self, project: &str) -> Result<BTreeMap<String, Service>> {
         let (prefix, mut services) = (full_name(project, ""), BTreeMap::new());
         for (name, service) in stack_commands::objects(&self.client, "/services", project).await? {
+            let service: Service = client::from_value(service)?;
+            let key = name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
             services.insert(
-                name.strip_prefix(&prefix).unwrap_or(&name).to_owned(),
-                client::from_value(service)?,
+                service.spec.labels.get(SERVICE).cloned().unwrap_or(key),
+                service,
             );
         }
         Ok(services)
@@ -358,7 +360,7 @@ async fn follow_logs(cluster: &Cluster, services: &[String], args: &ComposeLogs)
 
 fn exec_of(project: &str, index: Option<u64>, mut process: Process) -> Exec {
     let replica = index.map(|index| format!(".{index}")).unwrap_or_default();
-    process.words[0] = full_name(project, &process.words[0]) + &replica;
+    process.words[0] = full_name(project, &stack_key(&process.words[0])) + &replica;
     Exec {
         detach: false,
         detach_keys: None,

@@ -17,7 +17,7 @@ use crate::commands::{task, warn};
 use crate::container_options::split_words;
 use crate::model::{Created, Task};
 use crate::output;
-use crate::project::{ANONYMOUS, ONE_OFF};
+use crate::project::{ANONYMOUS, ONE_OFF, literal, stack_key};
 use crate::shell::{self, End, Session, Signals};
 use crate::stack::{NAMESPACE, full_name};
 
@@ -43,7 +43,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         .stack
         .services
         .into_iter()
-        .partition(|other| other.name == full_name(project, service));
+        .partition(|other| other.name == full_name(project, &stack_key(service)));
     let own = own
         .pop()
         .with_context(|| format!("no such service: {service}"))?;
@@ -141,7 +141,7 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
         container
             .env
             .retain(|old| old.split('=').next() != entry.split('=').next());
-        container.env.push(entry);
+        container.env.push(literal(&entry));
     }
     container.user = process.user.clone().unwrap_or(container.user.clone());
     container.dir = process.workdir.clone().unwrap_or(container.dir.clone());

@@ -22,7 +22,7 @@ use crate::client::segment;
 use crate::commands::stack::deploy::{self, Deployment, Options};
 use crate::commands::{image, stack::remove_one, warn};
 use crate::output;
-use crate::project::{ONE_OFF, Plan, Project};
+use crate::project::{ONE_OFF, Plan, Project, stack_key};
 use crate::stack::{Stack, full_name};
 
 /// A project that has passed all checks.
@@ -340,7 +340,7 @@ fn orphans(
     let orphans = Vec::from_iter(
         orphans
             .into_iter()
-            .map(|name| full_name(&project.name, name)),
+            .map(|name| full_name(&project.name, &stack_key(name))),
     );
     if !orphans.is_empty() && !are_removed {
         output::diagnostic(&format!(

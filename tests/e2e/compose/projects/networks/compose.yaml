@@ -7,9 +7,9 @@ services:
     <<: *server
     environment: {NAME: front}
     networks: [outer, inner]
-    links: ["back:backend"]
+    links: ["back.test:backend"]
     ports: ["127.0.0.1:8107:80"]
-  back:
+  back.test:
     <<: *server
     environment: {NAME: back}
     container_name: the-back
@@ -26,5 +26,5 @@ services:
     environment: {PORT: 8108}
     network_mode: host
 networks:
-  outer: {driver: bridge}
+  outer: {driver: bridge, driver_opts: {com.docker.network.bridge.name: outer0}}
   inner: {internal: true}

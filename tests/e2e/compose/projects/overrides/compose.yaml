@@ -3,7 +3,7 @@ services:
   app:
     extends: {file: base.yaml, service: base}
     env_file: app.env
-    environment: [FROM_DOTENV, "PRICE=5$$", "UNSET"]
+    environment: [FROM_DOTENV, "PRICE=5$$", "UNSET", "REPORT={{range .}}{{.Message}}{{end}}"]
     secrets: [password, {source: token, target: api-token}]
     configs: [{source: motd, target: /etc/motd}]
   debug:
