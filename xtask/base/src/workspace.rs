@@ -28,12 +28,17 @@ pub fn bpf_object() -> PathBuf {
 
 /// The path of a program of the workspace. It is a debug build, unless [`use_released`] was called.
 pub fn binary(name: &str) -> PathBuf {
+    binaries().join(name)
+}
+
+/// The directory of [`binary`].
+pub fn binaries() -> PathBuf {
     let profile = if RELEASED.load(Ordering::Relaxed) {
         "release"
     } else {
         "debug"
     };
-    target().join(profile).join(name)
+    target().join(profile)
 }
 
 /// Whether the lab runs release builds and not debug builds.

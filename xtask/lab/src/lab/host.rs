@@ -146,7 +146,7 @@ impl Host {
     /// The search path for programs on a thin host: the workspace's binaries, then the engine's
     /// programs, then the search path of this process, then Debian's folders.
     pub fn search_path(self) -> String {
-        let own = workspace::target().join("debug");
+        let own = workspace::binaries();
         let others = self.engine().path();
         format!(
             "{}:{others}:/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin",
