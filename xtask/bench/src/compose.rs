@@ -98,7 +98,7 @@ impl Scene {
             .into())
     }
 
-    /// Both sides end when a container of the image runs on the receiver.
+    /// Both sides end when the command that starts a container on the receiver returns.
     fn transfer(&self, round: u32) -> Result<[Figures; 2]> {
         let (docker, image) = (&self.docker, format!("bulk:{round}"));
         let run = |script: &str| seconds(&self.cluster, script);
