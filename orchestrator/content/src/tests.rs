@@ -128,6 +128,11 @@ impl Project {
     }
 
     fn ship(&self, update: Update, sync: u64) -> io::Result<()> {
+        self.ship_after(update, sync, || {})
+    }
+
+    /// `meanwhile` runs after the volume was compared with its record.
+    fn ship_after(&self, update: Update, sync: u64, meanwhile: impl FnOnce()) -> io::Result<()> {
         let mut bytes = Vec::new();
         Tree::scan(&self.local, &[])?.write(&mut bytes)?;
         let archive = blob(&bytes).digest;
@@ -137,7 +142,10 @@ impl Project {
                 update,
                 sync,
             },
-            || Ok(&bytes[..]),
+            || {
+                meanwhile();
+                Ok(&bytes[..])
+            },
         )
     }
 
@@ -245,6 +253,88 @@ fn interrupted_update_is_repeated_and_not_mistaken_for_a_write() {
         .unwrap_err();
     project.ship(Update::Never, 0).unwrap();
     assert!(project.read("b").unwrap().len() == 5000 && project.volume.is_unchanged());
+}
+
+#[test]
+fn write_during_an_update_is_kept() {
+    let project = Project::with(&[("a", "1"), ("b", "1")]);
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    fs::write(project.local.join("a"), "2").unwrap();
+    let write = || fs::write(project.volume.0.join("a"), "written").unwrap();
+    project.ship_after(Update::UnlessWritten, 0, write).unwrap();
+    assert_eq!(project.read("a").unwrap(), "written");
+}
+
+#[test]
+fn file_that_is_open_for_writing_is_neither_replaced_nor_removed() {
+    let project = Project::with(&[("db", "1"), ("logs/old", "1"), ("code", "1")]);
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    let open = |name| {
+        fs::File::options()
+            .append(true)
+            .open(project.volume.0.join(name))
+    };
+    let files = ["db", "logs/old"].map(|name| open(name).unwrap());
+    fs::write(project.local.join("db"), "2").unwrap();
+    fs::write(project.local.join("code"), "2").unwrap();
+    fs::remove_dir_all(project.local.join("logs")).unwrap();
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    for mut file in files {
+        io::Write::write_all(&mut file, b" and more").unwrap();
+    }
+    let contents = ["db", "logs/old", "code"].map(|name| project.read(name).unwrap());
+    assert_eq!(contents, ["1 and more", "1 and more", "2"]);
+    assert!(!project.volume.is_unchanged());
+}
+
+#[test]
+fn rollback_after_an_interrupted_sync_leaves_the_data() {
+    let project = Project::with(&[("a", "1"), ("b", "1")]);
+    project.ship(Update::Never, 0).unwrap();
+    fs::write(project.volume.0.join("a"), "written").unwrap();
+    // A directory with contents stops the sync halfway.
+    fs::remove_file(project.volume.0.join("b")).unwrap();
+    fs::create_dir_all(project.volume.0.join("b/c")).unwrap();
+    project.ship(Update::Never, 1).unwrap_err();
+    fs::write(project.volume.0.join("a"), "written again").unwrap();
+    fs::remove_dir_all(project.volume.0.join("b")).unwrap();
+    for update in [Update::Never, Update::UnlessWritten] {
+        project.ship(update, 0).unwrap();
+        assert_eq!(project.read("a").unwrap(), "written again");
+        assert_eq!(project.read("b"), None);
+    }
+}
+
+#[test]
+fn resumed_update_keeps_what_was_written_meanwhile() {
+    let project = Project::with(&[("a", "1"), ("b", "1")]);
+    project.ship(Update::Always, 0).unwrap();
+    fs::remove_file(project.volume.0.join("b")).unwrap();
+    fs::create_dir_all(project.volume.0.join("b/c")).unwrap();
+    fs::write(project.local.join("new"), "2").unwrap();
+    project.ship(Update::Always, 0).unwrap_err();
+    fs::write(project.volume.0.join("a"), "written").unwrap();
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    let contents = ["a", "new"].map(|name| project.read(name).unwrap());
+    assert_eq!(contents, ["written", "2"]);
+    assert!(project.volume.0.join("b/c").exists());
+}
+
+#[test]
+fn file_and_directory_can_replace_each_other() {
+    let project = Project::with(&[("a", "1"), ("b/c", "1")]);
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    fs::remove_dir_all(&project.local).unwrap();
+    fs::create_dir_all(project.local.join("a")).unwrap();
+    for name in ["a/c", "b"] {
+        fs::write(project.local.join(name), "2").unwrap();
+    }
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    assert_eq!(
+        ["a/c", "b"].map(|name| project.read(name).unwrap()),
+        ["2"; 2]
+    );
+    assert!(project.volume.is_unchanged());
 }
 
 #[test]

@@ -1,0 +1,134 @@
+//! Keeps the files of an archive in a volume, and notices when a task writes to it.
+//!
+//! A record beside the volume's directory lists the files that came from the archive. An update
+//! touches only those, so files that tasks have created are never deleted.
+//!
+//! Root writes here while containers may replace any directory with a symbolic link. Every path is
+//! therefore resolved by `openat2(2)`, which follows none.
+
+mod extract;
+mod record;
+mod swap;
+mod writers;
+
+use std::fs;
+use std::io::{self, BufReader, Read};
+use std::path::PathBuf;
+
+use orch_units::Digest;
+
+pub use record::RECORD;
+use record::{Files, Record};
+use swap::Swap;
+
+use crate::at;
+
+/// What happens to a volume that has another version of the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Update {
+    /// It stays as it is.
+    Never,
+    /// It is updated, unless a task has written to it.
+    UnlessWritten,
+    /// It is updated.
+    Always,
+}
+
+/// The files that a volume should have.
+#[derive(Debug, Clone, Copy)]
+pub struct Wanted {
+    /// The digest of their archive.
+    pub archive: Digest,
+    /// What happens if the volume has other ones.
+    pub update: Update,
+    /// A higher number than in the record copies the files over whatever is there, once.
+    pub sync: u64,
+}
+
+/// The directory of a volume. All methods block, and only one update may run at a time.
+#[derive(Debug, Clone)]
+pub struct Directory(pub PathBuf);
+
+impl Directory {
+    /// Whether it has exactly the files that were put there.
+    pub fn is_unchanged(&self) -> bool {
+        Record::load(&self.0).is_some_and(|record| record.matches(&self.0))
+    }
+
+    /// Brings the files up to date, as far as `wanted` allows. `archive` is opened only if needed.
+    pub fn update<R: Read>(
+        &self,
+        wanted: &Wanted,
+        archive: impl FnOnce() -> io::Result<R>,
+    ) -> io::Result<()> {
+        let swap = Swap::open(&self.0)?;
+        let mut record = self.recover(&swap)?;
+        if !self.needs(&record, wanted) {
+            return Ok(());
+        }
+        let staged = archive().and_then(|archive| swap.stage(BufReader::new(archive)));
+        // Staging takes time, in which a task may write.
+        if staged.is_err() || !self.needs(&record, wanted) {
+            return swap.finish(&record).and(staged.map(drop));
+        }
+        let is_sync = wanted.sync > record.sync;
+        (record.archive, record.staged) = (Digest::LOWEST, staged?);
+        record.is_complete &= is_sync;
+        record.save(&self.0)?;
+        // A sync lists what it overwrites, and deletes nothing.
+        if !is_sync {
+            swap.remove_obsolete(&record)?;
+        }
+        swap.install(&record, is_sync || wanted.update == Update::Always)?;
+        swap.finish(&record)?;
+        let updated = Record {
+            archive: wanted.archive,
+            sync: record.sync.max(wanted.sync),
+            is_complete: true,
+            files: record.staged,
+            staged: Files::new(),
+        };
+        updated.save(&self.0)
+    }
+
+    /// Whether [`Self::update`] would read the archive.
+    pub fn is_outdated(&self, wanted: &Wanted) -> io::Result<bool> {
+        Ok(self.needs(&self.record()?, wanted))
+    }
+
+    /// Cleans up after an interrupted update, and returns the record.
+    fn recover(&self, swap: &Swap) -> io::Result<Record> {
+        let mut record = self.record()?;
+        swap.finish(&record)?;
+        if !record.staged.is_empty() {
+            record.settle(&self.0);
+            record.save(&self.0)?;
+        }
+        Ok(record)
+    }
+
+    /// A volume without a record needs its files if it is empty.
+    fn record(&self) -> io::Result<Record> {
+        if let Some(record) = Record::load(&self.0) {
+            return Ok(record);
+        }
+        Ok(Record {
+            archive: Digest::LOWEST,
+            sync: 0,
+            is_complete: fs::read_dir(&self.0).map_err(at(&self.0))?.next().is_some(),
+            files: Files::new(),
+            staged: Files::new(),
+        })
+    }
+
+    fn needs(&self, record: &Record, wanted: &Wanted) -> bool {
+        let may_update = || match wanted.update {
+            Update::Never => false,
+            Update::UnlessWritten => record.matches(&self.0),
+            Update::Always => true,
+        };
+        !record.is_complete
+            || wanted.sync > record.sync
+            || (record.archive != wanted.archive && may_update())
+    }
+}

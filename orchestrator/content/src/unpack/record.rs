@@ -1,0 +1,111 @@
+//! The record of the files that orchd has put into a volume. It lies beside the volume's directory.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use orch_units::Digest;
+use serde::{Deserialize, Serialize};
+use walkdir::WalkDir;
+
+use crate::at;
+
+/// The record's file name.
+pub const RECORD: &str = "orchd-files.json";
+
+/// By path, with bytes outside of ASCII escaped. Directories have no stamp.
+pub(super) type Files = BTreeMap<String, Option<Stamp>>;
+
+pub(super) fn key(path: &Path) -> String {
+    path.as_os_str().as_bytes().escape_ascii().to_string()
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// [`Digest::LOWEST`] while the files are of no single archive.
+    pub archive: Digest,
+    pub sync: u64,
+    /// False if an update must be resumed. A sync is resumed only if it is still requested.
+    pub is_complete: bool,
+    pub files: Files,
+    /// The files of an update in progress, each of which may be in place already.
+    #[serde(default, skip_serializing_if = "Files::is_empty")]
+    pub staged: Files,
+}
+
+/// Changes when a file is written or replaced, but not with its owner or mode: entry points
+/// commonly run `chown -R`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stamp {
+    size: u64,
+    seconds: i64,
+    nanoseconds: i64,
+}
+
+impl Stamp {
+    pub(super) fn of(metadata: &fs::Metadata) -> Option<Self> {
+        (!metadata.is_dir()).then(|| Self {
+            size: metadata.len(),
+            seconds: metadata.mtime(),
+            nanoseconds: metadata.mtime_nsec(),
+        })
+    }
+}
+
+impl Record {
+    pub(super) fn load(volume: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(volume.with_file_name(RECORD)).ok()?).ok()
+    }
+
+    pub(super) fn save(&self, volume: &Path) -> io::Result<()> {
+        let path = volume.with_file_name(RECORD);
+        let temporary = path.with_extension("new");
+        let mut file = BufWriter::new(File::create(&temporary).map_err(at(&temporary))?);
+        serde_json::to_writer(&mut file, self)?;
+        file.flush()?;
+        file.get_ref().sync_all()?;
+        fs::rename(&temporary, &path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    }
+
+    /// Whether a file is as orchd has made it.
+    pub(super) fn has(&self, path: &Path, metadata: &fs::Metadata) -> bool {
+        let (key, stamp) = (key(path), Stamp::of(metadata));
+        self.files.get(&key) == Some(&stamp) || self.staged.get(&key) == Some(&stamp)
+    }
+
+    /// Whether the volume has exactly the recorded files. Empty files and directories that were
+    /// added do not count, because the engine creates them as mount points.
+    pub(super) fn matches(&self, volume: &Path) -> bool {
+        let mut missing = self.files.len();
+        for found in WalkDir::new(volume).min_depth(1) {
+            let Ok((metadata, found)) = found.and_then(|found| Ok((found.metadata()?, found)))
+            else {
+                return false;
+            };
+            let path = found.path().strip_prefix(volume).unwrap_or(found.path());
+            let is_listed = self.files.contains_key(&key(path));
+            let is_mount_point = !is_listed && (metadata.is_dir() || metadata.len() == 0);
+            if !self.has(path, &metadata) && !is_mount_point {
+                return false;
+            }
+            missing -= usize::from(is_listed);
+        }
+        missing == 0 || !self.is_complete
+    }
+
+    /// Records which staged files an interrupted update has put in place, and forgets the others.
+    pub(super) fn settle(&mut self, volume: &Path) {
+        let mut staged = std::mem::take(&mut self.staged);
+        for found in WalkDir::new(volume).min_depth(1).into_iter().flatten() {
+            let key = key(found.path().strip_prefix(volume).unwrap_or(found.path()));
+            let actual = found.metadata().ok().map(|metadata| Stamp::of(&metadata));
+            if let Some(stamp) = staged.remove(&key).filter(|stamp| Some(*stamp) == actual) {
+                self.files.insert(key, stamp);
+            }
+        }
+    }
+}
