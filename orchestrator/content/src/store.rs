@@ -6,6 +6,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 
 use orch_units::{Blob, Digest};
@@ -175,6 +176,7 @@ impl Store {
         created.map_err(at(&self.directory))
     }
 
+    /// A second thread syncs each part while the next one arrives.
     fn append(
         &self,
         content: &mut dyn Read,
@@ -183,20 +185,26 @@ impl Store {
     ) -> io::Result<()> {
         let mut buffer = vec![0; BUFFER];
         let mut next_sync = hasher.size;
-        loop {
-            let length = content.read(&mut buffer)?;
-            if length == 0 {
-                return file.sync_data().map_err(at(&self.directory));
+        std::thread::scope(|scope| {
+            let (requests, requested) = mpsc::sync_channel(0);
+            let syncing = scope.spawn(move || requested.iter().try_for_each(|()| file.sync_data()));
+            loop {
+                let length = content.read(&mut buffer)?;
+                if length == 0 || hasher.size >= next_sync {
+                    if requests.send(()).is_err() || length == 0 {
+                        break;
+                    }
+                    self.check_space(0)?;
+                    next_sync = hasher.size + SYNC_INTERVAL;
+                }
+                file.write_all(&buffer[..length])
+                    .map_err(at(&self.directory))?;
+                hasher.write_all(&buffer[..length])?;
             }
-            if hasher.size >= next_sync {
-                file.sync_data().map_err(at(&self.directory))?;
-                self.check_space(0)?;
-                next_sync = hasher.size + SYNC_INTERVAL;
-            }
-            file.write_all(&buffer[..length])
-                .map_err(at(&self.directory))?;
-            hasher.write_all(&buffer[..length])?;
-        }
+            drop(requests);
+            let synced = syncing.join().map_err(|_| io::ErrorKind::Other)?;
+            synced.map_err(at(&self.directory))
+        })
     }
 
     fn commit(&self, file: &Path, digest: &Digest) -> io::Result<()> {
