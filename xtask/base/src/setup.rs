@@ -93,6 +93,15 @@ const PROJECTS: &[Need] = &[
     program("pg_createcluster", &["postgresql"]),
 ];
 
+/// Needed by tests: the programs that move volumes and back them up, and those that set and show
+/// their files' attributes.
+const VOLUMES: &[Need] = &[
+    program("rsync", &["rsync"]),
+    program("restic", &["restic"]),
+    program("getfattr", &["attr"]),
+    program("setfacl", &["acl"]),
+];
+
 /// Debian's rustc, with a `core` library for the BPF target.
 const BPF_COMPILER: Need = file(
     "/usr/lib/rustlib/bpfel-unknown-none/lib",
@@ -174,6 +183,7 @@ pub fn run() -> Result<()> {
             .chain(AUTHORITIES)
             .chain(SSH)
             .chain(PROJECTS)
+            .chain(VOLUMES)
             .chain(COMPILERS),
     )?;
     compose::bring()?;

@@ -51,7 +51,7 @@ Architecture: {arch}
 Maintainer: {maintainer}
 Installed-Size: {size}
 Depends: libc6 (>= {major}.{minor}), libgcc-s1
-Recommends: docker.io (>= 20.10) | docker-ce | moby-engine
+Recommends: docker.io (>= 20.10) | docker-ce | moby-engine, rsync (>= 3.2), restic (>= 0.14)
 Suggests: docker-compose (>= 2) | docker-compose-plugin | docker-compose-v2
 Section: admin
 Priority: optional

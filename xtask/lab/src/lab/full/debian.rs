@@ -27,7 +27,7 @@ const ENGINE: &str = "docker.io docker-cli containerd runc";
 /// them.
 const PACKAGES: &str = "systemd,systemd-sysv,udev,dbus,systemd-resolved,dnsmasq,\
     iproute2,iputils-ping,netbase,nftables,iptables,ufw,firewalld,\
-    ca-certificates,curl,kmod,openssh-server,procps,redis-tools,socat,tcpdump,\
+    ca-certificates,curl,kmod,openssh-server,procps,redis-tools,restic,rsync,socat,tcpdump,\
     docker.io,docker-cli,docker-compose,docker-buildx";
 /// Shell commands that finish the file tree after its packages are installed.
 const FINISH: &str = "set -e
