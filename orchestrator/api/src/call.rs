@@ -1,9 +1,14 @@
 //! A manager's requests to the routes that nodes serve for managers.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::body::{Body, to_bytes};
+use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Method, Request};
 use orch_core::ids::NodeId;
+use orch_core::objects::{Level, Node};
 use orchd_cluster::rpc::control::Control;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,6 +17,7 @@ use crate::engine::upstream::exchange;
 use crate::error::ApiError;
 
 const MAX_JSON_BYTES: usize = 4 << 20;
+const PARALLEL_REQUESTS: usize = 64;
 
 /// Sends a request without a body, and returns the body of a successful response.
 pub async fn send(
@@ -45,6 +51,27 @@ pub async fn json<T: DeserializeOwned>(
     path: &str,
 ) -> Result<T, ApiError> {
     decode(send(manager, node, method, path).await?).await
+}
+
+/// Like [`json`], for every node of level 4. Each has `timeout` to respond.
+pub async fn all<T: DeserializeOwned>(
+    manager: &Control,
+    method: Method,
+    path: &str,
+    timeout: Duration,
+) -> Vec<(Arc<Node>, Result<T, ApiError>)> {
+    let state = manager.state();
+    let nodes = state.nodes().filter(|node| node.level() >= Level::FOURTH);
+    let responses = stream::iter(Vec::from_iter(nodes.cloned())).map(|node| {
+        let (manager, method, path) = (manager.clone(), method.clone(), path.to_owned());
+        async move {
+            let response = tokio::time::timeout(timeout, json(&manager, &node.id, method, &path));
+            let silent = |_| Err(ApiError::unavailable("it does not respond"));
+            let response = response.await.unwrap_or_else(silent);
+            (node, response)
+        }
+    });
+    responses.buffered(PARALLEL_REQUESTS).collect().await
 }
 
 async fn decode<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
 use percent_encoding::percent_decode_str;
@@ -74,6 +74,7 @@ fn of_the_host() -> Router<Api> {
         .route("/containers/{id}/json", get(containers::inspect))
         .route("/containers/{id}/start", post(containers::start))
         .route("/volumes/prune", post(prune::volumes))
+        .route("/volumes/{name}", delete(volumes::refuse_removal))
         .route("/build/prune", post(prune::build_cache))
 }
 
@@ -95,8 +96,6 @@ fn of_the_cluster() -> Router<Api> {
             "/orch/rebalance",
             get(rebalance::progress).post(rebalance::begin),
         )
-        .route("/orch/services/{id}/volumes/accept", post(volumes::accept))
-        .route("/orch/services/{id}/volumes/revert", post(volumes::revert))
         .route("/orch/plan", post(plan::plan))
         .route("/orch/swarm/backup", post(backup::make))
         .route("/swarm", get(swarm::inspect))
@@ -126,6 +125,7 @@ fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/connect", post(networks::connect))
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
+        .merge(volumes::routes())
         .merge(files::routes(FileKind::Secret))
         .merge(files::routes(FileKind::Config))
 }

@@ -6,6 +6,7 @@
 //! | [`image`] | the archives of `docker save` and `docker load` |
 //! | [`pack`], [`unpack`] | a directory as a blob, and its copy in a volume |
 //! | [`pipe`] | connects this blocking code to asynchronous streams |
+//! | `writers` | the files that processes have open for writing |
 
 pub mod image;
 pub mod pack;
@@ -14,12 +15,14 @@ mod store;
 #[cfg(test)]
 mod tests;
 pub mod unpack;
+mod writers;
 
 use std::io;
 use std::path::Path;
 
 pub use orch_units::{Blob, Digest};
 pub use store::{Store, digest_of, disk_space};
+pub use writers::open_for_writing;
 
 /// Adds the path to an error.
 fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {

@@ -118,6 +118,8 @@ id_types! {
     NetworkId,
     /// Identifies a secret or config.
     FileId,
+    /// Identifies a copy of a volume, and the operation that makes it.
+    CopyId,
 }
 
 impl NetworkId {

@@ -38,6 +38,7 @@ mod references;
 pub mod refusal;
 pub mod schedule;
 pub mod scope;
+pub mod storage;
 pub mod store;
 pub mod task_state;
 pub mod time;

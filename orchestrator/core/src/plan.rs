@@ -14,12 +14,13 @@ use crate::control::{self, Command, ControlError};
 use crate::dispatch::TaskReport;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
+use crate::objects::operation::{CopyNews, OperationNews, Phase, Progress, VolumeReport};
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
-use crate::reconcile;
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::{reconcile, storage};
 
 /// How far to look ahead: an update may have pauses.
 const HORIZON: Duration = Duration::from_secs(24 * 3600);
@@ -71,6 +72,7 @@ pub fn foresee(state: &State, now: Timestamp, plan: Plan) -> Result<Vec<Step>, C
         let decided = apply(&mut after, outcome.changes)?;
         let obeyed = write(&mut after, moment, &mut entropy, |tx| {
             simulate_nodes(tx);
+            simulate_copies(tx);
             Ok(())
         })?;
         if !decided && !obeyed {
@@ -169,6 +171,33 @@ fn simulate_nodes(tx: &mut Tx<'_>) {
     }
     for (node, reports) in reports {
         control::report_tasks(tx, &node, &reports);
+    }
+}
+
+/// Lets every copy succeed at once.
+pub(crate) fn simulate_copies(tx: &mut Tx<'_>) {
+    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.may_serve());
+    let working = tx.operations().filter(|operation| {
+        matches!(operation.phase, Phase::Preparing | Phase::Finishing) && is_up(&operation.worker)
+    });
+    let done = working.map(|operation| {
+        let (id, phase) = (operation.id.clone(), operation.phase);
+        let news = OperationNews::Done(Progress::default());
+        let report = VolumeReport::Operation { id, phase, news };
+        (operation.worker.clone(), report)
+    });
+    let unconfirmed = tx.volumes().filter(|volume| !volume.is_present());
+    let confirmed = unconfirmed.filter_map(|volume| {
+        let copy = volume
+            .current
+            .as_ref()
+            .filter(|copy| copy.fault.is_none())?;
+        let (name, id, news) = (volume.name.clone(), copy.id.clone(), CopyNews::Usable);
+        let node = copy.place.node.clone();
+        is_up(&node).then_some((node, VolumeReport::Copy { name, id, news }))
+    });
+    for (node, report) in Vec::from_iter(done.chain(confirmed)) {
+        storage::report(tx, &node, vec![report]);
     }
 }
 

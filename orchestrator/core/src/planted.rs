@@ -46,11 +46,19 @@ pub enum Fault {
     FailOverEarly,
     /// An unhealthy task is reported as failed while its process still runs.
     FailBeforeExit,
+    /// The final pass of a move begins while a task can still write.
+    CopyWhileWriting,
+    /// A replacement is released while the final pass runs.
+    StartDuringFinalPass,
+    /// The source of a move is deleted as soon as the move is committed.
+    DeleteSourceEarly,
+    /// A node starts a task on whatever volume has the name.
+    IgnoreMarker,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 24] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -71,6 +79,10 @@ impl Fault {
         Self::LeaveData,
         Self::FailOverEarly,
         Self::FailBeforeExit,
+        Self::CopyWhileWriting,
+        Self::StartDuringFinalPass,
+        Self::DeleteSourceEarly,
+        Self::IgnoreMarker,
     ];
 }
 

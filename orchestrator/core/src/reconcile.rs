@@ -22,7 +22,7 @@ use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
-use crate::{allocate, artifacts, level, orchestrate, outage, schedule, trust};
+use crate::{allocate, artifacts, level, orchestrate, outage, schedule, storage, trust};
 use shortage::Shortages;
 
 /// Time between two complete passes. They only check the others, so they can be rare.
@@ -67,7 +67,7 @@ struct Pass {
     changes: Vec<Change>,
     /// The state after these changes, but for versions.
     after: State,
-    /// When a node needs another complete pass.
+    /// When a node or a volume needs another complete pass.
     complete_at: Option<Timestamp>,
     alarms: Alarms,
     shortages: Shortages,
@@ -83,10 +83,12 @@ impl Pass {
         let mut tx = Tx::new(state, now, entropy);
         let mut alarms = Alarms::default();
         // Every change of a node leads to a complete pass.
-        let complete_at = (*scope == Scope::All)
-            .then(|| outage::age(&mut tx))
-            .flatten();
+        let outage_at = (*scope == Scope::All).then(|| outage::age(&mut tx));
+        let storage_at = storage::run(&mut tx, scope, clockwork);
+        let complete_at = outage_at.flatten().into_iter().chain(storage_at).min();
         orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
+        // Again, for the new tasks.
+        storage::track(&mut tx, scope);
         let refused = allocate::run(&mut tx, scope);
         allocate::retire(&mut tx, scope, &mut alarms);
         let waits = schedule::run(&mut tx, scope);
@@ -251,6 +253,7 @@ fn concerns_all(before: &State, state: &State) -> bool {
         || before.cluster() != state.cluster()
         || nodes.next().is_some()
         || has_other_networks
+        || storage::has_changed(before, state)
 }
 
 /// The services with a retired address that a changed task has or had, or whose network is gone.

@@ -18,6 +18,8 @@ pub(super) struct Context {
     pub options: Arc<Options>,
     pub driver: Driver,
     pub plane: watch::Sender<Option<NetPlane>>,
+    /// Gets the tracked volumes while an agent runs.
+    pub volumes: watch::Sender<Option<orchd_node::volumes::Volumes>>,
     pub call_backs: broadcast::Sender<CallBack>,
     pub failures: mpsc::Sender<FailureReport>,
 }

@@ -39,6 +39,7 @@ use orchd_link::{ClockOffset, RpcError};
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::{Driver, Port};
+use orchd_node::volumes::Volumes;
 use orchd_trust::pki::PkiError;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::token::TokenError;
@@ -289,6 +290,7 @@ pub struct Daemon {
     membership: watch::Receiver<Membership>,
     networks: watch::Receiver<Arc<Vec<Arc<Network>>>>,
     plane: watch::Receiver<Option<NetPlane>>,
+    volumes: watch::Receiver<Option<Volumes>>,
     driver: Driver,
     call_backs: broadcast::Sender<CallBack>,
 }
@@ -303,6 +305,7 @@ impl Daemon {
             membership: watch::channel(membership).1,
             networks: watch::channel(Arc::default()).1,
             plane: watch::channel(None).1,
+            volumes: watch::channel(None).1,
             driver: Driver::default(),
             call_backs: broadcast::Sender::new(1),
         }
@@ -323,6 +326,7 @@ impl Daemon {
         let (membership_tx, membership) = watch::channel(Membership::Pending);
         let (networks_tx, networks) = watch::channel(Arc::default());
         let (plane_tx, plane) = watch::channel(None);
+        let (volumes_tx, volumes) = watch::channel(None);
         let (failures, failed) = mpsc::channel(8);
         let call_backs = broadcast::Sender::new(CALL_BACKS);
         let host = ThisHost {
@@ -334,6 +338,7 @@ impl Daemon {
             options: Arc::clone(&options),
             driver: driver.clone(),
             plane: plane_tx,
+            volumes: volumes_tx,
             call_backs: call_backs.clone(),
             failures,
         };
@@ -346,6 +351,7 @@ impl Daemon {
                 membership,
                 networks,
                 plane,
+                volumes,
                 driver,
                 call_backs,
             },
@@ -377,6 +383,11 @@ impl Daemon {
     /// endpoint.
     pub fn container_ports(&self) -> BTreeMap<String, Vec<Port>> {
         self.driver.ports()
+    }
+
+    /// This host's tracked volumes, while it is a member whose agent runs.
+    pub fn volumes(&self) -> Option<Volumes> {
+        self.volumes.borrow().clone()
     }
 
     /// This host's data plane, while it is a member whose agent runs.

@@ -276,6 +276,7 @@ impl Running {
             options: Arc::clone(&self.context.options),
             driver: self.context.driver.clone(),
             plane: self.context.plane.clone(),
+            volumes: self.context.volumes.clone(),
             call_backs: self.context.call_backs.clone(),
             seal: seal.clone(),
             credentials: credentials.subscribe(),

@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use orch_core::objects::artifact::{Digest, Inventory};
-use orch_proto::ReportArtifactsRequest;
+use orch_core::objects::operation::VolumeReport;
+use orch_proto::{ReportArtifactsRequest, ReportStorageRequest};
 use orchd_trust::pki::tls;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -23,6 +24,15 @@ impl ManagerClient {
         let (manager, credentials) = (manager.to_string(), Arc::clone(&self.credentials.borrow()));
         let connecting = call_back::connect(&manager, &credentials, tls::BULK);
         tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
+    }
+
+    /// Reports on copies of tracked volumes, and on operations.
+    pub async fn report_storage(&self, reports: &[VolumeReport]) -> Result<(), RpcError> {
+        let request = ReportStorageRequest {
+            reports: wire::encode(&reports)?,
+        };
+        let response = self.call(request, |mut c, r| async move { c.report_storage(r).await });
+        response.await.map(drop)
     }
 
     /// Reports which artifacts this node has. Returns the loaded images that it may remove.

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`agent`] | runs the tasks that managers assign to this host |
 //! | [`engine`] | the host's container engine |
+//! | [`artifacts`] | pushed images and project files |
+//! | [`volumes`] | tracked volumes: their checks, moves, backups and restores |
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
 //! | [`netplane`] | the owner of the data plane |
@@ -13,13 +15,16 @@
 
 pub mod agent;
 pub mod artifacts;
+mod bulk;
 pub mod dns;
 pub mod doctor;
 pub mod engine;
 pub mod host;
 mod listeners;
+mod locks;
 pub mod netplane;
 pub mod options;
 pub mod plugin;
 pub mod sockets;
 pub mod templates;
+pub mod volumes;

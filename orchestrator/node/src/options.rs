@@ -127,7 +127,7 @@ pub enum LogFormat {
 }
 
 /// What orchd does besides running.
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Clone, Subcommand)]
 pub enum Action {
     /// Stop the swarm's containers on this node and remove orchd's state from Docker Engine and the
     /// kernel. The node stays in the swarm and resumes when orchd starts again
@@ -135,6 +135,15 @@ pub enum Action {
     /// Add routes that block host traffic to encrypted networks until orchd is running.
     /// orchd-barriers.service runs this at boot, before the network is configured
     AddBarriers,
+    /// Pause containers for a backup, until standard input ends or the time is up
+    #[command(hide = true)]
+    Freeze {
+        /// The time limit
+        #[arg(long)]
+        milliseconds: u64,
+        /// Their IDs
+        containers: Vec<String>,
+    },
 }
 
 /// Files for TLS, in PEM.

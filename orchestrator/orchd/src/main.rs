@@ -66,10 +66,17 @@ fn start(options: Options) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
-    match options.action {
+    match options.action.clone() {
         None => runtime.block_on(run(options, sockets)),
         Some(Action::Cleanup) => runtime.block_on(orchd_daemon::clean_up(&options)),
         Some(Action::AddBarriers) => runtime.block_on(orchd_node::agent::add_barriers(&options)),
+        Some(Action::Freeze {
+            milliseconds,
+            containers,
+        }) => {
+            let limit = std::time::Duration::from_millis(milliseconds);
+            runtime.block_on(orchd_node::volumes::freeze(&options, &containers, limit))
+        }
     }
 }
 

@@ -2,10 +2,12 @@
 //! all use these parsers, so a value that works in one place works in the others.
 
 mod digest;
+mod size;
 
 use std::time::Duration;
 
 pub use digest::{Blob, Digest, InvalidDigest};
+pub use size::{bytes_size, decimal_size};
 
 /// Nanoseconds per unit.
 const UNITS: [(&str, i64); 8] = [

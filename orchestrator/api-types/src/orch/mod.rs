@@ -10,6 +10,7 @@ mod plan;
 mod service;
 #[cfg(test)]
 mod tests;
+mod volume;
 
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
 pub use cluster::{
@@ -21,3 +22,6 @@ pub use net::{
 };
 pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
+pub use volume::{
+    Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation, VolumeOutcome, Volumes,
+};

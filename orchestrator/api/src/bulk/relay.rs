@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::routing::get;
+use axum::response::Response;
+use axum::routing::{get, post};
 use axum::{Json, Router};
-use http::{Method, StatusCode};
+use http::{Method, Request, StatusCode};
 use orch_content::{Blob, Digest};
 use orch_core::artifacts;
 use orch_core::ids::{NodeId, TaskId};
@@ -18,6 +19,7 @@ use orch_core::store::State as Store;
 use orch_core::task_state::TaskState;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::artifacts::{BLOBS_PATH, TASK_IMAGES_PATH};
+use orchd_node::volumes::OPERATIONS_PATH;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rand::seq::SliceRandom as _;
 
@@ -80,6 +82,7 @@ pub async fn serve(api: Api) {
         let router = Router::new()
             .route(&format!("{BLOBS_PATH}/{{digest}}"), get(blob))
             .route(&format!("{TASK_IMAGES_PATH}/{{task}}"), get(task_image))
+            .route(&format!("{OPERATIONS_PATH}/{{id}}"), post(operation))
             .with_state(Relay {
                 api: api.clone(),
                 manager,
@@ -173,6 +176,14 @@ async fn blob(
         }
     }
     Err(error)
+}
+
+async fn operation(
+    State(relay): State<Relay>,
+    Path(id): Path,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
+    super::stream::relay(&relay.manager, (&relay.receiver, &id), request).await
 }
 
 async fn task_image(

@@ -10,6 +10,7 @@ use http::StatusCode;
 use orch_content::{Blob, Digest};
 use orch_core::objects::ImageRef;
 use orchd_node::artifacts::{self, BLOBS_PATH};
+use orchd_node::volumes::OPERATIONS_PATH;
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
 
@@ -25,6 +26,10 @@ pub fn routes() -> Router<Api> {
     Router::new()
         .route(&format!("{BLOBS_PATH}/{{digest}}"), get(blob))
         .route(EXPORT_PATH, post(export))
+        .route(
+            &format!("{OPERATIONS_PATH}/{{id}}"),
+            post(super::stream::serve),
+        )
 }
 
 async fn blob(

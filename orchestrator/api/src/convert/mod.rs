@@ -31,6 +31,7 @@ pub mod service;
 mod spelling;
 pub mod task;
 pub mod task_spec;
+pub mod volume;
 pub mod words;
 
 use crate::error::ApiError;

@@ -11,6 +11,7 @@ use orch_core::objects::Labels;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::{Control, Freshness};
+use orchd_node::volumes::Volumes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -49,7 +50,7 @@ pub async fn networks(State(api): State<Api>, params: Params) -> Result<Json<Val
 }
 
 /// `POST /volumes/prune`. An engine before API 1.42 removes all unused volumes. Clients that know
-/// that version mean only those without a name, unless they set `all`.
+/// that version mean only those without a name, unless they set `all`. Tracked volumes always stay.
 pub async fn volumes(
     State(api): State<Api>,
     client: ClientVersion,
@@ -57,12 +58,14 @@ pub async fn volumes(
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
     const ANONYMOUS_ONLY: u16 = 42;
-    if client.is_before(ANONYMOUS_ONLY) || !api.upstream.is_before(ANONYMOUS_ONLY).await? {
+    let tracked = api.daemon.volumes().filter(Volumes::has_tracked);
+    let is_old_client = client.is_before(ANONYMOUS_ONLY);
+    if tracked.is_none() && (is_old_client || !api.upstream.is_before(ANONYMOUS_ONLY).await?) {
         return proxy::forward(&api.upstream, request).await;
     }
     let filters = Filters::parse(params.text("filters"), &["all", "label", NOT_LABELLED])?;
     let prunable = Prunable {
-        with_names: filters.flag("all")?.unwrap_or_default(),
+        with_names: is_old_client || filters.flag("all")?.unwrap_or_default(),
         filters,
         until: None,
     };
@@ -70,7 +73,7 @@ pub async fn volumes(
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
     for volume in used["Volumes"].as_array().into_iter().flatten() {
         let name = volume["Name"].as_str().unwrap_or_default();
-        if !prunable.includes_volume(volume) {
+        if !prunable.includes_volume(volume) || tracked.iter().any(|of| of.is_tracked(name)) {
             continue;
         }
         let path = format!("/volumes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));

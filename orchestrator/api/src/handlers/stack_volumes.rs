@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use futures_util::{StreamExt as _, stream};
 use http::Method;
 use orch_api_types::orch::{NodeVolume, StackVolumes};
-use orch_core::objects::{Level, Node};
+use orch_core::control::{Command, VolumeCommand};
+use orch_core::objects::Node;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -28,7 +28,6 @@ pub const NODE_PATH: &str = "/orch/stack-volumes/{stack}";
 const OWNER_LABELS: [&str; 2] = ["com.docker.stack.namespace", "com.docker.compose.project"];
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
-const PARALLEL_REQUESTS: usize = 64;
 
 /// `GET`: the stack's volumes, and any others in `names=A,B`.
 pub async fn list(
@@ -47,8 +46,16 @@ pub async fn remove(
     Path(stack): Path,
     params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
+    let manager = api.manager()?;
+    for name in names(&params) {
+        if manager.state().volume_by_name(name).is_some() {
+            manager
+                .run(Command::Volume(VolumeCommand::Remove(name.to_owned())))
+                .await?;
+        }
+    }
     Ok(Json(
-        ask_all(api.manager()?, Method::DELETE, &stack, &params).await,
+        ask_all(manager, Method::DELETE, &stack, &params).await,
     ))
 }
 
@@ -68,26 +75,8 @@ async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params)
     } else {
         REMOVE_TIMEOUT
     };
-    let nodes: Vec<_> = manager
-        .state()
-        .nodes()
-        .filter(|node| node.level() >= Level::FOURTH)
-        .cloned()
-        .collect();
-    let responses = stream::iter(nodes).map(|node| {
-        let (manager, method, path) = (manager.clone(), method.clone(), path.clone());
-        async move {
-            let response =
-                tokio::time::timeout(timeout, call::json(&manager, &node.id, method, &path)).await;
-            (
-                node,
-                response.unwrap_or_else(|_| Err(ApiError::unavailable("it does not respond"))),
-            )
-        }
-    });
-    let mut responses = responses.buffered(PARALLEL_REQUESTS);
     let mut all = StackVolumes::default();
-    while let Some((node, response)) = responses.next().await {
+    for (node, response) in call::all(&manager, method.clone(), &path, timeout).await {
         let own = response.unwrap_or_else(|error| StackVolumes {
             volumes: Vec::from_iter(reported(&node, params).filter(|_| method == Method::GET)),
             errors: vec![error.to_string()],

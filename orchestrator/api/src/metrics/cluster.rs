@@ -35,6 +35,7 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
     if leadership.established {
         services(&state, sheet);
         volume_switches(&state, sheet);
+        super::volumes::describe(&state, sheet);
         each_node(&state, sheet);
         nodes(&state, &manager.group(), sheet);
         networks(&state, sheet);

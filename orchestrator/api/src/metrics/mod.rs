@@ -5,6 +5,7 @@ mod cluster;
 mod host;
 mod requests;
 mod sheet;
+mod volumes;
 
 use axum::Router;
 use axum::extract::State;

@@ -54,6 +54,7 @@ pub const ASSETS: &[Asset] = &[
     asset!("tab.js", SCRIPT),
     asset!("tail.js", SCRIPT),
     asset!("view.js", SCRIPT),
+    asset!("volumes.js", SCRIPT),
     asset!("vendor/preact.js", SCRIPT),
 ];
 

@@ -15,6 +15,7 @@ mod login;
 mod streams;
 mod traffic;
 mod view;
+mod volumes;
 
 use axum::Router;
 use axum::middleware::{from_fn_with_state, map_response};

@@ -1,4 +1,4 @@
-//! What the page shows of the cluster's state: one sentence, the hosts and the services.
+//! What the page shows of the cluster's state: one sentence, the hosts, services and volumes.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,8 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
     let parts = [("summary".to_owned(), summary)]
         .into_iter()
         .chain(hosts)
-        .chain(services);
+        .chain(services)
+        .chain(super::volumes::parts(state));
     parts.map(|(key, part)| (key, part.to_string())).collect()
 }
 

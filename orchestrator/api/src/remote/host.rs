@@ -21,7 +21,7 @@ use super::audit::{self, Parties};
 use crate::engine::upstream::DESCRIPTION_LIMIT;
 use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
-use crate::handlers::{net, stack_volumes};
+use crate::handlers::{net, stack_volumes, volumes};
 use crate::server::accept::Server;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
@@ -76,6 +76,7 @@ pub(super) fn router(api: Api) -> Router {
             stack_volumes::NODE_PATH,
             get(stack_volumes::list_here).delete(stack_volumes::remove_here),
         )
+        .merge(volumes::node_routes())
         .merge(bulk::source::routes());
     let track = from_fn_with_state(api.execs.clone(), execs::track);
     router.fallback(answer).with_state(api).layer(track)

@@ -54,6 +54,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/ReportEncryption", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportVolumes", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportArtifacts", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportStorage", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportTls", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/WatchLogRequests", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/SendLog", ANY_MEMBER),

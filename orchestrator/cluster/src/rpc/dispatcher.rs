@@ -1,5 +1,7 @@
 //! The dispatcher's calls: sessions, heartbeats, reports, attachments.
 
+mod admission;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::SystemTime;
@@ -7,10 +9,10 @@ use std::time::SystemTime;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use orch_core::control::{self, AttachmentNames};
-use orch_core::dispatch::{Acknowledged, Acknowledgement, Claimant, TaskReport, Verdict};
+use orch_core::dispatch::{Acknowledged, Acknowledgement, Claimant, TaskReport};
 use orch_core::elements::{Elements, Unreadable};
 use orch_core::fitness;
-use orch_core::ids::{NetworkId, NodeId};
+use orch_core::ids::NetworkId;
 use orch_core::network::Family;
 use orch_core::objects::HostRanges;
 use orch_core::objects::node::{HostIdentity, NodeDescription, TakenPort, TlsInfo};
@@ -21,10 +23,10 @@ use orch_proto::{
     NameAttachmentResponse, ReportArtifactsRequest, ReportArtifactsResponse,
     ReportEncryptionRequest, ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse,
     ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
-    ReportRangesRequest, ReportRangesResponse, ReportTasksRequest, ReportTasksResponse,
-    ReportTlsRequest, ReportTlsResponse, ReportVolumesRequest, ReportVolumesResponse,
-    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
-    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    ReportRangesRequest, ReportRangesResponse, ReportStorageRequest, ReportStorageResponse,
+    ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
+    ReportVolumesRequest, ReportVolumesResponse, SendLogResponse, SessionMessage, SessionRequest,
+    SyncAttachmentsRequest, SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -67,57 +69,6 @@ impl Dispatcher {
     /// Where its sessions get what they send.
     pub(super) fn source(&self) -> Source {
         self.source.clone()
-    }
-
-    /// The description with which a node opens its session.
-    fn description(&self, id: &NodeId, sent: &SessionRequest) -> Result<NodeDescription, Status> {
-        let state = self.manager.state();
-        let known = state.node(id).and_then(|node| node.description.as_ref());
-        let Some(known) = known.filter(|_| sent.description.is_empty()) else {
-            return wire::decode_request("node description", &sent.description);
-        };
-        let partial = wire::decode_request("node description", &sent.partial_description)?;
-        Ok(fitness::complete_description(partial, known))
-    }
-
-    /// Refuses a host that has a copy of another one's certificate.
-    async fn admit(&self, node: &NodeId, claimant: Claimant) -> Result<(), Status> {
-        let address = claimant.address;
-        let (verdict, answer) = oneshot::channel();
-        let claimed = SessionEvent::Claimed {
-            node: node.clone(),
-            claimant,
-            verdict,
-        };
-        self.manager.session(claimed).await;
-        match answer.await {
-            Ok(Verdict::Accepted) => Ok(()),
-            Ok(Verdict::Undecided) => Err(Status::aborted(format!(
-                "this host has a different machine ID, engine or address than node {node} had. \
-                 Checking for 30 s whether the earlier host is still running"
-            ))),
-            Ok(Verdict::Copy) => {
-                tracing::warn!(%node, %address, "a host has a copy of this node's state directory");
-                Err(Status::already_exists(self.copy(node)))
-            }
-            Err(_) => Err(wire::not_leader(self.manager.leader())),
-        }
-    }
-
-    /// The message for a host that has the same certificate as this node's. Which of them is the
-    /// copy is not known: it may have been started first.
-    fn copy(&self, id: &NodeId) -> String {
-        let state = self.manager.state();
-        let node = state.node(id);
-        let name = node.map_or("another host", |node| node.name());
-        let address = node.and_then(|node| node.status.address);
-        let address = address.map(|a| format!(" at {a}")).unwrap_or_default();
-        format!(
-            "two hosts have the identity of node {id}: {name}{address} is active in the swarm, \
-             and this one is not. If this host is the right one, stop orchd on the other and \
-             restart it here. If not, rejoin it as a new node: run \"orchctl swarm leave \
-             --force\", then \"orchctl swarm join\""
-        )
     }
 }
 
@@ -413,6 +364,22 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             .write(move |tx| Ok(orch_core::artifacts::report(tx, &node, &inventory)));
         let removable = wire::encode(&report.await.map_err(write_refused)?)?;
         Ok(Response::new(ReportArtifactsResponse { removable }))
+    }
+
+    async fn report_storage(
+        &self,
+        request: Request<ReportStorageRequest>,
+    ) -> Result<Response<ReportStorageResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let reports = wire::decode_request("volume reports", &request.into_inner().reports)?;
+        self.manager
+            .write(move |tx| {
+                orch_core::storage::report(tx, &node, reports);
+                Ok(())
+            })
+            .await
+            .map_err(write_refused)?;
+        Ok(Response::new(ReportStorageResponse {}))
     }
 
     async fn report_tls(

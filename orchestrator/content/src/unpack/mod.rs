@@ -9,7 +9,6 @@
 mod extract;
 mod record;
 mod swap;
-mod writers;
 
 use std::fs;
 use std::io::{self, BufReader, Read};

@@ -17,8 +17,7 @@ use walkdir::WalkDir;
 
 use super::extract::{extract, open_entry, open_parent};
 use super::record::{Files, Record, key};
-use super::writers::open_for_writing;
-use crate::at;
+use crate::{at, open_for_writing};
 
 /// Beside the volume's directory, where no container can reach them.
 const INCOMING: &str = "orchd-incoming";

@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 mod tests;
+pub mod volume;
 
 use crate::objects::mount::MountSource;
 use crate::objects::task::{ContainerStatus, TaskOwner, TaskStatus};

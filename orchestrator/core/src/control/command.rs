@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::features;
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -12,6 +11,7 @@ use super::{
     revert_volumes, rollback_service, run_service, start_service, switch_encryption,
     update_cluster, update_node, update_service,
 };
+use super::{VolumeCommand, features, storage};
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
 use crate::objects::{
@@ -57,6 +57,8 @@ pub enum Command {
         slot: u64,
         node: NodeId,
     },
+    /// A change of a tracked volume.
+    Volume(VolumeCommand),
     /// [`remove_service`]
     RemoveService(ServiceId),
     /// [`create_network`]
@@ -167,6 +169,7 @@ pub fn run(
         Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
+        Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
         Command::RemoveService(id) => remove_service(tx, &id),
         Command::RemoveNetwork(id) => remove_network(tx, &id),
         Command::SwitchEncryption { id, step } => switch_encryption(tx, &id, step),

@@ -17,6 +17,7 @@ use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
+use crate::objects::options::volumes;
 use crate::objects::{EndpointOptions, Node, ServiceSpec};
 use crate::orchestrate::cron;
 use crate::store::State;
@@ -109,6 +110,7 @@ const FEATURES: &[Feature] = &[
             Command::AcceptVolumes { .. } | Command::RevertVolumes { .. }
         )
     }),
+    fourth(volumes::POLICY, |_, command| asks_for_volumes(command)),
     fourth("storing images and files in the cluster", |_, command| {
         matches!(command, Command::PutArtifact(_) | Command::RemoveImage(_))
     }),
@@ -186,6 +188,14 @@ fn asks_for_schedule(command: &Command) -> bool {
         || spec_of(command).is_some_and(|spec| has_options(&spec.labels))
 }
 
+fn asks_for_volumes(command: &Command) -> bool {
+    if let Command::UpdateCluster { spec, .. } = command {
+        return volumes::has_options(&spec.labels);
+    }
+    matches!(command, Command::Volume(_))
+        || spec_of(command).is_some_and(|spec| volumes::has_options(&spec.labels))
+}
+
 fn uses_extended_units(command: &Command) -> bool {
     if let Command::UpdateCluster { spec, .. } = command {
         return has_extended_units(&spec.labels);
@@ -215,6 +225,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Rebalance(_)
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }
+        | Command::Volume(_)
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)

@@ -22,6 +22,7 @@ mod network;
 mod node;
 mod preflight;
 mod service;
+mod storage;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ pub use service::{
     create_service, give_credentials, is_unchanged, rebalance, remove_service, rollback_service,
     run_service, service_warnings, spec_warnings, start_service, update_service,
 };
+pub use storage::VolumeCommand;
 pub use task::report_tasks;
 pub use volume::{accept_volumes, revert_volumes};
 

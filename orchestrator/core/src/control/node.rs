@@ -270,6 +270,9 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
             "node {id} is not down and can't be removed"
         )));
     }
+    if !force {
+        super::storage::check_removal(tx, &node)?;
+    }
     let lost: Vec<_> = tx.tasks_on(id).map(|t| Task::clone(t)).collect();
     for task in lost {
         write_off(tx, task);

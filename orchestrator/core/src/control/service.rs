@@ -4,6 +4,7 @@ use super::ControlError;
 use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
 use super::image::keep_digest;
+use super::storage::{check_volume_options, volume_warnings};
 use crate::allocate;
 use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
@@ -42,6 +43,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
     check_artifacts(tx, &spec)?;
+    check_volume_options(tx, None, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
     if tx.service_by_name(&spec.name).is_some() {
         return Err(ControlError::AlreadyExists {
@@ -98,6 +100,7 @@ pub fn update_service(
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
     check_artifacts(tx, &spec)?;
+    check_volume_options(tx, Some(&service.spec), &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
     keep_digest(tx, &service, &mut spec);
     let previous = service.spec.clone();
@@ -306,6 +309,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(rebalance_warning(spec))
         .chain(super::balancing::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))
+        .chain(volume_warnings(spec))
         .chain(hosts.into_iter().flatten())
         .collect()
 }

@@ -62,6 +62,16 @@ pub fn revert_volumes(
 ) -> Result<(), ControlError> {
     let (service, mut claims) = find(tx, id, Some(slot))?;
     let node = super::node::get(tx, node)?;
+    let mut volumes = claims
+        .iter()
+        .filter_map(|claim| tx.volume(&claim.key.volume));
+    if let Some(volume) = volumes.find(|volume| volume.current.is_some()) {
+        return Err(ControlError::FailedPrecondition(format!(
+            "volume {0} is tracked: choose its copy with \"orchctl volume adopt {0} --node {1}\"",
+            volume.name,
+            node.name()
+        )));
+    }
     // A host that has left and joined again is another node, with the same volumes.
     claims.retain(|claim| {
         let has_name = claim

@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::artifacts;
 use crate::difference::{Differ, Listed, Whole, differences};
-use crate::ids::{FileId, NetworkId, NodeId, TaskId};
+use crate::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
 use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
 use crate::objects::artifact::{AssignedArtifact, Digest};
 use crate::objects::node::Role;
 use crate::objects::task::ContainerSpec;
 use crate::objects::{
-    ImageRef, Network, PullPolicy, RegistryCredentials, Service, StoredFile, Task,
+    ImageRef, Network, Operation, PullPolicy, RegistryCredentials, Service, StoredFile, Task,
+    Volume,
 };
 use crate::store::State;
 use crate::task_state::TaskState;
@@ -30,7 +31,8 @@ pub struct Assignment {
     /// that are kept as history: their containers stay for `docker logs`. The node removes the
     /// containers of all other tasks.
     pub tasks: Vec<Arc<Task>>,
-    /// The secrets and configs of the tasks that have not ended; a node gets no others.
+    /// The secrets and configs of its operations and of the tasks that have not ended; a node gets
+    /// no others.
     #[serde(default)]
     pub files: Vec<Arc<StoredFile>>,
     /// The networks of the tasks that have not ended and all attachable ones.
@@ -52,6 +54,12 @@ pub struct Assignment {
     /// The pushed images and files that the node holds, or that its tasks still need.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub artifacts: BTreeMap<Digest, AssignedArtifact>,
+    /// The tracked volumes of which the node has or gets a copy, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, Arc<Volume>>,
+    /// The operations of which the node is the source or the worker.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub operations: BTreeMap<CopyId, Arc<Operation>>,
     /// How often the node must send a heartbeat.
     pub heartbeat_period: Duration,
     /// The node's role.
@@ -85,6 +93,8 @@ differences! {
         credentials: BTreeMap<TaskId, RegistryCredentials>,
         pull_policies: BTreeMap<TaskId, PullPolicy>,
         artifacts: BTreeMap<Digest, AssignedArtifact>,
+        volumes: BTreeMap<String, Arc<Volume>>,
+        operations: BTreeMap<CopyId, Arc<Operation>>,
         heartbeat_period: Duration,
         role: Role,
         member: Option<u64>,
@@ -96,6 +106,8 @@ differences! {
 
 impl Whole for Role {}
 impl Whole for AssignedArtifact {}
+impl Whole for Volume {}
+impl Whole for Operation {}
 impl Whole for PullPolicy {}
 impl Whole for RegistryCredentials {}
 
@@ -330,7 +342,10 @@ pub(super) fn assemble<'a>(
     let attachments = live().flat_map(|t| &t.attachments);
     let used: BTreeSet<&NetworkId> = attachments.map(|a| &a.network).collect();
     let files = live().flat_map(|t| &t.spec.container.files);
-    let files: BTreeSet<&FileId> = files.map(|mount| &mount.file).collect();
+    let mut files: BTreeSet<&FileId> = files.map(|mount| &mount.file).collect();
+    let working = state.operations().filter(|of| of.worker == *node);
+    files.extend(working.flat_map(|operation| operation.secrets()));
+    let (volumes, operations) = super::volumes::assigned(state, node);
     let host_ports = live()
         .filter_map(|t| Some((t.id.clone(), state.service(t.service()?)?.host_ports())))
         .filter(|(_, ports)| !ports.is_empty())
@@ -346,6 +361,8 @@ pub(super) fn assemble<'a>(
     Some(Assignment {
         version: state.version(),
         artifacts: assigned_artifacts(state, node, &tasks),
+        volumes,
+        operations,
         credentials: credentials.collect(),
         pull_policies: pull_policies.collect(),
         files: files

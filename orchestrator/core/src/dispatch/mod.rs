@@ -9,6 +9,7 @@ mod publication;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use serde::{Deserialize, Serialize};
 

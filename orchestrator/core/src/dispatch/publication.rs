@@ -105,6 +105,7 @@ impl Publication {
         };
         look_at_tasks(state, &before, &mut effects);
         look_at_services(state, &before, &mut effects);
+        (effects.nodes).extend(super::volumes::affected(state, &before));
         self.look_at_networks(&before, &mut effects);
         self.look_at_nodes(&before, &mut effects);
         self.note_versions(&effects);

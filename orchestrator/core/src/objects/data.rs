@@ -8,8 +8,9 @@ use orch_template::{Template, render_whole};
 use super::mount::{Mount, MountSource};
 use super::node::NodeDescription;
 use super::options::files::FilesMode;
-use super::task::{Task, TaskOwner, TaskSpec};
+use super::task::{SlotId, Task, TaskOwner, TaskSpec};
 use super::template_values::template_values;
+use super::{Labels, Service};
 
 /// Whether the option `device` of a volume names a file server, such as `server:/path` or
 /// `//server/share`, and not a device or a directory of the host.
@@ -26,6 +27,12 @@ impl Mount {
             MountSource::Volume { .. } => true,
             MountSource::Tmpfs { .. } => false,
         }
+    }
+
+    /// Whether its volume has driver options, such as a device. Its data is then not in the
+    /// engine's directory, and is never copied.
+    pub fn has_driver_options(&self) -> bool {
+        matches!(&self.source, MountSource::Volume { options, .. } if !options.is_empty())
     }
 
     /// Its name, perhaps a template, if it is a named volume on the disk of its node.
@@ -60,17 +67,15 @@ impl TaskSpec {
 impl Task {
     /// The names of its local volumes that its replacements have too, on whichever node.
     pub fn local_volumes(&self) -> BTreeSet<String> {
-        let names = self
-            .spec
-            .container
-            .mounts
-            .iter()
-            .filter_map(Mount::local_volume);
-        let stable = names.filter_map(|name| {
-            let one = self.expand(name, "a", "a")?;
-            (one == self.expand(name, "b", "b")?).then_some(one)
-        });
-        stable.collect()
+        self.volume_mounts().map(|(name, _)| name).collect()
+    }
+
+    /// The mounts of these volumes, with their names.
+    pub fn volume_mounts(&self) -> impl Iterator<Item = (String, &Mount)> {
+        self.spec.container.mounts.iter().filter_map(|mount| {
+            let name = self.replica()?.stable_name(mount.local_volume()?)?;
+            Some((name, mount))
+        })
     }
 
     /// The local volumes and writable host paths that a replacement finds on this task's node only.
@@ -80,9 +85,59 @@ impl Task {
                 MountSource::Bind { path, .. } => mount.holds_state().then_some(path.as_str()),
                 MountSource::Volume { .. } | MountSource::Tmpfs { .. } => mount.local_volume(),
             };
-            self.expand(source?, "", self.id.as_str())
+            self.replica()?.expand(source?, "", self.id.as_str())
         });
         sources.collect()
+    }
+
+    fn replica(&self) -> Option<Replica<'_>> {
+        match &self.owner {
+            TaskOwner::Service {
+                id,
+                name,
+                slot,
+                labels,
+            } => Some(Replica {
+                service: (id.as_str(), name, labels),
+                slot: slot.clone(),
+            }),
+            TaskOwner::Attachment { .. } => None,
+        }
+    }
+}
+
+impl Service {
+    /// The name that a mount's local volume has in a slot, if it is the same for all of its tasks.
+    pub fn volume_name(&self, mount: &Mount, slot: u64) -> Option<String> {
+        let replica = Replica {
+            service: (self.id.as_str(), &self.spec.name, &self.spec.labels),
+            slot: SlotId::Number(slot),
+        };
+        replica.stable_name(mount.local_volume()?)
+    }
+
+    /// Whether each replica has its own volume at this mount.
+    pub fn is_per_slot(&self, mount: &Mount) -> bool {
+        self.volume_name(mount, 1) != self.volume_name(mount, 2)
+    }
+
+    /// The mounts of its spec that give a slot this volume.
+    pub fn mounts_of(&self, volume: &str, slot: u64) -> impl Iterator<Item = &Mount> {
+        let mounts = self.spec.task.container.mounts.iter();
+        mounts.filter(move |mount| self.volume_name(mount, slot).as_deref() == Some(volume))
+    }
+}
+
+/// What templates can name, apart from the node and the task's id.
+struct Replica<'a> {
+    service: (&'a str, &'a str, &'a Labels),
+    slot: SlotId,
+}
+
+impl Replica<'_> {
+    fn stable_name(&self, name: &str) -> Option<String> {
+        let one = self.expand(name, "a", "a")?;
+        (one == self.expand(name, "b", "b")?).then_some(one)
     }
 
     /// Fills in a template, with these placeholders for the node and the task's id.
@@ -90,23 +145,13 @@ impl Task {
         if !text.contains("{{") {
             return Some(text.to_owned());
         }
-        let TaskOwner::Service {
-            id,
-            name,
-            slot,
-            labels,
-        } = &self.owner
-        else {
-            return None;
-        };
         let host = NodeDescription {
             hostname: node.to_owned(),
             architecture: node.to_owned(),
             os: node.to_owned(),
             ..NodeDescription::default()
         };
-        let service = (id.as_str(), name.as_str(), labels);
-        let values = template_values(service, (node, &host), (task, &slot.to_string()));
+        let values = template_values(self.service, (node, &host), (task, &self.slot.to_string()));
         render_whole(&Template::parse(text).ok()?, &values).ok()
     }
 }

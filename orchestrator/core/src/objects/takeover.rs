@@ -9,4 +9,6 @@ pub enum Takeover {
     Update,
     /// The predecessor's node is lost or unfit. The task is cancelled if that node recovers first.
     Failover,
+    /// The slot's volumes are moved, or need their tasks stopped for another reason.
+    Move,
 }

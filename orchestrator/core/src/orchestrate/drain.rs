@@ -14,7 +14,7 @@ use crate::objects::options::node::DrainOrder;
 use crate::objects::{Node, NodeOptions, Service, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
-use crate::volumes;
+use crate::volumes::{self, Binding};
 
 fn options(state: &State, task: &Task) -> NodeOptions {
     node_of(state, task).map_or_else(NodeOptions::default, |node| node.spec.options())
@@ -27,7 +27,9 @@ pub(super) fn move_away(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
     let mut missing = missing(tx, slots);
     for (id, slot) in &mut slots.0 {
         let mut leaving = staying(tx, slot);
-        leaving.retain(|task| may_leave(&options(tx, task), id, &missing));
+        leaving.retain(|task| {
+            may_leave(&options(tx, task), id, &missing) && !Binding::of(tx, task).keeps(task)
+        });
         if leaving.is_empty() {
             continue;
         }
@@ -35,7 +37,9 @@ pub(super) fn move_away(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
             // A job's slot never has two tasks that run at the same time.
             // On an unfit node, only a stateless task may run beside its replacement.
             let is_unfit = node_of(tx, &task).is_some_and(|node| node.unfit.is_some());
-            let must_stop = task.runs_once || (is_unfit && task.spec.is_stateful());
+            let must_stop = task.runs_once
+                || (is_unfit && task.spec.is_stateful())
+                || !Binding::of(tx, &task).is_empty();
             if options(tx, &task).drain_order == DrainOrder::StopFirst || must_stop {
                 slot.stop(tx, DesiredState::Shutdown, |t| t.id == task.id);
             }
@@ -86,7 +90,7 @@ pub fn drain_progress(state: &State, node: &Node) -> Option<String> {
         .filter(|t| t.service().is_some() && !t.status.state.is_terminal())
         .collect();
     let words = match left.len() {
-        0 => return None,
+        0 => return moving_volumes(state, node),
         1 => "draining, 1 task is left".to_owned(),
         many => format!("draining, {many} tasks are left"),
     };
@@ -112,11 +116,26 @@ pub fn drain_progress(state: &State, node: &Node) -> Option<String> {
         let missing = missing(state, &slots);
         slots.0.iter().find_map(|(id, slot)| {
             let task = staying(state, slot).into_iter().find(|t| here(&t))?;
-            let why = waits_for(state, slot, may_leave(&options(state, &task), id, &missing));
+            let why = match Binding::of(state, &task).describe(state) {
+                Some(why) => format!("waits for volume {why}"),
+                None => waits_for(state, slot, may_leave(&options(state, &task), id, &missing)),
+            };
             Some(format!("{words}: {}.{id} {why}", service.spec.name))
         })
     });
     Some(reason.unwrap_or(words))
+}
+
+/// A volume may still have to leave a node that has no tasks.
+fn moving_volumes(state: &State, node: &Node) -> Option<String> {
+    let mut owned = state
+        .volumes_on(&node.id)
+        .filter(|of| of.owner() == Some(&node.id));
+    let volume = owned.find(|of| of.operation.is_some() || of.is_queued || of.retry.is_some())?;
+    let name = &volume.name;
+    Some(format!(
+        "draining, volume {name} is left: see \"orchctl volume inspect {name}\""
+    ))
 }
 
 /// Why a task still runs on a drained node.

@@ -7,9 +7,15 @@ use crate::agent::CANNOT_STOP;
 use crate::objects::{Service, SlotId, Task};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};
+use crate::volumes::Binding;
 
 /// The fault of a node, or of a predecessor, that keeps a wanted task from serving.
 pub fn hindrance(state: &State, task: &Task) -> Option<String> {
+    let binding = Binding::of(state, task);
+    let waits = binding.holds(task) || binding.obstacle(state).is_some();
+    if let Some(why) = binding.describe(state).filter(|_| waits) {
+        return Some(format!("waiting for volume {why}"));
+    }
     if let Some(fault) = node_fault(state, task) {
         return Some(fault);
     }

@@ -15,14 +15,20 @@ use crate::objects::{Level, Service, SlotId, Takeover, Task};
 use crate::outage::{self, GRACE_PERIOD};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
+use crate::volumes::Binding;
 
-/// Whether a replica has waited long enough for its node, and should run on another one.
+/// Whether a replica has waited long enough for its node, and should run on another one. One with
+/// tracked volumes waits without a limit.
 pub(super) fn is_displaced(tx: &Tx<'_>, service: &Service, task: &Task, alarm: &mut Alarm) -> bool {
     let can_move =
         matches!(task.slot(), Some(SlotId::Number(_))) && !task.status.state.is_terminal();
     let Some(node) = node_of(tx, task).filter(|_| can_move) else {
         return false;
     };
+    let is_faulty = !node.may_serve() || node.unfit.is_some();
+    if is_faulty && !Binding::of(tx, task).is_empty() {
+        return false;
+    }
     if !node.may_serve() {
         return task.is_given_up || outage::is_overdue(tx, (service, task), node, alarm);
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::slots::{Slot, Slots};
 use super::tasks::new_in_pass;
-use super::{drain, failover, global, restart, takeover};
+use super::{drain, failover, global, relocate, restart, takeover};
 use crate::alarm::Alarm;
 use crate::objects::service::ServiceMode;
 use crate::objects::{Service, SlotId};
@@ -47,6 +47,7 @@ pub(super) fn advance(
     }
     failover::cancel(tx, &service, slots, alarm);
     restart::replace_ended(tx, &service, slots, alarm);
+    relocate::follow_volumes(tx, &service, slots);
     failover::begin(tx, &service, slots, alarm);
     takeover::stop_predecessors(tx, slots);
     drain::move_away(tx, &service, slots);

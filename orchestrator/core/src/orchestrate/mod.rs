@@ -1,11 +1,11 @@
 //! Decides which tasks there are: how many, in which slots, from which spec, wanted or not.
 //!
 //! The stages of a pass over one service, in this order: judge the failures of an update, keep
-//! tasks whose nodes fit a new placement, scale, replace what ended or was lost, hand over from old
-//! tasks to new ones, make room for those that have none, continue the update, move tasks off
-//! drained nodes, start what was waiting, and see whether the update is done. Jobs have stages of
-//! their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services. While an
-//! update is held at its [`canary`], the stages keep the slots at the stable spec.
+//! tasks whose nodes fit a new placement, scale, replace what ended or was lost, follow volumes,
+//! hand over from old tasks to new ones, make room for those that have none, continue the update,
+//! move tasks off drained nodes, start what was waiting, and see whether the update is done. Jobs
+//! have stages of their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services.
+//! While an update is held at its [`canary`], the stages keep the slots at the stable spec.
 
 mod canary;
 pub mod cron;
@@ -18,6 +18,7 @@ mod monitoring;
 mod predicates;
 mod reaper;
 pub mod rebalance;
+mod relocate;
 mod replicated;
 mod restart;
 mod slots;
@@ -91,6 +92,7 @@ fn keep_running(
     }
     failover::cancel(tx, &stable, slots, alarm);
     restart::replace_ended(tx, &stable, slots, alarm);
+    relocate::follow_volumes(tx, &stable, slots);
     failover::begin(tx, &stable, slots, alarm);
     let service = rebalance::follow(tx, service, slots, (clockwork, alarm));
     let stable = predicates::stable(&service);

@@ -11,12 +11,13 @@ use super::slots::{Slot, Slots, should_restart};
 use super::{failover, takeover};
 use crate::alarm::Alarm;
 use crate::objects::task::RestartPolicy;
-use crate::objects::{Service, SlotId, Task};
+use crate::objects::{Service, SlotId, Takeover, Task};
 use crate::planted::{self, Fault};
 use crate::schedule;
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::volumes::Binding;
 
 /// Stops wanted tasks that have ended or cannot continue, and makes replacements if the restart
 /// policy says so.
@@ -52,7 +53,8 @@ pub(super) fn replace_ended(
 /// task with an older spec does not: it only serves until an update that starts first has
 /// succeeded.
 fn is_replaced(state: &State, service: &Service, slot: &Slot, ended: &Task) -> bool {
-    let mut staying = slot.wanted().filter(|task| !is_drained(state, task));
+    let stays = |task: &Task| !is_drained(state, task) || Binding::of(state, task).keeps(task);
+    let mut staying = slot.wanted().filter(|task| stays(task));
     staying.any(|task| is_up_to_date(service, task) || task.meta.created_at > ended.meta.created_at)
 }
 
@@ -63,7 +65,8 @@ fn is_over(tx: &Tx<'_>, task: &Task, alarm: &mut Alarm) -> bool {
     if !task.status.state.is_terminal() {
         let runs = task.status.state == TaskState::Running;
         let is_removed = task.node.is_some() && node_of(tx, task).is_none();
-        return is_removed || is_misplaced(tx, task) || (is_drained(tx, task) && !runs);
+        let must_leave = is_misplaced(tx, task) || (is_drained(tx, task) && !runs);
+        return is_removed || (must_leave && !Binding::of(tx, task).keeps(task));
     }
     if task.is_done() {
         return false;
@@ -135,7 +138,8 @@ pub(super) fn start_waiting(tx: &mut Tx<'_>, slots: &mut Slots, alarm: &mut Alar
                 continue;
             }
             let is_held_up = slot.0.iter().any(|old| holds_up(tx, old, task));
-            let blocked = is_held_up && !planted::is(Fault::StartBesideStopping);
+            let blocked = (is_held_up && !planted::is(Fault::StartBesideStopping))
+                || waits_for_volumes(tx, task);
             match task.waits(tx.now()) {
                 Some(at) => alarm.set(at),
                 None if !blocked => slot.start(tx, index),
@@ -145,10 +149,23 @@ pub(super) fn start_waiting(tx: &mut Tx<'_>, slots: &mut Slots, alarm: &mut Alar
     }
 }
 
+/// Such a task is released only on its node, so that a move can prepare it on the target.
+fn waits_for_volumes(state: &State, task: &Task) -> bool {
+    let binding = Binding::of(state, task);
+    !binding.is_empty() && (task.node.is_none() || binding.holds(task))
+}
+
 /// Whether the replacement `new` must wait for `old`, a task of the same slot.
 pub(super) fn holds_up(state: &State, old: &Task, new: &Task) -> bool {
     if old.id == new.id || old.status.state.is_terminal() || node_of(state, old).is_none() {
         return false;
+    }
+    // The target of an aborted move has no data, so it cannot have started its task.
+    if old.takeover == Some(Takeover::Move) && !old.has_started() {
+        let was_prepared_only = old.desired == DesiredState::Remove && old.node != new.node;
+        if was_prepared_only && Binding::of(state, old).strands(old) {
+            return false;
+        }
     }
     // Until then, the old node may recover, and get the replacement beside the old task.
     let is_elsewhere = new.status.state >= TaskState::Ready && new.node != old.node;

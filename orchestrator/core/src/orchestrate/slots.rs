@@ -183,7 +183,8 @@ impl Slot {
             .sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
     }
 
-    fn push(&mut self, tx: &mut Tx<'_>, task: Task) {
+    /// Stores a new task in this slot.
+    pub(super) fn push(&mut self, tx: &mut Tx<'_>, task: Task) {
         let mut task = Arc::new(task);
         tx.put(Task::clone(&task));
         refresh(tx, &mut task);
@@ -260,7 +261,7 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
     }
     let first = same_spec.next().map(|first| first.meta.created_at);
     let is_moved = |t: &Task| {
-        t.takeover == Some(Takeover::Failover)
+        matches!(t.takeover, Some(Takeover::Failover | Takeover::Move))
             || (t.not_before.is_none() && Some(t.meta.created_at) > first)
     };
     let restarts = same_spec.filter(|t| t.meta.created_at >= since && !is_moved(t));

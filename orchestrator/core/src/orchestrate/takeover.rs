@@ -12,6 +12,7 @@ use crate::schedule::{self, WaitsFor};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::volumes::Binding;
 
 /// Stops the tasks whose replacements are prepared, or cannot be while they run.
 pub(super) fn stop_predecessors(tx: &mut Tx<'_>, slots: &mut Slots) {
@@ -35,6 +36,7 @@ fn is_prepared(tx: &Tx<'_>, new: &Task, old: &Task) -> bool {
         && (new.desired, new.status.state) == (DesiredState::Ready, TaskState::Ready)
         && new.waits(tx.now()).is_none()
         && node_of(tx, new).is_some_and(|node| is_working(node))
+        && !Binding::of(tx, new).holds(new)
 }
 
 /// Whether `new` may start only after `old`, which is still wanted. A stateless task on an unfit

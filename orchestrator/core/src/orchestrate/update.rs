@@ -188,6 +188,7 @@ pub(super) fn hand_over(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
                 && t.id != staying
                 && moving.is_none_or(|moving| moving.new != t.id)
                 && (is_current || is_drained(&state, t))
+                && !super::relocate::is_unused(t)
         });
     }
 }

@@ -127,7 +127,7 @@ fn joined(words: impl Iterator<Item = String>) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-fn availability(info: &NodeInfo) -> String {
+pub(super) fn availability(info: &NodeInfo) -> String {
     let state = match info.node.status.state {
         NodeState::Ready => match info.node.spec.availability {
             Availability::Active => "available",

@@ -79,6 +79,11 @@ impl Obstacle {
         }
     }
 
+    /// Whether other tasks cause it.
+    pub(super) fn is_lack_of_room(self) -> bool {
+        matches!(self, Self::Resources | Self::HostPort | Self::MaxReplicas)
+    }
+
     /// Docker's message for it.
     fn words(self, nodes: usize) -> String {
         let on_nodes = match nodes {

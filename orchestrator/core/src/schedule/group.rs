@@ -8,6 +8,7 @@ use super::history::History;
 use super::nodes::{NodeInfo, index_of};
 use super::request::Request;
 use super::spread::{Rank, Spread};
+use super::tracked::{self, Destination};
 use super::{filter, volumes};
 use crate::alarm::Alarm;
 use crate::ids::{NodeId, ServiceId};
@@ -16,6 +17,7 @@ use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
+use crate::volumes::Binding;
 
 /// A service with a task that waits for the node with its data.
 #[derive(Debug)]
@@ -34,22 +36,28 @@ pub(super) struct Group {
     tasks: Vec<Arc<Task>>,
     /// Those that wait for the node with their data.
     waiting: Vec<Arc<Task>>,
+    /// Those with tracked volumes.
+    tracked: Vec<Arc<Task>>,
 }
 
 impl Group {
     pub(super) fn new(state: &State, tasks: Vec<Arc<Task>>) -> Option<Self> {
         let request = Request::of(state, tasks.first()?)?;
         let history = History::of(state, &request.service);
+        let is_free = |task: &Arc<Task>| Binding::of(state, task).is_empty();
+        let (tasks, tracked) = tasks.into_iter().partition(is_free);
         Some(Self {
             request,
             history,
             tasks,
+            tracked,
             waiting: Vec::new(),
         })
     }
 
     /// Places the tasks that belong on one node: they were made for it, or it has their data.
     pub(super) fn place_bound(&mut self, tx: &mut Tx<'_>, nodes: &mut [NodeInfo]) {
+        self.place_tracked(tx, nodes, false);
         for task in std::mem::take(&mut self.tasks) {
             if self.request.group_node.is_none() {
                 self.request.follow_group(tx);
@@ -75,8 +83,32 @@ impl Group {
         }
     }
 
+    /// One at a time, because a task that `may_choose` its node does so for its volumes too.
+    fn place_tracked(&mut self, tx: &mut Tx<'_>, nodes: &mut [NodeInfo], may_choose: bool) {
+        for task in std::mem::take(&mut self.tracked) {
+            let left = match self.destination(tx, &task, nodes) {
+                Destination::Node(index) => {
+                    self.assign(tx, &task, &mut nodes[index]);
+                    Vec::new()
+                }
+                Destination::Anywhere if may_choose => {
+                    self.request.follow_group(tx);
+                    self.place(tx, vec![task], nodes)
+                }
+                Destination::Anywhere | Destination::Wait(..) => vec![task],
+            };
+            self.tracked.extend(left);
+        }
+    }
+
+    fn destination(&self, tx: &Tx<'_>, task: &Task, nodes: &[NodeInfo]) -> Destination {
+        let binding = Binding::of(tx, task);
+        tracked::destination(tx, (&self.request, &self.history), (task, &binding), nodes)
+    }
+
     /// Places the other tasks, most of them where their service has the fewest tasks.
     pub(super) fn place_others(&mut self, tx: &mut Tx<'_>, nodes: &mut [NodeInfo]) {
+        self.place_tracked(tx, nodes, true);
         if self.tasks.first().is_none_or(|task| task.node.is_some()) {
             return;
         }
@@ -199,6 +231,7 @@ impl Group {
 
     fn assign(&self, tx: &mut Tx<'_>, task: &Task, info: &mut NodeInfo) {
         let (node, claimed) = info.add(&self.request);
+        Binding::of(tx, task).settle_on(tx, &info.node);
         let mut task = Task::clone(task);
         task.warning = volumes::left_behind(tx, &task, &info.node);
         task.node = Some(node);
@@ -246,13 +279,29 @@ impl Group {
                     reason.unwrap_or_else(|| anywhere.clone())
                 }
             };
-            if task.status.error != reason {
-                let mut task = Task::clone(task);
-                task.status.error = reason;
-                tx.put(task);
-            }
+            explain(tx, task, reason);
+        }
+        for task in &self.tracked {
+            let Destination::Wait(reason, node) = self.destination(tx, task, nodes) else {
+                explain(tx, task, anywhere.clone());
+                continue;
+            };
+            waits.extend(node.map(|node| Wait {
+                service: self.request.service.clone(),
+                node,
+                until: None,
+            }));
+            explain(tx, task, reason);
         }
         waits
+    }
+}
+
+fn explain(tx: &mut Tx<'_>, task: &Task, reason: String) {
+    if task.status.error != reason {
+        let mut task = Task::clone(task);
+        task.status.error = reason;
+        tx.put(task);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::filter::{self, Obstacle};
+use super::filter::Obstacle;
 use super::nodes::{NodeInfo, is_recent};
 use super::request::Request;
 use crate::ids::{NodeId, ServiceId};
@@ -54,11 +54,22 @@ impl History {
         task: &Task,
         info: &NodeInfo,
     ) -> Option<Obstacle> {
+        self.obstacle_except((request, task), info, |_| false)
+    }
+
+    /// The first such reason that is not ignored.
+    pub(super) fn obstacle_except(
+        &self,
+        (request, task): (&Request, &Task),
+        info: &NodeInfo,
+        is_ignored: impl Fn(Obstacle) -> bool,
+    ) -> Option<Obstacle> {
         let old = self.yielding_to(task);
-        match old.filter(|old| old.node.as_ref() == Some(&info.node.id)) {
-            Some(old) => filter::obstacle(request, &info.without(old, request)),
-            None => filter::obstacle(request, info),
-        }
+        let old = old.filter(|old| old.node.as_ref() == Some(&info.node.id));
+        let freed = old.map(|old| info.without(old, request));
+        let info = freed.as_ref().unwrap_or(info);
+        let mut all = Obstacle::ALL.into_iter();
+        all.find(|obstacle| obstacle.hinders(request, info) && !is_ignored(*obstacle))
     }
 
     /// The number of tasks on each node that only run until their replacements take over.

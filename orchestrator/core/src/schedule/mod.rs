@@ -17,6 +17,7 @@ mod request;
 mod spread;
 #[cfg(test)]
 mod tests;
+mod tracked;
 mod volumes;
 
 use std::cell::LazyCell;
@@ -29,6 +30,7 @@ pub use explain::{Suitability, explain};
 pub(crate) use filter::canonical_architecture;
 pub use group::Wait;
 pub use preference::{InvalidPreference, Preference};
+pub(crate) use tracked::{is_refused_by_target, rank_for_group};
 pub(crate) use volumes::{WaitsFor, waits_for};
 
 use crate::ids::{NodeId, ServiceId};

@@ -23,21 +23,24 @@ pub(crate) enum WaitsFor {
     Recovery,
     /// The exit of another task there.
     Room,
+    /// A tracked volume, which its node cannot provide now.
+    Volume,
 }
 
 impl WaitsFor {
     /// How the task's error begins.
-    fn prefix(self) -> &'static str {
+    pub(super) fn prefix(self) -> &'static str {
         match self {
             Self::Recovery => "waiting for the node with its data",
             Self::Room => "waiting for room on the node with its data",
+            Self::Volume => "waiting for volume ",
         }
     }
 }
 
 /// What a pending task waits for on the node with its data, if it does.
 pub(crate) fn waits_for(task: &Task) -> Option<WaitsFor> {
-    let mut all = [WaitsFor::Recovery, WaitsFor::Room].into_iter();
+    let mut all = [WaitsFor::Recovery, WaitsFor::Room, WaitsFor::Volume].into_iter();
     all.find(|what| task.status.error.starts_with(what.prefix()))
 }
 
@@ -182,8 +185,14 @@ pub(super) fn reason_to_wait(
 pub(super) fn left_behind(state: &State, task: &Task, chosen: &Node) -> String {
     let claims = volumes::claims(state, task);
     let names = task.local_volumes().into_iter();
-    let mut names =
-        names.filter(|name| volumes::replica(task).is_some() && !chosen.shares_volume(name));
+    let is_tracked = |name: &String| {
+        state
+            .volume(name)
+            .is_some_and(|of| of.candidates.is_empty())
+    };
+    let mut names = names.filter(|name| {
+        volumes::replica(task).is_some() && !chosen.shares_volume(name) && !is_tracked(name)
+    });
     let warning = names.find_map(|name| {
         let claim = claims.iter().find(|claim| claim.key.volume == name);
         if claim.is_some_and(|claim| volumes::has_no_data(state, claim)) {

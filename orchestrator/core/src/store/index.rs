@@ -9,7 +9,7 @@ use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
 use crate::objects::options::{balancing, cron, placement};
-use crate::objects::{Artifact, FileKind, Network, Service, StoredFile, Task};
+use crate::objects::{Artifact, FileKind, Network, Service, StoredFile, Task, Volume};
 use crate::planted::{self, Fault};
 
 /// How many objects have an address.
@@ -89,6 +89,10 @@ pub(super) struct Index {
     pub images: Pairs<String, Digest>,
     /// The artifacts by their holders.
     pub held: Pairs<NodeId, Digest>,
+    /// The tracked volumes by the services that mount them.
+    pub mounted: Pairs<ServiceId, String>,
+    /// The tracked volumes by the nodes that have a copy.
+    pub copies: Pairs<NodeId, String>,
 }
 
 /// The objects that have a key; `first` is the lowest id.
@@ -244,6 +248,18 @@ impl Index {
                 .holders
                 .keys()
                 .map(|node| (node.clone(), artifact.id))
+        });
+    }
+
+    /// Follows a volume that was added, replaced or removed.
+    pub fn volume(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
+        follow(&mut self.mounted, (old, new), |volume| {
+            let users = volume.users.iter();
+            users.map(|user| (user.service.clone(), volume.name.clone()))
+        });
+        follow(&mut self.copies, (old, new), |volume| {
+            let nodes = volume.nodes();
+            nodes.map(|node| (node.clone(), volume.name.clone()))
         });
     }
 

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::tables::{Changed, changed, stored_kinds};
-use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, ClaimKey, Cluster, Meta, Network, Node, Service, StoredFile, Task, VolumeClaim,
+    Artifact, ClaimKey, Cluster, Meta, Network, Node, Operation, Service, StoredFile, Task, Volume,
+    VolumeClaim,
 };
 
 stored_kinds! {
@@ -83,6 +84,23 @@ stored_kinds! {
         get: artifact,
         changed: changed_artifacts,
         index: Index::artifact,
+    }
+    /// A volume whose tasks never start without it.
+    Volume(Volume) {
+        key: name as String,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: volumes,
+        get: volume,
+        changed: changed_volumes,
+        index: Index::volume,
+    }
+    /// A move, backup or restore of volumes.
+    Operation(Operation) {
+        key: id as CopyId,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: operations,
+        get: operation,
+        changed: changed_operations,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::objects::net::Protocol;
 use crate::objects::options::placement;
 use crate::objects::{
     Artifact, ClaimKey, FileKind, ImageRef, Network, Service, ServiceSpec, StoredFile, Task,
-    VolumeClaim,
+    Volume, VolumeClaim,
 };
 
 /// The lowest address in their order.
@@ -45,6 +45,23 @@ impl State {
     /// The artifacts that a node is assigned to keep.
     pub fn artifacts_held_by(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Artifact>> {
         index::of(&self.index.held, node.clone(), Digest::LOWEST).filter_map(|id| self.artifact(id))
+    }
+
+    /// The tracked volumes that a service mounts, by name.
+    pub fn volumes_of(&self, service: &ServiceId) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
+        index::of(&self.index.mounted, service.clone(), String::new())
+            .filter_map(|name| self.volume(name))
+    }
+
+    /// The tracked volumes of which a node has a copy, by name.
+    pub fn volumes_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
+        index::of(&self.index.copies, node.clone(), String::new())
+            .filter_map(|name| self.volume(name))
+    }
+
+    /// The tracked volume with this name.
+    pub fn volume_by_name(&self, name: &str) -> Option<&Arc<Volume>> {
+        self.volumes.get(name)
     }
 
     /// The services in the placement group of a service, itself included; none without a group.

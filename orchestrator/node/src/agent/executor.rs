@@ -21,6 +21,7 @@ use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError, NewContainer, SpecError, new_container};
 use crate::listeners;
 use crate::templates::{self, Context};
+use crate::volumes::Volumes;
 
 /// What an action applies to.
 #[derive(Debug, Clone)]
@@ -38,6 +39,8 @@ pub struct Executor {
     pub node: NodeId,
     /// Provides pushed images and files.
     pub(crate) artifacts: Artifacts,
+    /// Checks tracked volumes.
+    pub volumes: Volumes,
     /// Makes the engine's networks.
     pub networks: Networks,
     /// Keeps the secrets and configs of the tasks.
@@ -98,12 +101,14 @@ impl Executor {
         }
         self.engine.check_options(&task.spec).await?;
         let networks = self.networks_of(task, assignment).await?;
+        let incoming = self.volumes.prepare(task, assignment).await?;
         let mut task = task.clone();
         let context = self.context(&task, &assignment.files).await?;
         let container = &mut Arc::make_mut(&mut task.spec).container;
         let filled = context.fill_container(container);
         filled.map_err(|error| SpecError::Template(error.to_string()))?;
         self.socket.provide(container);
+        Volumes::leave_empty(container, &incoming);
         let (files, of, known) = (self.files.clone(), task.clone(), Arc::clone(assignment));
         let provide = move || files.provide(&of, &known.files, &context);
         let provided = tokio::task::spawn_blocking(provide).await;
@@ -122,7 +127,9 @@ impl Executor {
         self.artifacts
             .fetch_files(&task.spec.container, &report_progress)
             .await?;
-        self.create(&task, new).await
+        self.create(&task, new).await?;
+        // Marks the volumes that the engine has just created.
+        self.volumes.prepare(&task, assignment).await.map(drop)
     }
 
     /// Provides a task's image: from the cluster if it was pushed, or else from its registry or
@@ -215,6 +222,7 @@ impl Executor {
         self.engine
             .connect_container(id, new.further_networks)
             .await?;
+        let _admitted = self.volumes.admit(task, assignment).await?;
         self.artifacts.place_files(&task.spec.container).await?;
         self.engine.start_container(id).await?;
         if engine_rules::are_in(task) {

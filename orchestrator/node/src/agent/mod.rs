@@ -64,6 +64,7 @@ use crate::engine::{Engine, EngineError};
 use crate::netplane::NetPlane;
 use crate::options::Options;
 use crate::plugin::{self, Ledger};
+use crate::volumes::Volumes;
 use crate::{dns, host};
 
 pub use fitness::probe_timeout;
@@ -86,6 +87,8 @@ pub struct AgentContext {
     pub driver: plugin::Driver,
     /// Gets the data plane while it is open.
     pub plane: watch::Sender<Option<NetPlane>>,
+    /// Gets the tracked volumes while the agent runs.
+    pub volumes: watch::Sender<Option<Volumes>>,
     /// Gets the managers' requests for connections to this node.
     pub call_backs: broadcast::Sender<CallBack>,
     /// Seals the saved assignment and the keys for encrypted networks.
@@ -117,6 +120,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         options,
         driver,
         plane: open_plane,
+        volumes: shared_volumes,
         seal,
         call_backs,
         ..
@@ -149,11 +153,15 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     background.spawn(observing);
     let (progress_sender, progress) = mpsc::channel(64);
+    let volumes = Volumes::new(node_id.clone(), &options, client.clone(), assigned.clone());
+    background.spawn(volumes.clone().run());
+    shared_volumes.send_replace(Some(volumes.clone()));
     let artifacts = Artifacts::new(&options, client, assigned.clone());
     background.spawn(artifacts.clone().keep());
     let executor = executor::Executor {
         engine,
         artifacts,
+        volumes,
         node: node_id,
         networks,
         files: Files::below(&options.run_dir),
@@ -169,6 +177,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     shutdown.run_until_cancelled(tasks.run(host)).await;
     driver.unplug();
     open_plane.send_replace(None);
+    shared_volumes.send_replace(None);
     background.shutdown().await;
     swarm::part(&plane, &ledger).await;
     plane.close().await;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::agent::{self, Action, Refusal, Step};
+use orch_core::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
 use orch_core::dispatch::{Assignment, TaskReport};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
@@ -215,7 +215,8 @@ impl Tasks {
                 }
                 self.advance_all();
             }
-            Observation::One(id, container) => {
+            Observation::One(id, mut container) => {
+                self.overlook_backup_pause(&id, container.as_mut());
                 match self.jobs.get_mut(&id) {
                     Some(job) => job.see(container),
                     None if container.is_some() => {
@@ -246,6 +247,19 @@ impl Tasks {
                     self.advance(&id);
                 }
             }
+        }
+    }
+
+    /// A container that a backup has paused keeps its clients: they wait instead of failing.
+    fn overlook_backup_pause(&self, id: &TaskId, seen: Option<&mut Container>) {
+        let known = self.jobs.get(id).and_then(|job| job.container.as_ref());
+        if let Some((seen, known)) = seen.zip(known)
+            && let ContainerState::Running { health, .. } = &mut seen.state
+            && let ContainerState::Running { health: before, .. } = known.state
+            && *health == Health::Paused
+            && self.executor.volumes.is_frozen(&seen.id)
+        {
+            *health = before;
         }
     }
 

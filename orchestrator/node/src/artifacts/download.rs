@@ -9,16 +9,13 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::header::HOST;
-use http::{Request, StatusCode};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::Request;
 use orch_content::{Blob, pipe};
 use orch_core::ids::TaskId;
-use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, timeout};
 
 use super::{Artifacts, Progress};
+use crate::bulk::{self, MAX_JSON_BYTES};
 
 /// `GET PATH/DIGEST?offset=N&verify=BOOL`: the bytes of a blob.
 pub const BLOBS_PATH: &str = "/orch/blobs";
@@ -34,7 +31,6 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(1800);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
-const MAX_JSON_BYTES: usize = 1 << 20;
 
 impl Artifacts {
     /// Fetches the blobs that the store lacks, and returns these.
@@ -163,37 +159,13 @@ impl Artifacts {
         result
     }
 
-    /// In random order, which spreads the load.
     fn managers(&self) -> Vec<SocketAddr> {
-        let mut managers: Vec<SocketAddr> = self.assignment().managers.values().copied().collect();
-        managers.shuffle(&mut rand::rng());
-        managers
+        bulk::managers(&self.assignment())
     }
 
     async fn get(&self, manager: SocketAddr, path: &str) -> io::Result<Body> {
-        let stream = TokioIo::new(self.client.connect_bulk(manager).await?);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
-        // Its errors also appear in the response.
-        tokio::spawn(connection);
-        let request = Request::get(path).header(HOST, "orchd").body(Body::empty());
-        let response = sender
-            .send_request(request.map_err(io::Error::other)?)
-            .await;
-        let (head, body) = response.map_err(io::Error::other)?.into_parts();
-        let kind = match head.status {
-            StatusCode::OK => return Ok(Body::new(body)),
-            StatusCode::NOT_FOUND => io::ErrorKind::NotFound,
-            StatusCode::SERVICE_UNAVAILABLE => io::ErrorKind::ResourceBusy,
-            _ => io::ErrorKind::Other,
-        };
-        let json = to_bytes(Body::new(body), MAX_JSON_BYTES)
-            .await
-            .unwrap_or_default();
-        let json: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
-        Err(io::Error::new(
-            kind,
-            json["message"].as_str().unwrap_or(head.status.as_str()),
-        ))
+        let response = bulk::send(&self.client, manager, Request::get(path)).await?;
+        Ok(Body::new(response.into_body()))
     }
 }
 

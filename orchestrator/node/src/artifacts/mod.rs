@@ -11,7 +11,6 @@ mod download;
 mod files;
 mod image;
 mod keeper;
-mod locks;
 
 use std::sync::Arc;
 
@@ -24,8 +23,8 @@ pub use download::{BLOBS_PATH, TASK_IMAGES_PATH};
 pub use image::local_reference;
 
 use crate::engine::Engine;
+use crate::locks::Locks;
 use crate::options::Options;
-use locks::Locks;
 
 /// Receives a description of a long step, for the task's status.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);

@@ -131,6 +131,14 @@ pub enum SpecError {
     /// Its image or its files cannot be fetched from the cluster.
     #[error("{0}")]
     Artifact(String),
+    /// One of its tracked volumes is not as the cluster expects it.
+    #[error("cannot use volume {name}: {reason}")]
+    Volume {
+        /// The volume.
+        name: String,
+        /// What is wrong.
+        reason: String,
+    },
     /// It needs devices or privileges, which this host does not allow.
     #[error(
         "this node does not allow privileged containers or host devices: start its orchd with \

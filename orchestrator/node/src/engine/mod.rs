@@ -18,6 +18,7 @@ pub mod latency;
 mod logs;
 mod mount;
 mod network;
+mod process;
 mod security;
 mod stop;
 mod swarm;
@@ -44,7 +45,7 @@ pub use logs::LogSelection;
 pub use network::{DRIVER, EngineNetwork, NETWORK_ID_OPTION, substitute_name};
 pub use security::makes_packet_rules;
 pub use swarm::{SWARM_OPTION, SwarmContainer};
-pub use volume::EngineVolume;
+pub use volume::{EngineVolume, VolumeUser};
 
 /// Time limit for calls that need not take long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -29,7 +29,7 @@ pub(super) async fn send(
     let (mut engine, connection) = http1::handshake(stream).await?;
     tokio::spawn(async move {
         // The error also appears in the answer's body, where it is handled.
-        if let Err(error) = connection.await {
+        if let Err(error) = connection.with_upgrades().await {
             tracing::debug!(%error, "connection to the engine ended");
         }
     });

@@ -1,14 +1,17 @@
 //! The engine's volumes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use bollard::models::Volume;
-use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
+use bollard::models::{ContainerSummaryStateEnum, Volume, VolumeCreateRequest};
+use bollard::query_parameters::{
+    ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
+};
 use orch_content::unpack::Directory;
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};
 
 use super::error::found;
+use super::values::unsorted;
 use super::{CALL_TIMEOUT, Engine, EngineError};
 
 /// A volume of the engine.
@@ -20,6 +23,21 @@ pub struct EngineVolume {
     pub labels: Labels,
     /// Its directory, if it has the driver `local`.
     pub directory: Directory,
+    /// Whether it has the driver `local`.
+    pub is_local: bool,
+    /// Whether it has driver options, so that its data is on a device, a server or another path.
+    pub has_options: bool,
+}
+
+/// A container whose process runs, and has a volume.
+#[derive(Debug, Clone)]
+pub struct VolumeUser {
+    /// Its ID.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Whether it is frozen.
+    pub is_paused: bool,
 }
 
 impl EngineVolume {
@@ -28,7 +46,14 @@ impl EngineVolume {
             name: volume.name.clone(),
             labels: volume.labels.clone().into_iter().collect(),
             directory: Directory(volume.mountpoint.clone().into()),
+            is_local: volume.driver == "local",
+            has_options: !volume.options.is_empty(),
         }
+    }
+
+    /// Whether the engine has named it.
+    pub fn is_anonymous(&self) -> bool {
+        is_anonymous(&self.name)
     }
 
     /// The mode with which it was created, if orchd puts files into it.
@@ -64,6 +89,40 @@ impl Engine {
         Ok(found(volume.map_err(self.error()))?
             .as_ref()
             .map(EngineVolume::of))
+    }
+
+    /// Creates a volume, unless there is one with this name.
+    pub async fn create_volume(
+        &self,
+        name: &str,
+        labels: &Labels,
+    ) -> Result<EngineVolume, EngineError> {
+        let request = VolumeCreateRequest {
+            name: Some(name.to_owned()),
+            labels: Some(unsorted(labels)),
+            ..VolumeCreateRequest::default()
+        };
+        let created = self.docker(CALL_TIMEOUT)?.create_volume(request).await;
+        Ok(EngineVolume::of(&created.map_err(self.error())?))
+    }
+
+    /// The running containers that mount a volume, whoever has started them.
+    pub async fn volume_users(&self, name: &str) -> Result<Vec<VolumeUser>, EngineError> {
+        let filters = HashMap::from([("volume", vec![name])]);
+        let options = ListContainersOptionsBuilder::new().filters(&filters);
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let listed = docker.list_containers(Some(options.build())).await;
+        let users = listed
+            .map_err(self.error())?
+            .into_iter()
+            .filter_map(|found| {
+                Some(VolumeUser {
+                    name: found.names?.first()?.trim_start_matches('/').to_owned(),
+                    id: found.id?,
+                    is_paused: found.state == Some(ContainerSummaryStateEnum::PAUSED),
+                })
+            });
+        Ok(users.collect())
     }
 
     /// Removes a volume with its data. Fails if a container has it.
@@ -119,9 +178,11 @@ fn is_shared(volume: &Volume) -> bool {
 /// A volume with options counts too, even if its files are on a server: another host would make a
 /// new, empty volume of that name.
 fn named(volume: Volume) -> Option<String> {
-    let name = volume.name;
-    let is_anonymous = name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
-    (!is_anonymous).then_some(name)
+    Some(volume.name).filter(|name| !is_anonymous(name))
+}
+
+fn is_anonymous(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
 #[cfg(test)]

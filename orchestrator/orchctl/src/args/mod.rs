@@ -66,7 +66,7 @@ pub use swarm::{
 };
 pub use system::{Events, FormatOnly, Page, Top};
 pub use task::{Attach, Cp, Exec, Logs, Stats};
-pub use volume::VolumeCommand;
+pub use volume::{VolumeCommand, VolumeRestore};
 pub use why::Why;
 
 use crate::flags::Assignment;
@@ -109,7 +109,7 @@ pub enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// Choose between the copies of a volume on different nodes
+    /// List, move, back up and restore the volumes of all nodes
     #[command(subcommand)]
     Volume(VolumeCommand),
     /// Manage stacks deployed from Compose files

@@ -102,6 +102,9 @@ pub struct SwarmSettings {
     /// Delay before the tasks of an unreachable node fail over (ms|s|m|h) [default: 2500ms]
     #[arg(long, value_name = "DURATION")]
     pub host_loss_delay: Option<GoDuration>,
+    /// What a task does by default when it must leave its volumes' node [default: prefer]
+    #[arg(long, value_name = "POLICY", value_parser = ["prefer", "wait", "move"])]
+    pub volumes: Option<String>,
     /// Specification of a certificate signing endpoint: protocol=cfssl,url=...
     #[arg(long, value_name = "EXTERNAL-CA")]
     pub external_ca: Vec<ExternalCa>,

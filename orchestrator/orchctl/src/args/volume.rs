@@ -1,12 +1,100 @@
 //! `volume ...`
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::WaitFlags;
 
 /// The verbs of `volume`.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
+    /// List the volumes of all nodes
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Only display names
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Display the copies, backups and current operation of volumes
+    Inspect {
+        /// Format output using 'json' or a Go TEMPLATE
+        #[arg(short, long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Names of volumes
+        #[arg(required = true, value_name = "VOLUME")]
+        names: Vec<String>,
+    },
+    /// Move a volume to another node, with its tasks and their other volumes
+    Move {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// The target [default: the best node]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        /// The volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
+    },
+    /// Back up a volume now
+    Backup {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// The secret that describes the repository [default: the service's]
+        #[arg(long, value_name = "SECRET")]
+        to: Option<String>,
+        /// The volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
+    },
+    /// Replace a volume by a backup, or create it from one; the replaced copy is kept
+    Restore(VolumeRestore),
+    /// Restore all volumes of a node that is lost for good, on other nodes
+    Recover {
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// The lost node's name
+        #[arg(value_name = "NODE")]
+        node: String,
+    },
+    /// Abort the move, backup or restore of volumes
+    Cancel {
+        /// Names of volumes
+        #[arg(required = true, value_name = "VOLUME")]
+        names: Vec<String>,
+    },
+    /// Let tasks use the copy of a volume on a certain node; no data is deleted
+    Adopt {
+        /// The node with the copy
+        #[arg(long, value_name = "NODE")]
+        node: String,
+        /// The ID of an old copy on that node [default: the newest]
+        #[arg(long, value_name = "ID")]
+        copy: Option<String>,
+        /// The volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
+    },
+    /// Let tasks start on a new, empty volume; no data is deleted
+    Forget {
+        /// Names of volumes
+        #[arg(required = true, value_name = "VOLUME")]
+        names: Vec<String>,
+    },
+    /// Delete unused volumes on all nodes; their backups remain
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Delete only the copies that tasks no longer use
+        #[arg(long)]
+        old_copies: bool,
+        /// Names of volumes
+        #[arg(required = true, value_name = "VOLUME")]
+        names: Vec<String>,
+    },
     /// Keep using the volume copies that a task has switched to; no data is deleted
     Accept {
         /// A replica such as db.1, or all replicas of a service
@@ -25,4 +113,30 @@ pub enum VolumeCommand {
         #[arg(value_name = "NODE")]
         node: String,
     },
+}
+
+/// The arguments of `volume restore`.
+#[derive(Debug, Args)]
+pub struct VolumeRestore {
+    /// Waiting.
+    #[command(flatten)]
+    pub wait: WaitFlags,
+    /// The secret that describes the repository [default: that of the last backup]
+    #[arg(long, value_name = "SECRET")]
+    pub from: Option<String>,
+    /// The ID of a restic snapshot [default: the last backup]
+    #[arg(long, value_name = "ID")]
+    pub snapshot: Option<String>,
+    /// The node to restore on [default: the volume's, if it is up]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<String>,
+    /// Restore under another name
+    #[arg(long = "as", value_name = "VOLUME")]
+    pub new_name: Option<String>,
+    /// Do not ask before replacing a volume
+    #[arg(short, long)]
+    pub yes: bool,
+    /// The volume that was backed up
+    #[arg(value_name = "VOLUME")]
+    pub name: String,
 }

@@ -19,6 +19,20 @@ pub const NODE: &str = r#"{
     "*ManagerStatus": {"Leader": false, "Reachability": "", "Addr": ""}
 }"#;
 
+pub const VOLUME: &str = r#"{
+    "Name": "", "Policy": "", "Services": [""], "Problem": "", "NextBackup": "", "BackupError": "",
+    "Copies": [{
+        "Node": "", "ID": "", "Current": false, "Size": 0, "Path": "",
+        "UnusedSince": "", "DeleteAt": ""
+    }],
+    "*Operation": {
+        "ID": "", "Kind": "", "Volumes": [""], "Status": "", "Progress": "",
+        "DowntimeMilliseconds": 0
+    },
+    "*LastOperation": {"ID": "", "Kind": "", "EndedAt": "", "Succeeded": false, "Message": ""},
+    "*LastBackup": {"Snapshot": "", "Repository": "", "TakenAt": ""}
+}"#;
+
 pub const NETWORK: &str = r#"{
     "Name": "", "Id": "", "Created": "", "Scope": "", "Driver": "",
     "EnableIPv4": false, "EnableIPv6": false,

@@ -10,6 +10,7 @@ use super::{
     inspect::inspect,
     lookup,
     service::{TaskQuery, print_tasks},
+    volume::warn_of_left_data,
 };
 use crate::{
     args::{ListFlags, NodeCommand, NodeInspect, NodePs, NodeUpdate, TokenRole},
@@ -28,6 +29,7 @@ pub async fn run(client: &Client, command: NodeCommand) -> Result<()> {
         NodeCommand::Demote { nodes } => set_role(client, &nodes, TokenRole::Worker).await,
         NodeCommand::Rm(args) => {
             each(&args.nodes, async |node| {
+                warn_of_left_data(client, node, true).await;
                 let mut call = client.delete(&format!("/nodes/{}", segment(node)));
                 if args.force {
                     call = call.query("force", "1");
@@ -147,6 +149,12 @@ async fn edit(
 }
 
 async fn update(client: &Client, args: &NodeUpdate) -> Result<()> {
+    if args
+        .availability
+        .is_some_and(|wanted| wanted.as_str() == "drain")
+    {
+        warn_of_left_data(client, &args.node, false).await;
+    }
     edit(client, &args.node, |spec| {
         Ok(Some(spec::node::update(spec, args)?))
     })

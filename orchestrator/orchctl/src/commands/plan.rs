@@ -15,7 +15,10 @@ use crate::{
 /// `plan`
 pub async fn run(client: &Client, command: PlanCommand) -> Result<()> {
     match command {
-        PlanCommand::Drain { node } => ask(client, &json!({ "Drain": node })).await,
+        PlanCommand::Drain { node } => {
+            super::volume::warn_of_left_data(client, &node, false).await;
+            ask(client, &json!({ "Drain": node })).await
+        }
         PlanCommand::Lose { node } => ask(client, &json!({ "Lose": node })).await,
         PlanCommand::Rebalance { services } => {
             let services = rebalance::selection(&services);

@@ -203,6 +203,7 @@ impl Project {
             }
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
+            volumes::move_by_default(&mut keys);
             let key = stack_key(name);
             ensure!(
                 key == *name || !self.services.contains_key(&key),

@@ -11,6 +11,7 @@ use super::directory::{Mode, shown};
 use super::mounts::{Mount, Source, creates_source};
 use super::{Plan, Project, items, push, text};
 
+const POLICY: &str = "orch.volumes";
 /// Label of a volume that stands for a directory of the project: its relative path.
 const DIRECTORY: &str = "orch.compose.directory";
 /// Label of a volume that stands for an anonymous one: `image` or `file`, whichever declares it.
@@ -31,6 +32,20 @@ impl Placement {
         if let Some(group) = &self.group {
             deploy["labels"]["orch.placement.group"] = json!(group);
         }
+    }
+}
+
+/// Lets a service's data follow it, unless its file has a policy or rules that out.
+pub(super) fn move_by_default(keys: &mut Value) {
+    let has_volume = items(&keys["volumes"]).any(|mount| mount["type"] == "volume");
+    let deploy = &mut keys["deploy"];
+    let configs = ["update_config", "rollback_config"];
+    let starts_first = configs
+        .iter()
+        .any(|config| deploy[config]["order"] == "start-first");
+    let is_global = text(&deploy["mode"]).starts_with("global");
+    if has_volume && !starts_first && !is_global && deploy["labels"][POLICY].is_null() {
+        deploy["labels"][POLICY] = json!("move");
     }
 }
 

@@ -14,6 +14,8 @@ const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
 const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
 /// The time zone of scheduled jobs that name none.
 const CRON_ZONE: &str = "orch.cron-zone";
+/// The volume policy of services that name none.
+const VOLUMES: &str = "orch.volumes";
 
 /// The body of `POST /swarm/init`. What was not typed is left to the daemon's defaults.
 pub fn init(args: &SwarmInit) -> Result<Value, SpecError> {
@@ -108,6 +110,7 @@ fn apply(spec: &mut ClusterSpec, settings: &SwarmSettings, root: &str) -> Result
         spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), value);
     }
     schedule::put_one(&mut spec.labels, CRON_ZONE, settings.cron_zone.as_deref());
+    schedule::put_one(&mut spec.labels, VOLUMES, settings.volumes.as_deref());
     let raft = &mut spec.raft;
     raft.keep_old_snapshots = settings.max_snapshots.or(raft.keep_old_snapshots);
     set(&mut raft.snapshot_interval, settings.snapshot_interval);

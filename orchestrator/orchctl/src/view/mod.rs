@@ -24,6 +24,7 @@ mod task;
 mod time;
 mod top;
 mod trace;
+mod volume;
 mod waiting;
 
 use orch_api_types::{failure, image};
@@ -52,6 +53,7 @@ pub use task::{TASKS, TaskNames, task_rows};
 pub use time::seconds_since;
 pub use top::{Answer, Look, Table, TableRow, top};
 pub use trace::trace;
+pub use volume::{VOLUMES, ago, volume_rows};
 pub use waiting::waits_for;
 
 use std::cmp::Ordering;

@@ -11,6 +11,7 @@ import { Services } from "./services.js";
 import { Bar, Door, Stale, Summary } from "./summary.js";
 import { useTab } from "./tab.js";
 import { html, render } from "./vendor/preact.js";
+import { Volumes } from "./volumes.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
 
@@ -32,6 +33,7 @@ function Page() {
         <${Services} view=${view} />
         <${Events} events=${view.events} />
         <${ServiceMap} view=${view} />
+        <${Volumes} volumes=${view.volumes} />
       </main>
     </div>
     ${choice && html`<${Details} choice=${choice} connection=${connection} />`}

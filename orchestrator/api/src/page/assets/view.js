@@ -48,12 +48,28 @@
  */
 
 /**
+ * @typedef {object} Volume
+ * @property {string} id
+ * @property {string} name
+ * @property {string} policy
+ * @property {string} state
+ * @property {Tone} tone
+ * @property {string} why
+ * @property {string[]} nodes The nodes with a copy that tasks use.
+ * @property {string[]} others The nodes with other copies.
+ * @property {string[]} services
+ * @property {string | null} size
+ * @property {number | null} backup The time of the last one.
+ */
+
+/**
  * The maps have ids as keys, and are in the order in which the page shows them. A part that a
  * change does not touch stays the same object, so that results computed from it can be kept.
  * @typedef {object} View
  * @property {Summary | null} summary
  * @property {Map<string, Host>} hosts
  * @property {Map<string, Service>} services
+ * @property {Map<string, Volume>} volumes
  * @property {Map<string, ClusterEvent>} events
  * @property {Map<string, Rate>[]} rates The last samples by name of service, the newest last.
  * @property {Link[]} links
@@ -73,6 +89,7 @@ export const EMPTY = {
   summary: null,
   hosts: new Map(),
   services: new Map(),
+  volumes: new Map(),
   events: new Map(),
   rates: [],
   links: [],
@@ -133,6 +150,7 @@ export function apply(view, change) {
     summary: summary ?? old.summary,
     hosts: merge(old.hosts, change, "host/", troubleFirst),
     services: merge(old.services, change, "service/", troubleFirst),
+    volumes: merge(old.volumes, change, "volume/", troubleFirst),
     events: merge(old.events, change, "event/", (a, b) => Number(b.id) - Number(a.id)),
     rates: sample ? [...old.rates, sample].slice(-SAMPLES) : old.rates,
     links: traffic?.links ?? old.links,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::volumes::{POLICY, Policy};
 use super::{Labels, OptionError, options_of, parse_option_time};
 use crate::objects::timetable::Zone;
 
@@ -31,6 +32,8 @@ pub struct ClusterOptions {
     pub encrypt_networks: bool,
     /// The time zone of scheduled jobs that name none.
     pub cron_zone: Zone,
+    /// The policy of services that name none, where that is possible.
+    pub volumes: Policy,
 }
 
 impl Default for ClusterOptions {
@@ -40,6 +43,7 @@ impl Default for ClusterOptions {
             host_loss_delay: Duration::from_millis(2500),
             encrypt_networks: false,
             cron_zone: Zone::default(),
+            volumes: Policy::default(),
         }
     }
 }
@@ -69,6 +73,7 @@ impl ClusterOptions {
         match label {
             HOST_LOSS_DELAY => self.host_loss_delay = parse_option_time(value).map_err(refuse)?,
             CRON_ZONE => self.cron_zone = Zone::parse(value).map_err(refuse)?,
+            POLICY => self.volumes = Policy::parse(value).map_err(refuse)?,
             ENCRYPT_NETWORKS => {
                 let parsed = value.parse().map_err(|_| refuse("\"true\" or \"false\""));
                 self.encrypt_networks = parsed?;

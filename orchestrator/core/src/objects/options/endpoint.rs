@@ -11,6 +11,7 @@ use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
 use super::placement;
 use super::rebalance::{REBALANCE, is_automatic};
 use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
+use super::volumes;
 use super::{Labels, OptionError, cron, options_of, parse_option_time};
 use crate::objects::net::{Protocol, Sources};
 use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
@@ -88,6 +89,9 @@ impl EndpointOptions {
                 REBALANCE => is_automatic(labels).map(drop)?,
                 placement::FAILOVER => placement::always_fails_over(labels).map(drop)?,
                 placement::GROUP => {}
+                name if volumes::LABELS.contains(&name) => {
+                    volumes::VolumeOptions::from_labels(labels).map(drop)?;
+                }
                 // A schedule depends on the service's mode too, so it is checked with the spec.
                 name if cron::LABELS.contains(&name) => {}
                 name if name.starts_with(OPTION_PREFIX) => options.set(label, value)?,

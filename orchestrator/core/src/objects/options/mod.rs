@@ -17,6 +17,7 @@ pub mod node;
 pub mod placement;
 pub mod rebalance;
 pub mod update;
+pub mod volumes;
 
 use std::time::Duration;
 
@@ -48,13 +49,14 @@ pub enum OptionError {
     /// There is no such option of a service.
     #[error(
         "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, {}, \
-         {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
+         {}, {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
         update::CANARY,
         update::PROGRESS_DEADLINE,
         placement::GROUP,
-        placement::FAILOVER
+        placement::FAILOVER,
+        volumes::LABELS.join(", ")
     )]
     UnknownOfService {
         /// The label's key.
@@ -63,7 +65,8 @@ pub enum OptionError {
     /// There is no such option of a swarm.
     #[error(
         "label {label} is not known; a swarm's labels under \"orch.\" are: {HOST_LOSS_DELAY}, \
-         {ENCRYPT_NETWORKS}, {CRON_ZONE}"
+         {ENCRYPT_NETWORKS}, {CRON_ZONE}, {}",
+        volumes::POLICY
     )]
     UnknownOfSwarm {
         /// The label's key.

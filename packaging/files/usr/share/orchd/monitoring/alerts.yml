@@ -65,6 +65,27 @@ groups:
             {{ $labels.earlier_node }}`, or stay with `orchctl volume accept
             {{ $labels.service }}.{{ $labels.slot }}`. Neither deletes anything.
 
+      - alert: OrchdBackupOverdue
+        expr: >-
+          time() > max by (job, volume)
+          (last_over_time(orchd_volume_backup_deadline_timestamp_seconds[2m]))
+        labels: {severity: critical}
+        annotations:
+          summary: The last successful backup of volume {{ $labels.volume }} is too old.
+          description: >-
+            Run `orchctl volume inspect {{ $labels.volume }}` on a manager to see why the
+            last attempt failed. `orchctl volume backup {{ $labels.volume }}` tries again.
+
+      - alert: OrchdVolumeMoveFailed
+        expr: min by (job, volume) (last_over_time(orchd_volume_move_failed[2m])) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Volume {{ $labels.volume }} must leave its node, and cannot be moved.
+          description: >-
+            Run `orchctl volume inspect {{ $labels.volume }}` on a manager to see the cause.
+            Its tasks stay where they are until then.
+
       - alert: OrchdJobFailed
         expr: min by (job, service) (last_over_time(orchd_job_failed[2m])) == 1
         labels: {severity: warning}

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One permit for each key. A permit can move to a blocking thread, which may outlive its task.
 #[derive(Debug, Clone)]
-pub(super) struct Locks<K>(Arc<Mutex<BTreeMap<K, Weak<Semaphore>>>>);
+pub(crate) struct Locks<K>(Arc<Mutex<BTreeMap<K, Weak<Semaphore>>>>);
 
 impl<K> Default for Locks<K> {
     fn default() -> Self {
@@ -17,11 +17,15 @@ impl<K> Default for Locks<K> {
 }
 
 impl<K: Ord> Locks<K> {
-    pub(super) async fn acquire(&self, key: K) -> io::Result<OwnedSemaphorePermit> {
+    pub(crate) async fn acquire(&self, key: K) -> io::Result<OwnedSemaphorePermit> {
         self.semaphore(key)
             .acquire_owned()
             .await
             .map_err(io::Error::other)
+    }
+
+    pub(crate) fn try_acquire(&self, key: K) -> Option<OwnedSemaphorePermit> {
+        self.semaphore(key).try_acquire_owned().ok()
     }
 
     fn semaphore(&self, key: K) -> Arc<Semaphore> {

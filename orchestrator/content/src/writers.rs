@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Those of these inodes on `device` that are open for writing, or mapped shared and writable.
-pub(super) fn open_for_writing(device: u64, inodes: &BTreeSet<u64>) -> BTreeSet<u64> {
+pub fn open_for_writing(device: u64, inodes: &BTreeSet<u64>) -> BTreeSet<u64> {
     let mut found = BTreeSet::new();
     if inodes.is_empty() {
         return found;

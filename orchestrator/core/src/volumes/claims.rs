@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::objects::task::TaskOwner;
-use crate::objects::{ClaimKey, Level, Meta, Node, Service, Task, VolumeClaim, VolumeCopy};
+use crate::objects::{ClaimKey, Level, Meta, Node, Service, Task, Volume, VolumeClaim, VolumeCopy};
 use crate::store::{ObjectKey, State, Tx};
 
 /// Slots of a job that get claims. A job may have millions, each of which runs once.
@@ -81,6 +81,11 @@ pub(crate) fn record_start(tx: &mut Tx<'_>, task: &Task) {
         return;
     }
     for key in keys(task).filter(|key| !node.shares_volume(&key.volume)) {
+        // Such a task is about to be stopped.
+        let tracked = tx.volume(&key.volume).and_then(|volume| volume.owner());
+        if tracked.is_some_and(|owner| *owner != node.id) {
+            continue;
+        }
         let known = tx.claim(&key).map(|known| VolumeClaim::clone(known));
         let mut claim = known.unwrap_or_else(|| VolumeClaim {
             key,
@@ -171,5 +176,27 @@ fn forget(tx: &mut Tx<'_>, node: &Node, is_gone: impl Fn(&State, &VolumeClaim) -
             claim.current = left.copy;
         }
         tx.put(claim);
+    }
+}
+
+/// Points the claims on a tracked volume to its new node. That is no switch: no data is left.
+pub(crate) fn follow_owner(tx: &mut Tx<'_>, volume: &Volume) {
+    let Some(current) = &volume.current else {
+        return;
+    };
+    let claims = tx.claims().filter(|claim| claim.key.volume == volume.name);
+    for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
+        claim.current = current.place.clone();
+        (claim.earlier).retain(|earlier| earlier.copy.node != current.place.node);
+        claim.accept();
+        tx.put(claim);
+    }
+}
+
+/// Removes the claims on a volume whose data a user has given up.
+pub(crate) fn drop_claims(tx: &mut Tx<'_>, volume: &str) {
+    let claims = tx.claims().filter(|claim| claim.key.volume == volume);
+    for key in Vec::from_iter(claims.map(|claim| claim.key.clone())) {
+        tx.remove(ObjectKey::Claim(key));
     }
 }

@@ -1,0 +1,116 @@
+//! The volumes of the whole cluster.
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /orch/volumes`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Volumes {
+    /// By name.
+    pub volumes: Vec<Volume>,
+    /// The nodes that did not respond. Their copies are listed as last reported.
+    pub errors: Vec<String>,
+}
+
+/// `GET /orch/volumes/{name}`: all local volumes with one name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Volume {
+    /// Its name.
+    pub name: String,
+    /// `prefer`, `wait` or `move`.
+    pub policy: String,
+    /// The services that mount it.
+    pub services: Vec<String>,
+    /// The copies in use first.
+    pub copies: Vec<VolumeCopy>,
+    /// Why tasks cannot use it or why it does not move, with the ways out; otherwise empty.
+    pub problem: String,
+    /// The operation in progress.
+    pub operation: Option<VolumeOperation>,
+    /// How the last one has ended.
+    pub last_operation: Option<VolumeOutcome>,
+    /// The last complete backup.
+    pub last_backup: Option<VolumeBackup>,
+    /// The time of the next scheduled backup, in RFC 3339.
+    pub next_backup: Option<String>,
+    /// Why the last attempt of a backup has failed; otherwise empty.
+    pub backup_error: String,
+}
+
+/// A copy of a volume on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeCopy {
+    /// The node's name.
+    pub node: String,
+    /// Empty if the cluster does not track it.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Whether tasks use this one.
+    pub current: bool,
+    /// Bytes on the disk, if known.
+    pub size: Option<u64>,
+    /// Its directory on the node, if known.
+    pub path: String,
+    /// Since when no task uses it, in RFC 3339.
+    pub unused_since: Option<String>,
+    /// When it is deleted automatically, in RFC 3339.
+    pub delete_at: Option<String>,
+}
+
+/// A move, backup or restore in progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeOperation {
+    /// Its ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// `move`, `backup` or `restore`.
+    pub kind: String,
+    /// All of its volumes.
+    pub volumes: Vec<String>,
+    /// What it is doing.
+    pub status: String,
+    /// How far that is.
+    pub progress: String,
+    /// The estimated time, in milliseconds, that the tasks are down for beyond a restart.
+    pub downtime_milliseconds: Option<u64>,
+}
+
+/// The end of a move, backup or restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeOutcome {
+    /// The operation's ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// `move`, `backup` or `restore`.
+    pub kind: String,
+    /// In RFC 3339.
+    pub ended_at: String,
+    /// Whether it has succeeded.
+    pub succeeded: bool,
+    /// The result or the error.
+    pub message: String,
+}
+
+/// A complete backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeBackup {
+    /// restic's ID.
+    pub snapshot: String,
+    /// The name of the repository's secret.
+    pub repository: String,
+    /// It has every write from before this time, in RFC 3339.
+    pub taken_at: String,
+}
+
+/// `POST /orch/volumes/{name}/{action}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeChanged {
+    /// The ID of the operation that has begun, if any.
+    pub operation: Option<String>,
+}

@@ -1,0 +1,150 @@
+//! Describes volumes from the cluster's state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_api_types::orch;
+use orch_core::objects::Volume;
+use orch_core::objects::options::volumes::Policy;
+use orch_core::objects::volume::Fate;
+use orch_core::storage::users_by_volume;
+use orch_core::store::State;
+use orch_core::volumes::{self, describe_operation};
+
+use super::scalar::rfc3339;
+
+/// All volumes that a record, a service's last task or a node's report knows of, by name.
+pub fn all(state: &State) -> BTreeMap<String, orch::Volume> {
+    let mut all: BTreeMap<String, orch::Volume> = BTreeMap::from_iter(
+        state
+            .volumes()
+            .map(|of| (of.name.clone(), tracked(state, of))),
+    );
+    for node in state.nodes() {
+        let names = node.description.iter().flat_map(|known| &known.volumes);
+        for name in names.filter(|name| !node.shares_volume(name)) {
+            add_untracked(state, &mut all, name, node.name());
+        }
+    }
+    let mut users = users_by_volume(state);
+    let claimed = state
+        .claims()
+        .map(|of| (&of.key.volume, &of.current.hostname));
+    let claimed: BTreeSet<_> = claimed.collect();
+    let names = BTreeSet::from_iter(claimed.iter().map(|(name, _)| *name));
+    for (name, volume) in &mut all {
+        volume.services = users
+            .remove(name)
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .collect();
+        for copy in volume
+            .copies
+            .iter_mut()
+            .filter(|copy| copy.current && copy.id.is_empty())
+        {
+            copy.current = !names.contains(name) || claimed.contains(&(name, &copy.node));
+        }
+        volume
+            .copies
+            .sort_by(|a, b| (!a.current, &a.node).cmp(&(!b.current, &b.node)));
+    }
+    all
+}
+
+/// Adds a node's volume, unless the record accounts for it.
+pub fn add_untracked(
+    state: &State,
+    all: &mut BTreeMap<String, orch::Volume>,
+    name: &str,
+    node: &str,
+) {
+    let record = state
+        .volume_by_name(name)
+        .filter(|of| of.candidates.is_empty());
+    let volume = all.entry(name.to_owned()).or_insert_with(|| orch::Volume {
+        name: name.to_owned(),
+        policy: Policy::Prefer.as_str().to_owned(),
+        ..orch::Volume::default()
+    });
+    let operation = record.and_then(|of| state.operation(of.operation.as_ref()?));
+    let worker = operation.and_then(|of| state.node(&of.worker));
+    let is_incoming = worker.is_some_and(|worker| worker.name() == node);
+    if !is_incoming && volume.copies.iter().all(|copy| copy.node != node) {
+        volume.copies.push(orch::VolumeCopy {
+            node: node.to_owned(),
+            current: record.is_none(),
+            ..orch::VolumeCopy::default()
+        });
+    }
+}
+
+/// A volume with a record, without its services.
+pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
+    let operation = volume.operation.as_ref().and_then(|id| state.operation(id));
+    let is_unbound = volume.policy == Policy::Prefer && !volume.candidates.is_empty();
+    let problem = volumes::unavailability(state, volume).filter(|_| !is_unbound);
+    let failed_move = volume.retry.as_ref().filter(|_| operation.is_none());
+    let backups = &volume.backups;
+    orch::Volume {
+        name: volume.name.clone(),
+        policy: volume.policy.as_str().to_owned(),
+        services: Vec::new(),
+        copies: copies(volume),
+        problem: problem
+            .or_else(|| Some(format!("its move has failed: {}", failed_move?.error)))
+            .unwrap_or_default(),
+        operation: operation.map(|operation| {
+            let progress = operation.progress.clone().unwrap_or_default();
+            orch::VolumeOperation {
+                id: operation.id.to_string(),
+                kind: operation.kind().as_str().to_owned(),
+                volumes: operation.volumes.iter().cloned().collect(),
+                status: describe_operation(state, operation),
+                progress: progress.message,
+                downtime_milliseconds: progress
+                    .downtime
+                    .and_then(|of| of.as_millis().try_into().ok()),
+            }
+        }),
+        last_operation: volume.outcome.as_ref().map(|outcome| orch::VolumeOutcome {
+            id: outcome.id.to_string(),
+            kind: outcome.kind.as_str().to_owned(),
+            ended_at: rfc3339(outcome.at),
+            succeeded: outcome.is_success,
+            message: outcome.message.clone(),
+        }),
+        last_backup: backups.last.as_ref().map(|last| orch::VolumeBackup {
+            snapshot: last.id.clone(),
+            repository: last.repository.clone(),
+            taken_at: rfc3339(last.taken_at),
+        }),
+        next_backup: backups.plan.as_ref().map(|plan| rfc3339(plan.next_at)),
+        backup_error: backups.error.clone().unwrap_or_default(),
+    }
+}
+
+fn copies(volume: &Volume) -> Vec<orch::VolumeCopy> {
+    let current = volume.current.iter().map(|copy| orch::VolumeCopy {
+        node: copy.place.hostname.clone(),
+        id: copy.id.to_string(),
+        current: true,
+        size: volume.size,
+        ..orch::VolumeCopy::default()
+    });
+    let old = volume.old_copies.iter().filter_map(|copy| {
+        let delete_at = match copy.fate {
+            Fate::Moved { delete_at } => delete_at,
+            Fate::Kept => None,
+            Fate::Deleted => return None,
+        };
+        Some(orch::VolumeCopy {
+            node: copy.place.hostname.clone(),
+            id: copy.id.to_string(),
+            unused_since: Some(rfc3339(copy.since)),
+            delete_at: delete_at.map(rfc3339),
+            ..orch::VolumeCopy::default()
+        })
+    });
+    current.chain(old).collect()
+}

@@ -1,0 +1,240 @@
+//! `/orch/volumes`: the volumes of the whole cluster, and their moves, backups and restores.
+
+mod claims;
+mod here;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use http::{Method, StatusCode};
+use orch_api_types::orch::{self, NodeVolume, StackVolumes};
+use orch_core::control::{Command, VolumeCommand, find_node};
+use orch_core::ids::CopyId;
+use orch_core::storage::{self, Departure, RestoreRequest};
+use orchd_cluster::manager::now;
+use orchd_cluster::rpc::control::Control;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+pub use claims::switches;
+pub use here::{node_routes, refuse_removal};
+
+use crate::convert::volume as convert;
+use crate::error::ApiError;
+use crate::wire::extract::{Params, Path};
+use crate::{Api, call};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(8);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub fn routes() -> Router<Api> {
+    let mut router = Router::new()
+        .route("/orch/services/{id}/volumes/accept", post(claims::accept))
+        .route("/orch/services/{id}/volumes/revert", post(claims::revert))
+        .route("/orch/nodes/{id}/volumes/warnings", get(warnings))
+        .route("/orch/volumes", get(list))
+        .route("/orch/volumes/{name}", get(inspect).delete(remove));
+    for action in ACTIONS {
+        let handler = move |api, name, params| act(api, name, params, action);
+        router = router.route(
+            &format!("/orch/volumes/{{name}}/{}", action.0),
+            post(handler),
+        );
+    }
+    router
+}
+
+/// The last part of a path, and the command that it stands for.
+#[derive(Clone, Copy)]
+struct Action(&'static str, fn(String, Arguments) -> Option<VolumeCommand>);
+
+/// The parameters of an [`Action`].
+struct Arguments {
+    node: Option<orch_core::ids::NodeId>,
+    copy: Option<CopyId>,
+    repository: Option<String>,
+    snapshot: Option<String>,
+    new_name: Option<String>,
+}
+
+const ACTIONS: [Action; 6] = [
+    Action("move", |name, given| {
+        Some(VolumeCommand::Move {
+            name,
+            to: given.node,
+        })
+    }),
+    Action("backup", |name, Arguments { repository, .. }| {
+        Some(VolumeCommand::Backup { name, repository })
+    }),
+    Action("restore", |name, given| {
+        Some(VolumeCommand::Restore(RestoreRequest {
+            name,
+            new_name: given.new_name,
+            repository: given.repository,
+            snapshot: given.snapshot,
+            node: given.node,
+        }))
+    }),
+    Action("cancel", |name, _| Some(VolumeCommand::Cancel(name))),
+    Action("adopt", |name, Arguments { node, copy, .. }| {
+        Some(VolumeCommand::Adopt {
+            name,
+            node: node?,
+            copy,
+        })
+    }),
+    Action("forget", |name, _| Some(VolumeCommand::Forget(name))),
+];
+
+/// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot` and `as`.
+async fn act(
+    State(api): State<Api>,
+    Path(name): Path,
+    params: Params,
+    Action(_, command): Action,
+) -> Result<Json<orch::VolumeChanged>, ApiError> {
+    let manager = api.manager()?;
+    let given = |key| Some(params.text(key).to_owned()).filter(|text| !text.is_empty());
+    let node = given("node").map(|node| find_node(&manager.state(), &node).map(|of| of.id.clone()));
+    let copy = given("copy").map(|id| CopyId::parse(&id)).transpose();
+    let arguments = Arguments {
+        node: node.transpose()?,
+        copy: copy.map_err(|error| ApiError::bad_request(format!("invalid copy: {error}")))?,
+        repository: given("repository"),
+        snapshot: given("snapshot"),
+        new_name: given("as"),
+    };
+    let command = command(name, arguments).ok_or_else(|| ApiError::bad_request("name a node"))?;
+    let operation = manager.run(Command::Volume(command)).await?;
+    Ok(Json(orch::VolumeChanged { operation }))
+}
+
+/// `GET /orch/volumes`. With `live=true`, the nodes are asked for their copies and sizes.
+async fn list(State(api): State<Api>, params: Params) -> Result<Json<orch::Volumes>, ApiError> {
+    let (volumes, errors) = collect(&api.manager()?, "", params.truth("live")?).await;
+    let volumes = volumes.into_values().collect();
+    Ok(Json(orch::Volumes { volumes, errors }))
+}
+
+/// `GET /orch/volumes/{name}`, likewise.
+async fn inspect(
+    State(api): State<Api>,
+    Path(name): Path,
+    params: Params,
+) -> Result<Json<orch::Volume>, ApiError> {
+    let (mut volumes, _) = collect(&api.manager()?, &name, params.truth("live")?).await;
+    Ok(Json(volumes.remove(&name).ok_or_else(|| not_found(&name))?))
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, format!("volume {name} not found"))
+}
+
+fn node_path(name: &str) -> String {
+    format!(
+        "{}?name={}",
+        here::PATH,
+        utf8_percent_encode(name, NON_ALPHANUMERIC)
+    )
+}
+
+/// An empty `name` stands for all.
+async fn collect(
+    manager: &Control,
+    name: &str,
+    is_live: bool,
+) -> (BTreeMap<String, orch::Volume>, Vec<String>) {
+    let state = manager.state();
+    let (mut all, mut errors) = (convert::all(&state), Vec::new());
+    if !is_live {
+        return (all, errors);
+    }
+    let path = node_path(name);
+    for (node, response) in call::all(manager, Method::GET, &path, LIST_TIMEOUT).await {
+        let found: Vec<here::Found> = match response {
+            Ok(found) => found,
+            Err(error) => {
+                errors.push(format!("node {}: {error}", node.name()));
+                continue;
+            }
+        };
+        let is_here = |copy: &orch::VolumeCopy| copy.node == node.name();
+        for found in &found {
+            convert::add_untracked(&state, &mut all, &found.name, node.name());
+        }
+        for volume in all
+            .values_mut()
+            .filter(|of| name.is_empty() || of.name == name)
+        {
+            let own = found.iter().filter(|found| found.name == volume.name);
+            volume.copies.retain_mut(|copy| {
+                let is_it = |found: &&here::Found| copy.id.is_empty() || found.id == copy.id;
+                let found = own.clone().find(is_it).filter(|_| is_here(copy));
+                if let Some(found) = found {
+                    (copy.size, copy.path) = (found.size.or(copy.size), found.path.clone());
+                }
+                found.is_some() || !is_here(copy) || !copy.id.is_empty()
+            });
+        }
+    }
+    all.retain(|name, volume| !volume.copies.is_empty() || state.volume(name).is_some());
+    (all, errors)
+}
+
+/// `DELETE /orch/volumes/{name}`: deletes it on all nodes. With `old=true`, only its old copies.
+async fn remove(
+    State(api): State<Api>,
+    Path(name): Path,
+    params: Params,
+) -> Result<Json<StackVolumes>, ApiError> {
+    let (manager, mut removed) = (api.manager()?, StackVolumes::default());
+    if params.truth("old")? {
+        manager
+            .run(Command::Volume(VolumeCommand::RemoveOldCopies(name)))
+            .await?;
+        return Ok(Json(removed));
+    }
+    let had_record = manager.state().volume(&name).is_some();
+    manager
+        .run(Command::Volume(VolumeCommand::Remove(name.clone())))
+        .await?;
+    for (node, response) in
+        call::all(&manager, Method::DELETE, &node_path(&name), REMOVE_TIMEOUT).await
+    {
+        match response {
+            Ok(false) => {}
+            Ok(true) => removed.volumes.push(NodeVolume {
+                name: name.clone(),
+                node: node.name().to_owned(),
+                ..NodeVolume::default()
+            }),
+            Err(_) if !node.may_serve() && !node.has_volume(&name) => {}
+            Err(error) => removed
+                .errors
+                .push(format!("node {}: {error}", node.name())),
+        }
+    }
+    match had_record || removed != StackVolumes::default() {
+        true => Ok(Json(removed)),
+        false => Err(not_found(&name)),
+    }
+}
+
+/// `GET /orch/nodes/{id}/volumes/warnings`: the data that a drain would leave behind, or with
+/// `removal=true`, the node's removal.
+async fn warnings(
+    State(api): State<Api>,
+    Path(id): Path,
+    params: Params,
+) -> Result<Json<Vec<String>>, ApiError> {
+    let state = api.manager()?.state();
+    let departure = match params.truth("removal")? {
+        true => Departure::Removal,
+        false => Departure::Drain,
+    };
+    let node = find_node(&state, &id)?;
+    Ok(Json(storage::left_behind(&state, now(), &node, departure)))
+}

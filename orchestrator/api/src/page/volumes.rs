@@ -1,0 +1,57 @@
+//! The volumes that services use, as parts of the web UI's view.
+
+use orch_api_types::orch;
+use orch_core::objects::options::volumes::Policy;
+use orch_core::storage::backup_deadline;
+use orch_core::store::State;
+use orch_core::time::Timestamp;
+use orchd_cluster::manager::now;
+use serde_json::{Value, json};
+
+use crate::convert::volume;
+
+pub fn parts(state: &State) -> impl Iterator<Item = (String, Value)> {
+    let is_shown =
+        |of: &orch::Volume| !of.services.is_empty() || of.policy != Policy::Prefer.as_str();
+    let shown = volume::all(state).into_values().filter(is_shown);
+    shown.map(|volume| (format!("volume/{}", volume.name), part(state, volume)))
+}
+
+fn part(state: &State, volume: orch::Volume) -> Value {
+    let record = state.volume(&volume.name);
+    let deadline = record.and_then(|record| backup_deadline(state, record));
+    let (word, tone, why) = if !volume.problem.is_empty() {
+        ("blocked", "bad", volume.problem)
+    } else if let Some(operation) = volume.operation {
+        (
+            "busy",
+            "busy",
+            format!("{}: {}", operation.status, operation.progress),
+        )
+    } else if !volume.backup_error.is_empty() {
+        ("backup failed", "bad", volume.backup_error)
+    } else if deadline.is_some_and(|deadline| deadline < now()) {
+        ("backup overdue", "bad", String::new())
+    } else if volume.services.is_empty() {
+        ("unused", "idle", String::new())
+    } else {
+        ("in use", "good", String::new())
+    };
+    let nodes = |current: bool| {
+        let copies = volume.copies.iter().filter(|copy| copy.current == current);
+        Vec::from_iter(copies.map(|copy| copy.node.clone()))
+    };
+    let millis = |time: Timestamp| time.as_nanos() / 1_000_000;
+    json!({
+        "name": volume.name,
+        "policy": volume.policy,
+        "state": word,
+        "tone": tone,
+        "why": why,
+        "nodes": nodes(true),
+        "others": nodes(false),
+        "services": volume.services,
+        "size": record.and_then(|record| record.size).map(orch_units::decimal_size),
+        "backup": record.and_then(|of| Some(millis(of.backups.last.as_ref()?.taken_at))),
+    })
+}

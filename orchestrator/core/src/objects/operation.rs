@@ -1,0 +1,203 @@
+//! A move, backup or restore of volumes that belong together, and what nodes report about volumes.
+//!
+//! ```text
+//! move            Preparing ─> Prepared ─> Stopping ─> Finishing ─> commit
+//! restore         Preparing ─> Prepared ─> Stopping ─────────────> commit
+//! backup (stop)   Preparing ─> Prepared ─> Stopping ─> Finishing ─> Uploading
+//! other backups   Preparing
+//! ```
+//!
+//! The worker ends `Preparing`, `Finishing` and `Uploading`, and the leader the other phases. Until
+//! the commit, an abort leaves everything as it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Meta;
+use super::options::volumes::BackupMethod;
+use super::volume::OperationKind;
+use crate::ids::{ClusterId, CopyId, FileId, NodeId, TaskId};
+
+/// An operation in progress. Level 4.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation {
+    /// Also the ID of the copies that it makes.
+    pub id: CopyId,
+    /// Versions and times.
+    pub meta: Meta,
+    /// What it does.
+    pub work: Work,
+    /// The names of its volumes.
+    pub volumes: BTreeSet<String>,
+    /// The node with their current copies.
+    pub source: Option<NodeId>,
+    /// The node that carries it out: the target of a move or restore, the source of a backup.
+    pub worker: NodeId,
+    /// How far it is.
+    pub phase: Phase,
+    /// `None` until the worker has checked that it can begin.
+    pub progress: Option<Progress>,
+}
+
+/// What an operation does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    /// Copies the volumes to the worker.
+    Move {
+        /// Whether a drain or a constraint has caused it, so that it ends if that is taken back.
+        is_automatic: bool,
+    },
+    /// Saves the volumes.
+    Backup(Backup),
+    /// Replaces the volumes by backups.
+    Restore(Restore),
+}
+
+/// The parameters of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The secret that describes the repository.
+    pub secret: FileId,
+    /// The options of the services.
+    pub method: BackupMethod,
+    /// Commands to run first, by task.
+    pub hooks: BTreeMap<TaskId, String>,
+    /// Retention applies only to this cluster's snapshots.
+    pub cluster: ClusterId,
+}
+
+/// The parameters of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// By the name of the volume to restore.
+    pub snapshots: BTreeMap<String, SnapshotChoice>,
+}
+
+/// A snapshot to restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotChoice {
+    /// The secret that describes the repository.
+    pub secret: FileId,
+    /// The name of the volume that was backed up.
+    pub volume: String,
+    /// `None` for the newest one.
+    pub id: Option<String>,
+}
+
+/// The steps of an operation, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Phase {
+    /// The worker copies while the tasks run.
+    Preparing,
+    /// The tasks run until their replacements are ready, and jobs have ended.
+    Prepared,
+    /// The tasks are being stopped.
+    Stopping,
+    /// No task runs, and the worker copies the rest.
+    Finishing,
+    /// The tasks run again, and the worker uploads its copy.
+    Uploading,
+}
+
+/// A worker's progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The current step, or the result of the last one, for users.
+    pub message: String,
+    /// The estimated duration of the final pass.
+    pub downtime: Option<Duration>,
+}
+
+/// A node's report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeReport {
+    /// About a copy of a volume.
+    Copy {
+        /// The volume.
+        name: String,
+        /// The copy.
+        id: CopyId,
+        /// What the node has found.
+        news: CopyNews,
+    },
+    /// About a phase of an operation.
+    Operation {
+        /// The operation.
+        id: CopyId,
+        /// The phase in which the worker has acted. A late report is ignored.
+        phase: Phase,
+        /// What has happened.
+        news: OperationNews,
+    },
+}
+
+/// What a node has found out about a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyNews {
+    /// Tasks can use it.
+    Usable,
+    /// Tasks cannot use it, for this reason.
+    Faulty(String),
+    /// It takes this many bytes.
+    Size(u64),
+    /// It exists, though the record lacks it.
+    Found,
+    /// It is gone, as ordered.
+    Deleted,
+}
+
+/// What has happened in a phase.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationNews {
+    /// It continues.
+    Progress(Progress),
+    /// It is complete, and what it has written is durable.
+    Done(Progress),
+    /// The backup is complete.
+    Saved {
+        /// The snapshots' IDs by volume.
+        snapshots: BTreeMap<String, String>,
+        /// For users.
+        message: String,
+    },
+    /// The operation has failed, for this reason.
+    Failed(String),
+}
+
+impl Operation {
+    /// Its kind.
+    pub fn kind(&self) -> OperationKind {
+        match self.work {
+            Work::Move { .. } => OperationKind::Move,
+            Work::Backup(_) => OperationKind::Backup,
+            Work::Restore(_) => OperationKind::Restore,
+        }
+    }
+
+    /// Whether no task may run on its volumes.
+    pub fn excludes_tasks(&self) -> bool {
+        matches!(self.phase, Phase::Stopping | Phase::Finishing)
+    }
+
+    /// The node on which replacements may be prepared: the target of a move, once it has begun.
+    pub fn staging_node(&self) -> Option<&NodeId> {
+        let has_begun = self.kind() == OperationKind::Move && self.progress.is_some();
+        has_begun.then_some(&self.worker)
+    }
+
+    /// The secrets that its worker needs.
+    pub fn secrets(&self) -> Vec<&FileId> {
+        match &self.work {
+            Work::Move { .. } => Vec::new(),
+            Work::Backup(backup) => vec![&backup.secret],
+            Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
+        }
+    }
+
+    /// Its source and its worker.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.source.iter().chain([&self.worker])
+    }
+}

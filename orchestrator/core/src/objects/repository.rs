@@ -1,0 +1,110 @@
+//! A restic repository, as a secret describes it: one `NAME=VALUE` line for each variable.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+const REQUIRED: [&str; 2] = ["RESTIC_REPOSITORY", "RESTIC_PASSWORD"];
+/// The variables of restic and its backends, by prefix. Others could change which code it runs.
+const ALLOWED: [&str; 11] = [
+    "RESTIC_",
+    "AWS_",
+    "AZURE_",
+    "B2_",
+    "GOOGLE_",
+    "OS_",
+    "ST_",
+    "RCLONE_",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+];
+
+/// restic's environment.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Repository(BTreeMap<String, String>);
+
+impl fmt::Debug for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Repository")
+    }
+}
+
+impl Repository {
+    /// Parses a secret. Errors name lines by number, because any of them may be a password.
+    pub fn parse(content: &[u8]) -> Result<Self, String> {
+        let text = std::str::from_utf8(content).ok();
+        let text = text.filter(|text| !text.contains('\0'));
+        let text = text.ok_or("its encoding is not UTF-8: convert it, and create it again")?;
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut variables = BTreeMap::new();
+        for (line, number) in text.split(['\n', '\r']).map(str::trim).zip(1..) {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let line = line.strip_prefix("export ").unwrap_or(line);
+            let (name, value) = line
+                .split_once('=')
+                .ok_or_else(|| format!("line {number} is not NAME=VALUE"))?;
+            let name = name.trim().to_ascii_uppercase();
+            if !ALLOWED.iter().any(|prefix| name.starts_with(prefix)) {
+                let allowed = ALLOWED.join(", ");
+                return Err(format!(
+                    "the name in line {number} must begin with one of {allowed}"
+                ));
+            }
+            variables.insert(name, unquoted(value.trim()).to_owned());
+        }
+        let is_missing = |name: &&str| variables.get(*name).is_none_or(String::is_empty);
+        match REQUIRED.into_iter().find(is_missing) {
+            Some(name) => Err(format!("it has no line {name}=VALUE")),
+            None => Ok(Self(variables)),
+        }
+    }
+
+    /// The variables by name.
+    pub fn variables(&self) -> &BTreeMap<String, String> {
+        &self.0
+    }
+}
+
+fn unquoted(value: &str) -> &str {
+    let within = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or_else(|| within('\'')).unwrap_or(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLEAN: &str = "RESTIC_REPOSITORY=/srv/backups\nRESTIC_PASSWORD=a#b=ü\n";
+
+    #[test]
+    fn secret_means_the_same_however_an_editor_saves_it() {
+        let clean = Repository::parse(CLEAN.as_bytes()).unwrap();
+        assert_eq!(clean.variables()["RESTIC_PASSWORD"], "a#b=ü");
+        for text in [
+            &format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")),
+            &CLEAN.replace('\n', "\r"),
+            "# offsite\nexport restic_repository='/srv/backups'\n\nRESTIC_PASSWORD = \"a#b=ü\"",
+        ] {
+            assert_eq!(Repository::parse(text.as_bytes()).as_ref(), Ok(&clean));
+        }
+    }
+
+    #[test]
+    fn faults_are_named_without_the_content() {
+        let utf16: Vec<u8> = CLEAN.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (content, cause) in [
+            (&utf16[..], "not UTF-8"),
+            (b"RESTIC_REPOSITORY=x\r\nhunter2", "line 2 is not"),
+            (b"hunter2=x", "line 1 must begin"),
+            (b"RESTIC_REPOSITORY=hunter2", "no line RESTIC_PASSWORD"),
+        ] {
+            let error = Repository::parse(content).unwrap_err();
+            assert!(
+                error.contains(cause) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Places tasks with tracked volumes: on the node with the data, or on the target of its move.
+
+use super::explain::detail;
+use super::filter::Obstacle;
+use super::history::History;
+use super::nodes::{NodeInfo, index_of};
+use super::request::Request;
+use super::volumes::{self, WaitsFor};
+use crate::alarm::Alarm;
+use crate::ids::NodeId;
+use crate::objects::node::{Availability, NodeState};
+use crate::objects::volume::OperationKind;
+use crate::objects::{Service, Task};
+use crate::store::Tx;
+use crate::task_state::{DesiredState, TaskState};
+use crate::volumes::Binding;
+
+/// In the error of a task that does not fit on the target of a move.
+const REFUSED: &str = ": the target of its move refuses the task: ";
+
+/// Where a task with tracked volumes goes.
+pub(super) enum Destination {
+    /// Its volumes are new, and follow it.
+    Anywhere,
+    /// The node with this index.
+    Node(usize),
+    /// It waits for this reason, perhaps for room on that node.
+    Wait(String, Option<NodeId>),
+}
+
+/// Whether a task waits because it does not fit on the target of a move.
+pub(crate) fn is_refused_by_target(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && task.status.error.contains(REFUSED)
+}
+
+pub(super) fn destination(
+    tx: &Tx<'_>,
+    (request, history): (&Request, &History),
+    (task, binding): (&Task, &Binding),
+    nodes: &[NodeInfo],
+) -> Destination {
+    let wait = |why: String, node: Option<&NodeId>| {
+        Destination::Wait(format!("{}{why}", WaitsFor::Volume.prefix()), node.cloned())
+    };
+    let name = binding.volumes().first().map_or("", |volume| &volume.name);
+    if let Some(operation) = binding.operation() {
+        let target = operation.staging_node().and_then(|id| index_of(nodes, id));
+        if let Some(index) = target.filter(|_| task.desired == DesiredState::Ready) {
+            let info = &nodes[index];
+            // Outages and drains of the target are up to the operation.
+            let is_ignored = |of| matches!(of, Obstacle::Group | Obstacle::NotAvailable);
+            return match history.obstacle_except((request, task), info, is_ignored) {
+                None => Destination::Node(index),
+                Some(obstacle) => {
+                    let why = format!("{name}{REFUSED}{}", detail(obstacle, request, info));
+                    wait(why, Some(&info.node.id))
+                }
+            };
+        }
+        if operation.kind() != OperationKind::Backup || operation.excludes_tasks() {
+            return wait(binding.describe(tx).unwrap_or_default(), None);
+        }
+    }
+    if let Some(obstacle) = binding.obstacle(tx) {
+        return wait(obstacle, None);
+    }
+    let Some(index) = binding.owner().and_then(|id| index_of(nodes, id)) else {
+        return Destination::Anywhere;
+    };
+    let home = &nodes[index];
+    let is_ignored = |obstacle| is_waived(obstacle, (task, binding), history, home);
+    let obstacle = history.obstacle_except((request, task), home, is_ignored);
+    let for_room = obstacle.is_none_or(Obstacle::is_lack_of_room).then(|| {
+        volumes::reason_to_wait(tx, (request, task), (home, obstacle), &mut Alarm::default())
+    });
+    match (for_room.flatten(), obstacle) {
+        (Some(reason), _) => Destination::Wait(reason, Some(home.node.id.clone())),
+        (None, None) => Destination::Node(index),
+        (None, Some(obstacle)) => {
+            let (host, why) = (home.node.name(), detail(obstacle, request, home));
+            let own = format!(
+                "{name}: its node {host} cannot run the task: {why}. To move the data, run \
+                 \"orchctl volume move {name}\""
+            );
+            wait(binding.describe(tx).unwrap_or(own), Some(&home.node.id))
+        }
+    }
+}
+
+/// While a move is delayed, a replica runs on the node that it should leave, and not nowhere.
+fn is_waived(
+    obstacle: Obstacle,
+    (task, binding): (&Task, &Binding),
+    history: &History,
+    home: &NodeInfo,
+) -> bool {
+    let is_drained = home.node.status.state == NodeState::Ready
+        && home.node.spec.availability == Availability::Drain;
+    let has_failed = binding.volumes().iter().any(|of| of.retry.is_some());
+    let is_alone = || !history.before(task).any(Task::is_wanted);
+    obstacle == Obstacle::Group
+        || (obstacle == Obstacle::NotAvailable && is_drained && binding.is_move_delayed())
+        || (obstacle == Obstacle::Constraints && has_failed && is_alone())
+}
+
+/// All nodes, the best one first, each with the reason why it cannot run this many more tasks of
+/// each service.
+pub(crate) fn rank_for_group(
+    tx: &Tx<'_>,
+    demand: &[(&Service, usize)],
+) -> Vec<(NodeId, Option<String>)> {
+    let requests = demand
+        .iter()
+        .map(|(of, count)| (Request::of_next(tx, of), *count));
+    let requests: Vec<(Request, usize)> = requests.collect();
+    let mut nodes = NodeInfo::all(tx, tx.now(), demand.iter().map(|(of, _)| &of.id));
+    nodes.sort_by_key(|info| {
+        let own = requests.iter().map(|(of, _)| info.tasks_of(&of.service));
+        (own.sum::<u64>(), info.tasks)
+    });
+    let ranked = nodes.into_iter().map(|mut info| {
+        let is_open = info.node.may_serve() && info.node.spec.availability == Availability::Active;
+        let closed = (!is_open).then(|| super::explain::availability(&info));
+        let obstacle = closed.or_else(|| {
+            let mut requests = requests.iter();
+            requests.find_map(|(request, count)| take(&mut info, request, *count))
+        });
+        (info.node.id.clone(), obstacle)
+    });
+    ranked.collect()
+}
+
+/// Adds tasks to a node, or says why it has no room. A service without tasks needs none.
+fn take(info: &mut NodeInfo, request: &Request, count: usize) -> Option<String> {
+    let counts = |of: &Obstacle| *of != Obstacle::Group && (count > 0 || !of.is_lack_of_room());
+    for index in 0..count.max(1) {
+        let mut obstacles = Obstacle::ALL.into_iter().filter(counts);
+        if let Some(obstacle) = obstacles.find(|of| of.hinders(request, info)) {
+            return Some(detail(obstacle, request, info));
+        }
+        if index < count {
+            info.add(request);
+        }
+    }
+    None
+}

@@ -1,0 +1,267 @@
+//! Begins backups, by schedule or on request, and restores.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{busy, change, find, moves, operations, tracking, unreadable};
+use crate::alarm::Alarm;
+use crate::ids::{CopyId, FileId, NodeId, TaskId};
+use crate::objects::operation::{Backup, Restore, SnapshotChoice, Work};
+use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY, VolumeOptions};
+use crate::objects::timetable::Timetable;
+use crate::objects::volume::BackupPlan;
+use crate::objects::{FileKind, Repository, Service, Volume};
+use crate::refusal::ControlError;
+use crate::store::{State, Tx};
+use crate::time::Timestamp;
+use crate::volumes::Group;
+
+/// A backup is late this long after its time, or at the next time if that is earlier.
+const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
+
+/// The secret with this name, if it describes a repository.
+pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
+    let secret = state.file_by_name(FileKind::Secret, name).ok_or_else(|| {
+        format!("secret {name}, which describes the backup repository, does not exist")
+    })?;
+    Repository::parse(&secret.spec.data.0)
+        .map_err(|error| format!("secret {name} does not describe a repository: {error}"))?;
+    Ok(secret.id.clone())
+}
+
+fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Arc<Service>> {
+    (volume.users.iter()).filter_map(|user| state.service(&user.service))
+}
+
+/// The method of the first user with a repository, or else of the first one with other options.
+fn method(state: &State, volume: &Volume) -> BackupMethod {
+    let options = users(state, volume).map(|of| VolumeOptions::from_store(&of.spec.labels));
+    let methods = options.map(|options| options.method);
+    let rank = |of: &BackupMethod| (of.repository.is_empty(), *of == BackupMethod::default());
+    methods.min_by_key(rank).unwrap_or_default()
+}
+
+/// The first schedule of a volume's users, with its text.
+fn schedule<'a>(state: &'a State, volume: &'a Volume) -> Option<(&'a String, Timetable)> {
+    let text = users(state, volume).find_map(|service| service.spec.labels.get(BACKUP))?;
+    Some((text, Timetable::parse(text).ok()?))
+}
+
+fn next_time(state: &State, timetable: &Timetable, after: Timestamp) -> Option<Timestamp> {
+    timetable.after(after, &state.cluster()?.spec.options().cron_zone)
+}
+
+/// The time from which the last successful backup of a volume with a schedule is too old.
+pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
+    let (_, timetable) = schedule(state, volume)?;
+    let last = volume.backups.last.as_ref().map(|last| last.taken_at);
+    let since = last.unwrap_or(volume.backups.plan.as_ref()?.since);
+    let due = next_time(state, &timetable, since)?;
+    let next = next_time(state, &timetable, due);
+    Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
+}
+
+/// Begins a backup that is due. One that was missed, as while the node was down, is made up once.
+pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
+    let now = tx.now();
+    change(tx, name, |state, volume| plan(state, volume, now));
+    let Some(volume) = tx.volume(name).cloned() else {
+        return;
+    };
+    let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
+    let method = method(tx, &volume);
+    if is_due(&volume) && unreadable(tx, &volume).is_none() && !is_being_created(tx, &method) {
+        let together = companions(tx, &volume, is_due);
+        let error = begin_backup(tx, &volume, &together, method).err();
+        for name in &together {
+            change(tx, name, |state, volume| {
+                volume.backups.error = error.clone().or(volume.backups.error.take());
+                let next = schedule(state, volume).and_then(|(_, of)| next_time(state, &of, now));
+                volume.backups.plan = (volume.backups.plan.take().zip(next))
+                    .map(|(plan, next_at)| BackupPlan { next_at, ..plan });
+            });
+        }
+    }
+    let planned = tx.volume(name).and_then(|of| of.backups.plan.as_ref());
+    if let Some(plan) = planned.filter(|plan| plan.next_at > now) {
+        alarm.set(plan.next_at);
+    }
+}
+
+/// A planned time also moves forward if it is from before the clock was set back.
+fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
+    let known = volume.backups.plan.as_ref();
+    volume.backups.plan = schedule(state, volume).and_then(|(text, timetable)| {
+        let next = next_time(state, &timetable, now)?;
+        let kept = known.filter(|plan| plan.schedule == *text);
+        Some(BackupPlan {
+            schedule: text.clone(),
+            since: known.map_or(now, |plan| plan.since),
+            next_at: kept.map_or(next, |plan| plan.next_at.min(next)),
+        })
+    });
+}
+
+/// The first backup initializes a repository, and two nodes that do so at once would corrupt it.
+fn is_being_created(state: &State, method: &BackupMethod) -> bool {
+    let name = &method.repository;
+    let mut running = state.operations();
+    let mut saved = state.volumes().filter_map(|of| of.backups.last.as_ref());
+    running.any(|of| matches!(&of.work, Work::Backup(other) if other.method.repository == *name))
+        && !saved.any(|snapshot| snapshot.repository == *name)
+}
+
+/// A volume, and those of its group that are saved in the same way.
+fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) -> BTreeSet<String> {
+    let (group, own) = (Group::of(state, [&volume.name]), method(state, volume));
+    let together = group.volumes().filter(|other| {
+        other.owner() == volume.owner()
+            && unreadable(state, other).is_none()
+            && method(state, other) == own
+            && only(other)
+    });
+    together.map(|other| other.name.clone()).collect()
+}
+
+fn begin_backup(
+    tx: &mut Tx<'_>,
+    volume: &Volume,
+    names: &BTreeSet<String>,
+    method: BackupMethod,
+) -> Result<CopyId, String> {
+    let backup = Backup {
+        secret: find_repository(tx, &method.repository)?,
+        hooks: hooks(tx, names)?,
+        cluster: tx.cluster().ok_or("there is no cluster")?.id.clone(),
+        method,
+    };
+    let owner = volume.owner().ok_or("it has no node")?;
+    let work = Work::Backup(backup);
+    Ok(operations::begin(
+        tx,
+        work,
+        names.clone(),
+        (Some(owner), owner),
+    ))
+}
+
+/// For each service with a hook, one task that mounts one of the volumes.
+fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, String>, String> {
+    let volumes = names.iter().filter_map(|name| state.volume(name));
+    let mut hooks = BTreeMap::new();
+    for service in volumes.flat_map(|volume| users(state, volume)) {
+        if let Some(command) = VolumeOptions::from_store(&service.spec.labels).hook {
+            let mut tasks = state.tasks_of(Some(&service.id));
+            let task = tasks.find(|of| of.is_serving() && !of.local_volumes().is_disjoint(names));
+            let name = &service.spec.name;
+            let task = task.ok_or_else(|| format!("{name} has no running task for its hook"))?;
+            hooks.insert(task.id.clone(), command);
+        }
+    }
+    Ok(hooks)
+}
+
+/// Backs up a volume and its companions now, to their repository or to another one.
+pub(crate) fn back_up(
+    tx: &mut Tx<'_>,
+    name: &str,
+    repository: Option<String>,
+) -> Result<CopyId, ControlError> {
+    let volume = find(tx, name)?;
+    let mut method = method(tx, &volume);
+    method.repository = repository.unwrap_or(method.repository);
+    let refusal = if method.repository.is_empty() {
+        Some(format!(
+            "name a repository with --to, or with the label {REPOSITORY}"
+        ))
+    } else if is_being_created(tx, &method) {
+        Some("the first backup to this repository is in progress: wait for it".to_owned())
+    } else {
+        unreadable(tx, &volume)
+    };
+    let together = companions(tx, &volume, |_| true);
+    refusal
+        .map_or_else(|| begin_backup(tx, &volume, &together, method), Err)
+        .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
+}
+
+/// A user's request for a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The volume that was backed up.
+    pub name: String,
+    /// The volume to create or replace, if that is another one.
+    pub new_name: Option<String>,
+    /// The name of the repository's secret; by default that of the last backup.
+    pub repository: Option<String>,
+    /// By default the last complete backup.
+    pub snapshot: Option<String>,
+    /// By default the volume's node, or the best one if that is lost.
+    pub node: Option<NodeId>,
+}
+
+/// Restores a volume. If it changes its node, the others of its group are restored with it.
+pub(crate) fn restore(tx: &mut Tx<'_>, request: &RestoreRequest) -> Result<CopyId, ControlError> {
+    let name = request.new_name.as_ref().unwrap_or(&request.name);
+    let refuse = |why: String| {
+        ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
+    };
+    let mut snapshots = BTreeMap::from([(name.clone(), choice(tx, request).map_err(refuse)?)]);
+    tracking::ensure_record(tx, name);
+    let (volume, group) = (find(tx, name)?, Group::of(tx, [name]));
+    if let Some(reason) = group.volumes().find_map(|volume| busy(tx, volume)) {
+        return Err(refuse(reason));
+    }
+    let source = volume.owner();
+    let is_up = |id: &&NodeId| tx.node(id).is_some_and(|node| node.may_serve());
+    let to = request.node.as_ref();
+    let target = match source
+        .filter(is_up)
+        .filter(|id| to.is_none_or(|to| to == *id))
+    {
+        Some(source) => source.clone(),
+        None => moves::choose(tx, &group, |id| to.is_none_or(|to| to == id)).map_err(refuse)?,
+    };
+    let is_left = |other: &&Arc<Volume>| {
+        other.name != *name && other.owner().is_some_and(|node| *node != target)
+    };
+    for other in group.volumes().filter(is_left) {
+        let request = RestoreRequest {
+            name: other.name.clone(),
+            ..RestoreRequest::default()
+        };
+        let own = choice(tx, &request)
+            .ok()
+            .filter(|_| other.owner() == source);
+        let own = own.ok_or_else(|| {
+            refuse(format!(
+                "volume {0} must be on the same node, and cannot be restored with it: move it, or \
+                 give up its data with \"orchctl volume forget {0}\"",
+                other.name
+            ))
+        })?;
+        snapshots.insert(other.name.clone(), own);
+    }
+    let names = snapshots.keys().cloned().collect();
+    let work = Work::Restore(Restore { snapshots });
+    Ok(operations::begin(tx, work, names, (source, &target)))
+}
+
+fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
+    let volume = state.volume(&request.name);
+    let last = volume.and_then(|volume| volume.backups.last.as_ref());
+    let labeled = volume.map(|volume| method(state, volume).repository);
+    let repository = (request.repository.clone())
+        .or_else(|| Some(last?.repository.clone()))
+        .or(labeled.filter(|name| !name.is_empty()))
+        .ok_or("no backup of it is known: name its repository's secret with --from")?;
+    let last = last.filter(|last| last.repository == repository);
+    Ok(SnapshotChoice {
+        secret: find_repository(state, &repository)?,
+        volume: request.name.clone(),
+        id: (request.snapshot.clone()).or_else(|| Some(last?.id.clone())),
+    })
+}

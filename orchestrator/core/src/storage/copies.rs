@@ -1,0 +1,85 @@
+//! Follows the nodes' reports about copies, and decides when the source of a move is deleted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::change;
+use crate::alarm::Alarm;
+use crate::ids::{CopyId, NodeId};
+use crate::objects::operation::CopyNews;
+use crate::objects::volume::{CopyStatus, Fate, OldCopy};
+use crate::objects::{Task, Volume, VolumeCopy};
+use crate::planted::{self, Fault};
+use crate::store::{State, Tx};
+use crate::volumes::Group;
+
+/// How long the source of a verified move is kept.
+const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId), news: CopyNews) {
+    let now = tx.now();
+    change(tx, name, |state, volume| {
+        let is_listed = volume.old_copies.iter().any(|copy| copy.id == id)
+            || volume.current.iter().any(|copy| copy.id == id)
+            || volume.operation.as_ref() == Some(&id);
+        let current = volume.current.as_mut();
+        let current = current.filter(|copy| copy.id == id && copy.place.node == *node);
+        match (news, current) {
+            (CopyNews::Usable, Some(copy)) => {
+                (copy.status, copy.fault) = (CopyStatus::Present, None)
+            }
+            (CopyNews::Faulty(fault), Some(copy)) => copy.fault = Some(fault),
+            (CopyNews::Size(bytes), Some(_)) => volume.size = Some(bytes),
+            (CopyNews::Deleted, _) => volume.old_copies.retain(|copy| {
+                (&copy.id, &copy.place.node, copy.fate) != (&id, node, Fate::Deleted)
+            }),
+            (CopyNews::Found, _) if !is_listed => {
+                volume
+                    .old_copies
+                    .extend(state.node(node).map(|node| OldCopy {
+                        id,
+                        place: VolumeCopy::on(node),
+                        since: now,
+                        fate: Fate::Kept,
+                    }));
+            }
+            (CopyNews::Usable | CopyNews::Faulty(_) | CopyNews::Size(_) | CopyNews::Found, _) => {}
+        }
+    });
+}
+
+/// An old copy is deleted only while the current one is known to be there.
+pub(super) fn expire(tx: &mut Tx<'_>, name: &str, alarm: &mut Alarm) {
+    let now = tx.now();
+    if (tx.volume_by_name(name)).is_none_or(|volume| volume.old_copies.is_empty()) {
+        return;
+    }
+    change(tx, name, |state, volume| {
+        (volume.old_copies).retain(|copy| state.node(&copy.place.node).is_some());
+        let owner = volume.owner().and_then(|id| state.node(id));
+        let is_up = owner.is_some_and(|node| node.may_serve() && node.unfit.is_none());
+        let is_safe = volume.is_present() && is_up && volume.operation.is_none();
+        let is_verified = is_safe && is_in_service(state, volume);
+        for copy in &mut volume.old_copies {
+            let Fate::Moved { delete_at } = &mut copy.fate else {
+                continue;
+            };
+            if is_verified {
+                delete_at.get_or_insert(now + GRACE_PERIOD);
+            }
+            match *delete_at {
+                _ if planted::is(Fault::DeleteSourceEarly) => copy.fate = Fate::Deleted,
+                Some(at) if at > now => alarm.set(at),
+                Some(_) if is_safe => copy.fate = Fate::Deleted,
+                Some(_) | None => {}
+            }
+        }
+    });
+}
+
+/// Whether all tasks that should run on a volume do so.
+fn is_in_service(state: &State, volume: &Volume) -> bool {
+    let is_well = |task: &&Arc<Task>| !task.is_wanted() || task.is_serving() || task.is_done();
+    let group = Group::of(state, [&volume.name]);
+    group.tasks(state).iter().all(is_well)
+}

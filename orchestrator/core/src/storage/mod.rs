@@ -1,0 +1,143 @@
+//! Decides where tracked volumes are, and moves them, backs them up and restores them.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `tracking` | which volumes have a record, their users and their first node |
+//! | `moves` | when a move begins, and where it goes |
+//! | `backups` | when a backup begins, and what a restore fetches |
+//! | `operations` | the phases, the commit and the abort |
+//! | `copies` | the nodes' reports about copies, and the deletion of old ones |
+//! | `warnings` | the data that a drain or the removal of a node would leave behind |
+//!
+//! Stopping and replacing the tasks is up to `orchestrate::relocate`.
+
+mod backups;
+mod copies;
+mod moves;
+mod operations;
+#[cfg(test)]
+mod tests;
+mod tracking;
+mod warnings;
+
+pub use backups::{RestoreRequest, backup_deadline};
+pub(crate) use backups::{back_up, find_repository, restore};
+pub(crate) use moves::move_volume;
+pub(crate) use operations::cancel;
+pub(crate) use tracking::{obstacle, track};
+pub use warnings::{Departure, left_behind, users_by_volume};
+
+use std::collections::BTreeSet;
+
+use crate::alarm::{Alarm, Clockwork};
+use crate::ids::NodeId;
+use crate::objects::Volume;
+use crate::objects::operation::VolumeReport;
+use crate::refusal::ControlError;
+use crate::scope::Scope;
+use crate::store::{State, Tx};
+use crate::time::Timestamp;
+
+/// Runs before the orchestrators, which leave a task alone while its volumes are being moved.
+/// Returns when a complete pass is needed again. Every such time is in a volume's record, and a
+/// change of a record leads to a complete pass.
+pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Option<Timestamp> {
+    let mut alarm = Alarm::default();
+    track(tx, scope);
+    operations::advance(tx);
+    for name in names(tx, scope) {
+        moves::consider(tx, &name, &mut alarm);
+        if clockwork == Clockwork::Runs {
+            backups::follow_schedule(tx, &name, &mut alarm);
+            copies::expire(tx, &name, &mut alarm);
+        }
+    }
+    alarm.earliest
+}
+
+/// Stores a node's reports. Ignores those about other nodes' copies and about earlier phases.
+pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
+    for report in reports {
+        match report {
+            VolumeReport::Copy { name, id, news } => copies::report(tx, node, (&name, id), news),
+            VolumeReport::Operation { id, phase, news } => {
+                operations::report(tx, node, (&id, phase), news);
+            }
+        }
+    }
+}
+
+/// Whether the changes since `before` matter for decisions. Progress and sizes do not.
+pub(crate) fn has_changed(before: &State, state: &State) -> bool {
+    let is_same_volume = |old: &Volume, new: &Volume| {
+        *new == Volume {
+            meta: new.meta,
+            size: new.size,
+            ..old.clone()
+        }
+    };
+    let mut volumes = state.changed_volumes(before);
+    let mut operations = state.changed_operations(before);
+    volumes.any(|change| !change.is_alike(is_same_volume))
+        || operations.any(|change| {
+            !change.is_alike(|a, b| (a.phase, a.staging_node()) == (b.phase, b.staging_node()))
+        })
+}
+
+/// The tracked volumes of the scope's services, also of those that are gone.
+fn names(state: &State, scope: &Scope) -> BTreeSet<String> {
+    match scope {
+        Scope::All => state.volumes().map(|volume| volume.name.clone()).collect(),
+        Scope::Only(units) => {
+            let services = units.iter().filter_map(|unit| unit.service());
+            let volumes = services.flat_map(|id| state.volumes_of(id));
+            volumes.map(|volume| volume.name.clone()).collect()
+        }
+    }
+}
+
+/// Changes a volume's record, and stores it if it differs.
+fn change(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&State, &mut Volume)) {
+    let Some(old) = tx.volume_by_name(name) else {
+        return;
+    };
+    let mut volume = Volume::clone(old);
+    edit(tx, &mut volume);
+    if volume != **old {
+        tx.put(volume);
+    }
+}
+
+/// The record of a volume that a user has named.
+pub(crate) fn find(state: &State, name: &str) -> Result<Volume, ControlError> {
+    match state.volume_by_name(name) {
+        Some(volume) => Ok(Volume::clone(volume)),
+        None if state.nodes().any(|node| node.has_volume(name)) => {
+            Err(ControlError::FailedPrecondition(format!(
+                "volume {name} is not tracked: give its service the label orch.volumes=move or \
+                 orch.volumes=wait"
+            )))
+        }
+        None => Err(ControlError::not_found("volume", name)),
+    }
+}
+
+/// Why nothing else can be done with a volume now.
+pub(crate) fn busy(state: &State, volume: &Volume) -> Option<String> {
+    let operation = state.operation(volume.operation.as_ref()?)?;
+    let (name, kind) = (&volume.name, operation.kind().as_str());
+    Some(format!(
+        "a {kind} of volume {name} is in progress: wait for it, or run \"orchctl volume cancel \
+         {name}\""
+    ))
+}
+
+/// Why a volume's node cannot copy it now.
+fn unreadable(state: &State, volume: &Volume) -> Option<String> {
+    let node = volume.owner().and_then(|id| state.node(id));
+    let unfit = node.and_then(|node| node.unfit.as_ref());
+    let reason = crate::volumes::unavailability(state, volume)
+        .or_else(|| Some(format!("its node is unfit: {}", unfit?.cause)))
+        .or_else(|| (!volume.is_present()).then(|| "no task has used it yet".to_owned()));
+    busy(state, volume).or_else(|| Some(format!("volume {}: {}", volume.name, reason?)))
+}

@@ -1,0 +1,202 @@
+//! Ties a replica to the node with its tracked volumes.
+
+use std::sync::Arc;
+
+use crate::ids::{CopyId, NodeId};
+use crate::objects::operation::Phase;
+use crate::objects::options::volumes::Policy;
+use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind};
+use crate::objects::{Node, Operation, Task, Volume, VolumeCopy};
+use crate::planted::{self, Fault};
+use crate::store::{State, Tx};
+
+/// The tracked volumes of a task and of its placement group, with their operation.
+#[derive(Debug, Default)]
+pub struct Binding {
+    volumes: Vec<Arc<Volume>>,
+    operation: Option<Arc<Operation>>,
+}
+
+impl Binding {
+    /// Empty for global tasks, which never change their node.
+    pub fn of(state: &State, task: &Task) -> Self {
+        if state.volumes().next().is_none() || super::replica(task).is_none() {
+            return Self::default();
+        }
+        let own = task.volume_mounts();
+        let own = own.filter_map(|(name, _)| state.volume_by_name(&name));
+        let service = task.service().and_then(|id| state.service(id));
+        let members = service.into_iter().flat_map(|of| state.group_of(of));
+        let shared = members.flat_map(|member| state.volumes_of(&member.id));
+        let binds =
+            |volume: &&Arc<Volume>| volume.candidates.is_empty() || volume.policy != Policy::Prefer;
+        let volumes: Vec<Arc<Volume>> = own.chain(shared).filter(binds).cloned().collect();
+        let operations = volumes.iter();
+        let operations = operations.filter_map(|of| state.operation(of.operation.as_ref()?));
+        let rank = |of: &&Arc<Operation>| (of.excludes_tasks(), of.kind() == OperationKind::Move);
+        Self {
+            operation: operations.max_by_key(rank).cloned(),
+            volumes,
+        }
+    }
+
+    /// Whether the task has no tracked volume.
+    pub fn is_empty(&self) -> bool {
+        self.volumes.is_empty()
+    }
+
+    /// The volumes.
+    pub fn volumes(&self) -> &[Arc<Volume>] {
+        &self.volumes
+    }
+
+    /// The operation that concerns the task most.
+    pub fn operation(&self) -> Option<&Operation> {
+        self.operation.as_deref()
+    }
+
+    /// The node with the volumes; `None` if they have none yet, or several.
+    pub fn owner(&self) -> Option<&NodeId> {
+        let mut owners = self.volumes.iter().filter_map(|volume| volume.owner());
+        let first = owners.next()?;
+        owners.all(|other| other == first).then_some(first)
+    }
+
+    /// Whether a move is needed, and has failed or waits for its turn.
+    pub fn is_move_delayed(&self) -> bool {
+        let mut volumes = self.volumes.iter();
+        volumes.any(|volume| volume.retry.is_some() || volume.is_queued)
+    }
+
+    /// Whether a task may remain on its node in spite of a drain or a constraint, because its
+    /// volumes have yet to move.
+    pub fn keeps(&self, task: &Task) -> bool {
+        let is_moving = (self.operation()).is_some_and(|of| of.kind() == OperationKind::Move);
+        (is_moving || self.is_move_delayed()) && task.node.as_ref() == self.owner()
+    }
+
+    /// Whether a task is on a node that neither has its volumes nor is getting them.
+    pub fn strands(&self, task: &Task) -> bool {
+        let target = self.operation().and_then(Operation::staging_node);
+        let nodes = self.owner().zip(task.node.as_ref());
+        nodes.is_some_and(|(owner, node)| node != owner && Some(node) != target)
+    }
+
+    /// Whether a prepared task must not start yet.
+    pub fn holds(&self, task: &Task) -> bool {
+        let is_elsewhere = self.owner().is_some() && task.node.as_ref() != self.owner();
+        let is_excluded = self.operation().is_some_and(Operation::excludes_tasks);
+        is_elsewhere || (is_excluded && !planted::is(Fault::StartDuringFinalPass))
+    }
+
+    /// Why no node can run the task now, beginning with a volume's name.
+    pub fn obstacle(&self, state: &State) -> Option<String> {
+        let mut reasons = self.volumes.iter().filter_map(|volume| {
+            Some(format!(
+                "{}: {}",
+                volume.name,
+                unavailability(state, volume)?
+            ))
+        });
+        reasons.next().or_else(|| {
+            let placed = self.volumes.iter();
+            let mut placed = placed.filter_map(|of| Some((&of.name, &of.current.as_ref()?.place)));
+            let (name, here) = placed.next()?;
+            let (other, there) = placed.find(|(_, place)| place.node != here.node)?;
+            let (here, there) = (&here.hostname, &there.hostname);
+            Some(format!(
+                "{name}: it is on {here}, and volume {other} is on {there}. Run \"orchctl volume \
+                 move {other} --to {here}\""
+            ))
+        })
+    }
+
+    /// What a task's volumes are waiting for or doing, if anything.
+    pub fn describe(&self, state: &State) -> Option<String> {
+        let operation = self
+            .operation()
+            .filter(|of| of.kind() != OperationKind::Backup);
+        if let Some(operation) = operation.or(self.operation().filter(|of| of.excludes_tasks())) {
+            let name = operation.volumes.first()?;
+            return Some(format!("{name}: {}", describe_operation(state, operation)));
+        }
+        self.obstacle(state).or_else(|| {
+            if let Some(queued) = self.volumes.iter().find(|volume| volume.is_queued) {
+                return Some(format!("{}: its move waits for its turn", queued.name));
+            }
+            let mut failed = self.volumes.iter();
+            let (name, retry) = failed.find_map(|of| Some((&of.name, of.retry.as_ref()?)))?;
+            let next = match retry.at {
+                Some(_) => "It is tried again later, or by",
+                None => "To try again, run",
+            };
+            let error = &retry.error;
+            Some(format!(
+                "{name}: its move has failed: {error}. {next} \"orchctl volume move {name}\""
+            ))
+        })
+    }
+
+    /// Makes `node` the owner of the volumes that have none.
+    pub(crate) fn settle_on(&self, tx: &mut Tx<'_>, node: &Node) {
+        for volume in self.volumes.iter().filter(|of| of.current.is_none()) {
+            let id = CopyId::from_random(tx.random());
+            tx.put(Volume {
+                current: Some(CurrentCopy::new(id, VolumeCopy::on(node), CopyStatus::New)),
+                ..Volume::clone(volume)
+            });
+        }
+    }
+}
+
+/// Why tasks cannot use a volume, and the ways out.
+pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
+    let name = &volume.name;
+    let adopt = format!("choose a copy with \"orchctl volume adopt {name} --node NODE\"");
+    let forget = format!("start without the data with \"orchctl volume forget {name}\"");
+    let Some(current) = &volume.current else {
+        let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
+        let failed = failed.find(|outcome| outcome.kind == OperationKind::Restore);
+        return match (failed, volume.candidates.join(", ").as_str()) {
+            (Some(_), _) => Some(format!("its restore has failed: repeat it, or {forget}")),
+            (None, "") => None,
+            (None, nodes) => Some(format!("it exists on {nodes}: {adopt}")),
+        };
+    };
+    let host = &current.place.hostname;
+    let (fault, repair) = match (state.node(&current.place.node), &current.fault) {
+        (None, _) => (format!("its node {host} was removed"), None),
+        (Some(node), _) if !node.may_serve() => (
+            format!("its node {host} is down"),
+            Some(format!("bring {host} back")),
+        ),
+        (Some(_), fault) => (format!("{} on {host}", fault.as_ref()?), None),
+    };
+    let restore = format!("restore its backup with \"orchctl volume restore {name}\"");
+    let is_elsewhere = |node: &Arc<Node>| node.id != current.place.node && node.has_volume(name);
+    let has_other = !volume.old_copies.is_empty() || state.nodes().any(is_elsewhere);
+    let ways = [
+        repair,
+        volume.backups.last.is_some().then_some(restore),
+        has_other.then_some(adopt),
+        Some(forget),
+    ];
+    let ways: Vec<String> = ways.into_iter().flatten().collect();
+    Some(format!("{fault}: {}", ways.join(", or ")))
+}
+
+/// What an operation is doing. It leaves out the progress, so that it seldom changes.
+pub fn describe_operation(state: &State, operation: &Operation) -> String {
+    let node = state.node(&operation.worker).map_or("", |node| node.name());
+    let what = match operation.kind() {
+        OperationKind::Move => format!("moving to {node}"),
+        OperationKind::Backup => "backing up".to_owned(),
+        OperationKind::Restore => format!("restoring on {node}"),
+    };
+    match operation.phase {
+        Phase::Preparing | Phase::Uploading => what,
+        Phase::Prepared => format!("{what}, waiting for replacement tasks and running jobs"),
+        Phase::Stopping => format!("{what}, stopping its tasks"),
+        Phase::Finishing => format!("{what}, final pass"),
+    }
+}

@@ -1,0 +1,19 @@
+//! Which node has a task's data. The scheduler and the orchestrators ask these questions, and
+//! [`crate::storage`] changes the answers.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `claims` | the copy that each slot used last, which its next task prefers |
+//! | `binding` | tracked volumes, without which a task does not start |
+//! | `group` | the volumes and tasks that must stay together |
+
+mod binding;
+mod claims;
+mod group;
+
+pub use binding::{Binding, describe_operation, unavailability};
+pub use claims::{claims, describe_switch, switches};
+pub(crate) use claims::{
+    drop_claims, follow_owner, follow_removal, follow_report, has_no_data, record_start, replica,
+};
+pub use group::Group;

@@ -1,0 +1,188 @@
+//! Lets a task use a tracked volume only if this node has its current copy.
+
+use std::io;
+
+use orch_core::agent::volume::{Admission, Found, Marker, admission};
+use orch_core::dispatch::Assignment;
+use orch_core::objects::mount::MountSource;
+use orch_core::objects::options::volumes::Policy;
+use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::{SlotId, Task, Volume};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::{Layout, Volumes, on_disk};
+use crate::engine::{EngineError, EngineVolume, SpecError};
+
+/// Whether tasks can use a volume.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Ready,
+    /// It is new, and the engine creates it with the first container.
+    NotCreated,
+    Refused(String),
+}
+
+/// The tracked volumes of a task, by name. Global tasks use whatever their node has.
+fn tracked<'a>(task: &Task, assignment: &'a Assignment) -> Vec<&'a Volume> {
+    let is_replica = matches!(task.slot(), Some(SlotId::Number(_)));
+    let names = task.local_volumes().into_iter().filter(|_| is_replica);
+    let volumes = names.filter_map(|name| assignment.volumes.get(&name));
+    volumes.map(AsRef::as_ref).collect()
+}
+
+fn refusal(volume: &Volume, reason: String) -> EngineError {
+    let name = volume.name.clone();
+    SpecError::Volume { name, reason }.into()
+}
+
+impl Volumes {
+    /// Checks a task's volumes around the creation of its container. Returns those that are on their
+    /// way to this node.
+    pub(crate) async fn prepare(
+        &self,
+        task: &Task,
+        assignment: &Assignment,
+    ) -> Result<Vec<String>, EngineError> {
+        let mut incoming = Vec::new();
+        for volume in tracked(task, assignment) {
+            if volume.owner() != Some(&self.node) {
+                incoming.push(volume.name.clone());
+            } else if let (Readiness::Refused(reason), _) = self.check(volume).await? {
+                return Err(refusal(volume, reason));
+            }
+        }
+        Ok(incoming)
+    }
+
+    /// Keeps the engine from filling the `incoming` volumes with the image's files.
+    pub(crate) fn leave_empty(container: &mut ContainerSpec, incoming: &[String]) {
+        for mount in &mut container.mounts {
+            if let MountSource::Volume { name, no_copy, .. } = &mut mount.source {
+                *no_copy |= name.as_ref().is_some_and(|name| incoming.contains(name));
+            }
+        }
+    }
+
+    /// Checks a task's volumes before its start. They stay as they are until the result is dropped.
+    pub(crate) async fn admit(
+        &self,
+        task: &Task,
+        assignment: &Assignment,
+    ) -> Result<Vec<OwnedSemaphorePermit>, EngineError> {
+        let mut permits = Vec::new();
+        for volume in tracked(task, assignment) {
+            match self.check(volume).await? {
+                (Readiness::Ready, permit) => permits.push(permit),
+                (Readiness::Refused(reason), _) => return Err(refusal(volume, reason)),
+                (Readiness::NotCreated, _) => {
+                    return Err(refusal(volume, "it was removed".to_owned()));
+                }
+            }
+        }
+        Ok(permits)
+    }
+
+    async fn check(
+        &self,
+        volume: &Volume,
+    ) -> Result<(Readiness, OwnedSemaphorePermit), EngineError> {
+        let permit = self.locks.acquire(volume.name.clone()).await;
+        let permit = permit.map_err(|error| refusal(volume, error.to_string()))?;
+        // An older record could undo what the keeper has just done for a newer one.
+        let latest = self.assignment().volumes.get(&volume.name).cloned();
+        let found = self.engine.volume(&volume.name).await?;
+        let readiness = match latest {
+            Some(latest) => self.provide(&latest, found.as_ref(), permit).await,
+            None if volume.policy == Policy::Prefer => Ok((Readiness::Ready, permit)),
+            None => Ok((Readiness::Refused(ELSEWHERE.to_owned()), permit)),
+        };
+        let (readiness, permit) = readiness?;
+        if !volume.is_present() || readiness != Readiness::Ready {
+            self.changed.notify_one();
+        }
+        Ok((readiness, permit))
+    }
+
+    /// Brings the current copy into the engine's volume, if this node has it. The volume's lock
+    /// moves to the disk's thread, which may outlive the caller.
+    pub(super) async fn provide(
+        &self,
+        volume: &Volume,
+        found: Option<&EngineVolume>,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(Readiness, OwnedSemaphorePermit), EngineError> {
+        let current = volume.current.as_ref();
+        let Some(current) = current.filter(|copy| copy.place.node == self.node) else {
+            return Ok((Readiness::Refused(ELSEWHERE.to_owned()), permit));
+        };
+        let layout = found.and_then(Layout::of);
+        if found.is_some() && layout.is_none() {
+            return Ok((Readiness::Ready, permit));
+        }
+        let (id, looked_at) = (current.id.clone(), layout.clone());
+        let looking = on_disk(move || {
+            looked_at.map_or(Ok(Found::default()), |layout| {
+                let (marker, is_beside) = (layout.marker()?, layout.beside(&id).exists());
+                Ok(Found {
+                    exists: true,
+                    marker,
+                    is_beside,
+                })
+            })
+        });
+        let step = match looking.await {
+            Ok(found) => admission(current, volume.aborts, &found),
+            Err(error) => return Ok((unreadable(&error), permit)),
+        };
+        let layout = match (step, layout) {
+            (Admission::Ready, _) => return Ok((Readiness::Ready, permit)),
+            (Admission::Refuse(why), _) => return Ok((Readiness::Refused(why.to_owned()), permit)),
+            (Admission::Create, _) | (_, None) => return Ok((Readiness::NotCreated, permit)),
+            (Admission::Mark | Admission::Clear | Admission::Install, Some(layout)) => layout,
+        };
+        if step != Admission::Mark
+            && let Some(reason) = self.obstacle_to_swap(found).await?
+        {
+            return Ok((Readiness::Refused(reason), permit));
+        }
+        let id = current.id.clone();
+        let changing = tokio::task::spawn_blocking(move || {
+            let changed = if step == Admission::Install {
+                layout.install(&id)
+            } else if step == Admission::Clear {
+                layout.clear(Marker::Active(id))
+            } else {
+                layout.mark(Marker::Active(id))
+            };
+            (
+                changed.map_or_else(|error| unreadable(&error), |()| Readiness::Ready),
+                permit,
+            )
+        });
+        changing
+            .await
+            .map_err(|error| refusal(volume, error.to_string()))
+    }
+
+    /// Why the data of an engine's volume cannot be replaced or taken away now.
+    pub(super) async fn obstacle_to_swap(
+        &self,
+        volume: Option<&EngineVolume>,
+    ) -> Result<Option<String>, EngineError> {
+        let Some(volume) = volume else {
+            return Ok(None);
+        };
+        let users = self.engine.volume_users(&volume.name).await?;
+        let in_use = users
+            .first()
+            .map(|user| format!("container {} uses it", user.name));
+        Ok(in_use.or_else(|| volume.has_options.then(|| HAS_OPTIONS.to_owned())))
+    }
+}
+
+const ELSEWHERE: &str = "its current copy is on another node";
+pub(super) const HAS_OPTIONS: &str = "it has driver options, so its data is outside of the engine";
+
+fn unreadable(error: &io::Error) -> Readiness {
+    Readiness::Refused(format!("its directory is unusable ({error})"))
+}

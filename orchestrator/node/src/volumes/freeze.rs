@@ -1,0 +1,149 @@
+//! Pauses containers for a backup, so that they thaw whatever happens to orchd.
+//!
+//! A second process pauses them, and thaws them when its input ends or its time is up. So a daemon
+//! that dies or hangs leaves no database frozen. If both die, the next daemon finds a list.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
+
+use super::{Volumes, sandbox};
+use crate::engine::Engine;
+use crate::options::Options;
+
+const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
+const THAW_ATTEMPTS: usize = 300;
+
+/// The second process.
+///
+/// # Errors
+///
+/// When a container cannot be paused. The others are thawed then.
+pub async fn freeze(options: &Options, containers: &[String], limit: Duration) -> Result<()> {
+    let engine = Engine::new(&options.engine_socket);
+    let holding = async {
+        for id in containers {
+            engine.pause_container(id).await?;
+        }
+        writeln!(std::io::stdout(), "paused")?;
+        // A thread of the runtime would keep the process from ending.
+        let (sender, ended) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || sender.send(std::io::stdin().lines().count()));
+        drop(tokio::time::timeout(limit, ended).await);
+        Ok(())
+    };
+    let held = holding.await;
+    thaw(&engine, containers).await;
+    held
+}
+
+async fn thaw(engine: &Engine, containers: &[String]) {
+    for id in containers {
+        for _ in 0..THAW_ATTEMPTS {
+            match engine.unpause_container(id).await {
+                Err(error) if error.is_unreachable() => tokio::time::sleep(THAW_RETRY_DELAY).await,
+                Ok(()) | Err(_) => break,
+            }
+        }
+    }
+}
+
+/// Forgets the containers when the backup ends or is dropped.
+struct Frozen<'a>(&'a Volumes, &'a [String]);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.frozen().retain(|id| !self.1.contains(id));
+        for id in self.1 {
+            // A list that stays only leads to a needless thaw.
+            drop(std::fs::remove_file(self.0.frozen_directory().join(id)));
+        }
+    }
+}
+
+impl Volumes {
+    /// Whether a backup has paused a container. It keeps its clients, who wait for a moment.
+    pub(crate) fn is_frozen(&self, container: &str) -> bool {
+        self.frozen().contains(container)
+    }
+
+    /// Runs `work` while the containers are paused, for `limit` at most. `None` if that has passed.
+    pub(super) async fn while_frozen<T>(
+        &self,
+        containers: &[String],
+        limit: Duration,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<Option<T>> {
+        let _frozen = Frozen(self, containers);
+        self.frozen().extend(containers.iter().cloned());
+        tokio::fs::create_dir_all(self.frozen_directory()).await?;
+        for id in containers {
+            tokio::fs::write(self.frozen_directory().join(id), "").await?;
+        }
+        // This limit begins before that of the second process, so it also ends first.
+        let deadline = tokio::time::Instant::now() + limit;
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("orchd")
+            .arg("--engine-socket")
+            .arg(&self.options.engine_socket);
+        command.args(["freeze", "--milliseconds", &limit.as_millis().to_string()]);
+        command.args(containers).env_clear().process_group(0);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().context("cannot pause the containers")?;
+        let (mut output, errors) = (
+            child.stdout.take().context("no output")?,
+            child.stderr.take(),
+        );
+        let working = async {
+            if output.read_u8().await.is_err() {
+                let cause = sandbox::summary(&sandbox::messages(errors).await);
+                anyhow::bail!("cannot pause the containers: {cause}");
+            }
+            let result = work.await?;
+            ensure!(
+                child.try_wait()?.is_none(),
+                "the containers were thawed early"
+            );
+            Ok(result)
+        };
+        let result = tokio::time::timeout_at(deadline, working)
+            .await
+            .ok()
+            .transpose();
+        if !child.wait().await.is_ok_and(|status| status.success()) {
+            thaw(&self.engine, containers).await;
+        }
+        result
+    }
+
+    /// Thaws the containers that an earlier run of orchd has paused.
+    pub(super) async fn thaw_leftovers(&self) {
+        let entries = std::fs::read_dir(self.frozen_directory())
+            .into_iter()
+            .flatten()
+            .flatten();
+        let containers = Vec::from_iter(entries.filter_map(|of| of.file_name().into_string().ok()));
+        let _frozen = Frozen(self, &containers);
+        thaw(&self.engine, &containers).await;
+    }
+
+    fn frozen(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.frozen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// In memory, like the state of the freezer.
+    fn frozen_directory(&self) -> PathBuf {
+        self.options.run_dir.join("frozen")
+    }
+}

@@ -1,0 +1,124 @@
+//! Tracked volumes on this node. [`orch_core::storage`] decides, and rsync and restic copy.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `layout` | the marker and the other copies beside a volume's data |
+//! | `admit` | checks a volume before a task uses it |
+//! | `keeper` | reports on the copies, and deletes those that the leader has given up |
+//! | `worker` | runs this node's operations, and reports their progress |
+//! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |
+//! | `scan` | finds the files that may have changed since an earlier pass |
+//! | `backup`, `restic`, `freeze` | backups and restores |
+//! | `sandbox` | confines the programs that read or write a container's files |
+
+mod admit;
+mod backup;
+mod copier;
+mod freeze;
+mod keeper;
+mod layout;
+mod protocol;
+mod restic;
+mod sandbox;
+mod scan;
+mod source;
+mod worker;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use orch_core::dispatch::Assignment;
+use orch_core::ids::NodeId;
+use orchd_link::ManagerClient;
+use tokio::sync::{Notify, Semaphore, watch};
+
+pub use freeze::freeze;
+pub use layout::Layout;
+pub use protocol::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
+pub use scan::disk_usage;
+
+use crate::engine::Engine;
+use crate::locks::Locks;
+use crate::options::Options;
+
+/// Backups and restores that a node runs at a time. restic needs much memory and CPU.
+const RESTIC_JOBS: usize = 2;
+
+/// This node's tracked volumes. Cheap to clone.
+#[derive(Clone)]
+pub struct Volumes {
+    node: NodeId,
+    options: Arc<Options>,
+    engine: Engine,
+    client: ManagerClient,
+    assigned: watch::Receiver<Option<Arc<Assignment>>>,
+    /// By name. Held while a volume's directory changes, a task starts on it, or it is frozen.
+    locks: Locks<String>,
+    baselines: source::Baselines,
+    /// The containers that a backup has paused.
+    frozen: Arc<Mutex<BTreeSet<String>>>,
+    restic_jobs: Arc<Semaphore>,
+    /// Wakes the keeper when there is something new to report.
+    changed: Arc<Notify>,
+}
+
+impl Volumes {
+    pub(crate) fn new(
+        node: NodeId,
+        options: &Arc<Options>,
+        client: ManagerClient,
+        assigned: watch::Receiver<Option<Arc<Assignment>>>,
+    ) -> Self {
+        Self {
+            node,
+            options: Arc::clone(options),
+            engine: Engine::new(&options.engine_socket),
+            client,
+            assigned,
+            locks: Locks::default(),
+            baselines: Arc::default(),
+            frozen: Arc::default(),
+            restic_jobs: Arc::new(Semaphore::new(RESTIC_JOBS)),
+            changed: Arc::default(),
+        }
+    }
+
+    /// Never ends by itself.
+    pub(crate) async fn run(self) {
+        let working = async {
+            self.thaw_leftovers().await;
+            self.run_operations().await;
+        };
+        tokio::join!(self.keep(), self.sweep(), self.measure(), working);
+    }
+
+    /// Whether this node has, or is getting, a copy of a tracked volume.
+    pub fn is_tracked(&self, name: &str) -> bool {
+        self.assignment().volumes.contains_key(name)
+    }
+
+    /// Whether that holds for any volume.
+    pub fn has_tracked(&self) -> bool {
+        !self.assignment().volumes.is_empty()
+    }
+
+    fn assignment(&self) -> Arc<Assignment> {
+        self.assigned.borrow().clone().unwrap_or_default()
+    }
+
+    /// Waits for an assignment of which `holds` is true.
+    async fn until(&self, holds: impl Fn(&Assignment) -> bool) {
+        let mut assigned = self.assigned.clone();
+        let found = assigned.wait_for(|next| next.as_deref().is_some_and(&holds));
+        if found.await.map(drop).is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Runs disk operations on a blocking thread, so that a stalled disk holds up no heartbeat.
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}

@@ -1,0 +1,121 @@
+//! `volume ...`
+
+mod operation;
+mod restore;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use orch_api_types::orch::{StackVolumes, Volumes};
+
+use super::inspect::inspect;
+use super::{each, fail_with, fields, service, warn};
+use crate::args::VolumeCommand;
+use crate::client::{Call, Client, segment};
+use crate::progress::Wish;
+use crate::{output, view};
+
+/// Runs a verb of `volume`.
+pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
+    let for_each = async |names: &[String], action: &str| {
+        let post = async |name: &str| {
+            act(client, name, action).done().await?;
+            Ok(name.to_owned())
+        };
+        each(names, post).await
+    };
+    match command {
+        VolumeCommand::Ls { format, quiet } => list(client, format.as_deref(), quiet).await,
+        VolumeCommand::Inspect { format, names } => {
+            let fetch =
+                async |name: &str| Ok(get(client, name).query("live", "true").text().await?);
+            inspect(&names, format.as_deref(), fields::VOLUME, fetch).await
+        }
+        VolumeCommand::Move { wait, to, name } => {
+            let call = act(client, &name, "move").query("node", &to.unwrap_or_default());
+            operation::run(client, &name, call, &wait).await
+        }
+        VolumeCommand::Backup { wait, to, name } => {
+            let call = act(client, &name, "backup").query("repository", &to.unwrap_or_default());
+            operation::run(client, &name, call, &wait).await
+        }
+        VolumeCommand::Restore(args) => restore::restore(client, &args).await,
+        VolumeCommand::Recover { yes, node } => restore::recover(client, &node, yes).await,
+        VolumeCommand::Cancel { names } => for_each(&names, "cancel").await,
+        VolumeCommand::Forget { names } => for_each(&names, "forget").await,
+        VolumeCommand::Adopt { node, copy, name } => {
+            let call = act(client, &name, "adopt").query("node", &node);
+            call.query("copy", &copy.unwrap_or_default()).done().await?;
+            Ok(output::line(&name)?)
+        }
+        VolumeCommand::Rm { old_copies, names } => {
+            each(&names, async |name| remove(client, name, old_copies).await).await
+        }
+        VolumeCommand::Accept { targets } => {
+            let accept = async |target: &str| {
+                choose(client, target, "accept").done().await?;
+                Ok(target.to_owned())
+            };
+            each(&targets, accept).await
+        }
+        VolumeCommand::Revert { wait, target, node } => {
+            choose(client, &target, "revert")
+                .query("node", &node)
+                .done()
+                .await?;
+            output::line(&target)?;
+            // With this wish, an earlier rollback of the service does not count as a failure.
+            service::wait(client, split(&target).0, Wish::Rollback, &wait).await
+        }
+    }
+}
+
+/// Says which data stays behind if a node is drained or removed. An older daemon cannot tell.
+pub(super) async fn warn_of_left_data(client: &Client, node: &str, is_removal: bool) {
+    let call = client.get_orch(&format!("/nodes/{}/volumes/warnings", segment(node)));
+    let warnings = call
+        .query("removal", &is_removal.to_string())
+        .json::<Vec<String>>();
+    warn(&warnings.await.unwrap_or_default());
+}
+
+fn get<'a>(client: &'a Client, name: &str) -> Call<'a> {
+    client.get(&format!("/orch/volumes/{}", segment(name)))
+}
+
+fn act<'a>(client: &'a Client, name: &str, action: &str) -> Call<'a> {
+    client.post_orch(&format!("/volumes/{}/{action}", segment(name)))
+}
+
+async fn list(client: &Client, format: Option<&str>, quiet: bool) -> Result<()> {
+    let found: Volumes = client
+        .get_orch("/volumes")
+        .query("live", "true")
+        .json()
+        .await?;
+    warn(&found.errors);
+    let rows = view::volume_rows(&found.volumes, Timestamp::now());
+    Ok(output::list(&view::VOLUMES.render(&rows, format, quiet)?)?)
+}
+
+async fn remove(client: &Client, name: &str, old_copies: bool) -> Result<String> {
+    let call = client.delete(&format!("/orch/volumes/{}", segment(name)));
+    let removed: StackVolumes = call.query("old", &old_copies.to_string()).json().await?;
+    let errors = removed.errors.iter();
+    fail_with(
+        errors
+            .map(|error| format!("volume {name} may be left on {error}"))
+            .collect(),
+    )?;
+    Ok(name.to_owned())
+}
+
+/// The service, and the slot if there is one. Names of services have no dots.
+fn split(target: &str) -> (&str, &str) {
+    target.split_once('.').unwrap_or((target, ""))
+}
+
+fn choose<'a>(client: &'a Client, target: &str, verb: &str) -> Call<'a> {
+    let (service, slot) = split(target);
+    let path = format!("/services/{}/volumes/{verb}", segment(service));
+    client.post_orch(&path).query("slot", slot)
+}
