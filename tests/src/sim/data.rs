@@ -33,9 +33,14 @@ fn has_volume(task: &Task) -> bool {
     !task.spec.container.mounts.is_empty()
 }
 
+/// `world::storage` checks these.
+pub(super) fn is_tracked(task: &Task) -> bool {
+    !user::volumes::of(task).is_empty()
+}
+
 fn replica_with_volume(task: &Task) -> Option<(String, u64)> {
     match &task.owner {
-        TaskOwner::Service { name, slot, .. } if has_volume(task) => {
+        TaskOwner::Service { name, slot, .. } if has_volume(task) && !is_tracked(task) => {
             Some((name.clone(), slot.number()?))
         }
         TaskOwner::Service { .. } | TaskOwner::Attachment { .. } => None,
@@ -213,7 +218,9 @@ fn lost_task_stops_only_for_a_replacement(
 /// Checks that a slot that changes its copy names the one that it has left.
 fn switches_are_shown(before: &State, after: &State) -> Result<(), Violation> {
     for change in after.changed_claims(before) {
-        if let Some((old, new)) = change.old.zip(change.new) {
+        let claims = change.old.zip(change.new);
+        if let Some((old, new)) = claims.filter(|(old, _)| after.volume(&old.key.volume).is_none())
+        {
             let is_left = old.current != new.current && after.node(&old.current.node).is_some();
             ensure!(
                 !is_left || new.left_behind().any(|copy| *copy == old.current),

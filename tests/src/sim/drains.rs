@@ -44,7 +44,9 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
         }
         let options = node.spec.options();
         ensure!(
-            options.drain_order == DrainOrder::StopFirst || task.runs_once,
+            options.drain_order == DrainOrder::StopFirst
+                || task.runs_once
+                || super::data::is_tracked(task),
             "stops before its replacement runs: {task:#?}"
         );
         let missing = missing(after, &service.id);

@@ -21,7 +21,7 @@ use super::drains::slot_of;
 use super::host::Host;
 use super::ledger::Ledger;
 use super::manager::Manager;
-use super::{Violation, ensure, placement, release};
+use super::{Violation, data, ensure, placement, release, user};
 
 /// A service's tasks by slot, without those that are to be removed.
 type Slots<'a> = BTreeMap<SlotId, Vec<&'a Task>>;
@@ -63,6 +63,11 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
             balance.is_none_or(|balance| !balance.is_asked && balance.moving.is_none()),
             "a rebalancing does not end: {service:#?}"
         );
+    }
+    if let Some(operation) = state.operations().next() {
+        return Err(Violation(format!(
+            "an operation does not end: {operation:#?}"
+        )));
     }
     engines_run_what_the_store_says(state, hosts)
 }
@@ -271,8 +276,11 @@ fn restarts_always(task: &Task) -> bool {
 /// tasks now. Or whether it continues on a lost node, because it cannot be replaced.
 fn is_bound_to_unavailable_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
-    let is_irreplaceable =
-        || !restarts_always(task) || slot_of(state, task).any(|new| is_blocked(state, new));
+    let is_irreplaceable = || {
+        data::is_tracked(task)
+            || !restarts_always(task)
+            || slot_of(state, task).any(|new| is_blocked(state, new))
+    };
     (matches!(task.slot(), Some(SlotId::Node(_))) && !node.is_some_and(|n| placement::is_open(n)))
         || (task.is_given_up && is_irreplaceable())
 }
@@ -288,6 +296,19 @@ fn is_blocked(state: &State, task: &Task) -> bool {
     });
     (task.status.state == TaskState::New && out_of_addresses)
         || (task.status.state == TaskState::Pending && !placement::fits_somewhere(state, task))
+        || (task.status.state == TaskState::Pending && waits_for_volume(state, task))
+}
+
+/// Whether the node with a task's tracked volume is gone, has lost it, or has no room.
+fn waits_for_volume(state: &State, task: &Task) -> bool {
+    let names = user::volumes::of(task).into_iter();
+    let mut copies = names.filter_map(|name| state.volume(&name)?.current.as_ref());
+    copies.any(|copy| {
+        let node = state
+            .node(&copy.place.node)
+            .filter(|_| copy.fault.is_none());
+        !node.is_some_and(|node| node.may_serve() && placement::has_room(state, node, task))
+    })
 }
 
 /// The number of free addresses in a network, either of IPv4 or of IPv6 (`family`).

@@ -60,6 +60,10 @@ pub(super) struct Host {
     pub endpoints: BTreeSet<String>,
     /// The engine's containers, which keep running without the daemon.
     pub containers: BTreeMap<TaskId, Container>,
+    /// Its tracked volumes.
+    pub disk: super::storage::Disk,
+    /// The names of those that each started task mounts.
+    pub mounts: BTreeMap<TaskId, Vec<String>>,
     /// Tasks that ever ran here.
     started: BTreeSet<TaskId>,
     receiver: SessionReceiver,
@@ -86,6 +90,8 @@ impl Host {
             enrolling: false,
             endpoints: BTreeSet::new(),
             containers: BTreeMap::new(),
+            disk: Default::default(),
+            mounts: BTreeMap::new(),
             started: BTreeSet::new(),
             receiver: SessionReceiver::default(),
             assignment: None,
@@ -311,6 +317,11 @@ impl Host {
                 status: status.clone(),
             })
             .collect()
+    }
+
+    /// `None` until the first assignment after a start of the daemon or of a session.
+    pub(super) fn assignment(&self) -> Option<&Assignment> {
+        self.assignment.as_ref()
     }
 
     /// The host's role, according to its last assignment. `None` until the first assignment after a

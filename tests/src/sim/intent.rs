@@ -12,6 +12,7 @@ use orch_core::ids::{ClusterId, NodeId};
 use orch_core::level::Level;
 use orch_core::objects::cluster::{JoinTokens, RootCa};
 use orch_core::objects::node::{Availability, NodeDescription, Role};
+use orch_core::objects::operation::VolumeReport;
 use orch_core::objects::{ClusterSpec, GenericResource, GenericResources};
 use orch_core::store::Tx;
 
@@ -38,6 +39,8 @@ pub(super) enum Intent {
         endpoints: BTreeSet<String>,
     },
     Report(NodeId, Vec<TaskReport>),
+    /// A node reports on its volumes.
+    Storage(NodeId, Vec<VolumeReport>),
     /// A node reports whether its engine is broken.
     Fitness(NodeId, bool),
     Attach {
@@ -122,6 +125,10 @@ impl Intent {
             }
             Self::Report(node, reports) => {
                 control::report_tasks(tx, node, reports);
+                Ok(())
+            }
+            Self::Storage(node, reports) => {
+                orch_core::storage::report(tx, node, reports.clone());
                 Ok(())
             }
             Self::Fitness(node, is_broken) => {

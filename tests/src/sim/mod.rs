@@ -27,6 +27,7 @@ mod process;
 mod queue;
 mod release;
 pub mod scale;
+mod storage;
 mod user;
 mod world;
 

@@ -2,6 +2,7 @@
 
 mod files;
 pub(super) mod options;
+pub(super) mod volumes;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -33,6 +34,9 @@ use super::dice::Dice;
 /// Makes a random request. Many of these requests are invalid, so that the leader must refuse them.
 pub(super) fn act(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
     if let Some(result) = options::rebalance(tx, dice).or_else(|| options::promote(tx, dice)) {
+        return result;
+    }
+    if let Some(result) = volumes::act(tx, group, dice) {
         return result;
     }
     match (dice.number(0..=99), any_service(tx, dice)) {
@@ -90,6 +94,7 @@ fn create_service(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
         endpoint: endpoint(dice),
     };
     options::label(tx, &mut spec, dice);
+    volumes::choose(tx, &mut spec, dice);
     control::create_service(tx, spec).map(|_| ())
 }
 
@@ -188,8 +193,8 @@ fn resources(dice: &mut Dice) -> Resources {
 /// on the name only.
 pub(super) fn order_of(name: &str) -> UpdateOrder {
     match name {
-        "s0" | "s1" | "s2" => UpdateOrder::StopFirst,
-        _ => UpdateOrder::StartFirst,
+        "s3" | "s4" | "s5" => UpdateOrder::StartFirst,
+        _ => UpdateOrder::StopFirst,
     }
 }
 
@@ -200,6 +205,10 @@ fn volume_of(service: &str) -> Option<Mount> {
         "s2" => "data-{{.Task.Slot}}",
         _ => return None,
     };
+    Some(mount(name))
+}
+
+fn mount(name: &str) -> Mount {
     let source = MountSource::Volume {
         name: Some(name.to_owned()),
         labels: Labels::new(),
@@ -208,11 +217,11 @@ fn volume_of(service: &str) -> Option<Mount> {
         no_copy: false,
         subpath: None,
     };
-    Some(Mount {
+    Mount {
         target: "/data".to_owned(),
         source,
         read_only: false,
-    })
+    }
 }
 
 /// A random update configuration with this order, or none. Without a configuration, updates are

@@ -84,8 +84,8 @@ impl World<'_> {
             self.queue.at(host.engine_broken_until, again);
             return Ok(());
         }
-        let fails = !self.quiet && self.dice.percent(8);
-        let wishes = host.acted(task, action, !fails)?;
+        let fails = (!self.quiet && self.dice.percent(8)) || !self.admits(index, task, action);
+        let wishes = self.hosts[index].acted(task, action, !fails)?;
         if action == Action::Start && !fails {
             let running = self
                 .hosts

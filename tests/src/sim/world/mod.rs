@@ -5,6 +5,7 @@ mod faults;
 mod hosts;
 mod managers;
 mod sessions;
+mod storage;
 mod trace;
 mod watch;
 mod writes;
@@ -123,6 +124,8 @@ enum Event {
     Sicken(usize, TaskId),
     /// A host's daemon checks a container.
     Look(usize, TaskId),
+    /// Tasks write to tracked volumes, and daemons work on them.
+    Volumes,
 }
 
 /// Events of a manager's process.
@@ -157,6 +160,7 @@ struct World<'t> {
     dice: Dice,
     queue: Queue<Event>,
     ledger: Ledger,
+    history: super::storage::History,
     managers: Vec<Manager>,
     hosts: Vec<Host>,
     /// Pairs of hosts: all packets from the first host to the second one are dropped.
@@ -196,6 +200,7 @@ fn run_traced(options: Options, trace: &mut Trace) -> Result<Report, Violation> 
         world.queue.at(first, Event::Install);
     }
     world.queue.at(world.now, Event::Watch);
+    world.queue.at(world.now, Event::Volumes);
     world.run_until(world.now + UNREST)?;
 
     let cut_off = world.calm()?;
@@ -226,6 +231,7 @@ impl<'t> World<'t> {
             dice: Dice::new(seed),
             queue: Queue::default(),
             ledger: Ledger::founded(),
+            history: Default::default(),
             managers: Vec::new(),
             hosts: Vec::new(),
             cuts: BTreeSet::new(),
@@ -345,6 +351,7 @@ impl<'t> World<'t> {
         match event {
             Event::User => self.user(),
             Event::Fault => self.fault()?,
+            Event::Volumes => self.use_volumes()?,
             Event::Read => self.read(),
             Event::Heal(host) => self.heal(host),
             Event::Reconnect(from, to) => {

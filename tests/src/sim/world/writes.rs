@@ -224,6 +224,7 @@ impl World<'_> {
             | Intent::User
             | Intent::Promote(_)
             | Intent::Report(..)
+            | Intent::Storage(..)
             | Intent::Fitness(..)
             | Intent::Detach(..)
             | Intent::ActivateAll
