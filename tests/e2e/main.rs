@@ -59,4 +59,5 @@ mod trust;
 mod tunnel;
 mod unfit;
 mod updates;
+mod volumes;
 mod watch;

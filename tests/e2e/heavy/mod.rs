@@ -1,3 +1,5 @@
 //! Gigabyte transfers and kill matrices, which `cargo xtask test heavy` runs outside of CI.
 
+mod database;
+mod s3;
 mod transfer;

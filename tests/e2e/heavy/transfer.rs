@@ -121,7 +121,7 @@ fn progress(worker: Host, offset: u64, more: u64) -> Result<u64> {
     Ok(size)
 }
 
-fn leader(stage: &Stage) -> Result<String> {
+pub(super) fn leader(stage: &Stage) -> Result<String> {
     let nodes = stage.orchctl(
         stage.host(1)?,
         "node ls --format {{.Hostname}}:{{.ManagerStatus}}",

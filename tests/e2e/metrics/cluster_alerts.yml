@@ -133,6 +133,41 @@ tests:
                 db.1`. Neither deletes anything.
       - {alertname: OrchdVolumeSwitched, eval_time: 10m, exp_alerts: []}
 
+  - name: backup is overdue from its deadline until the next one succeeds
+    interval: 1m
+    input_series:
+      - series: 'orchd_volume_backup_deadline_timestamp_seconds{job="orchd", instance="n1", volume="data"}'
+        values: 300x9 3600x5
+    alert_rule_test:
+      - {alertname: OrchdBackupOverdue, eval_time: 4m, exp_alerts: []}
+      - alertname: OrchdBackupOverdue
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: orchd, volume: data, severity: critical}
+            exp_annotations:
+              summary: The last successful backup of volume data is too old.
+              description: >-
+                Run `orchctl volume inspect data` on a manager to see why the
+                last attempt failed. `orchctl volume backup data` tries again.
+      - {alertname: OrchdBackupOverdue, eval_time: 11m, exp_alerts: []}
+
+  - name: move is reported if it keeps failing
+    interval: 1m
+    input_series:
+      - series: 'orchd_volume_move_failed{job="orchd", instance="n1", volume="data"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: OrchdVolumeMoveFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: OrchdVolumeMoveFailed
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: orchd, volume: data, severity: warning}
+            exp_annotations:
+              summary: Volume data must leave its node, and cannot be moved.
+              description: >-
+                Run `orchctl volume inspect data` on a manager to see the cause.
+                Its tasks stay where they are until then.
+
   - name: failed job is reported at once, and also while no manager leads
     interval: 1m
     input_series:

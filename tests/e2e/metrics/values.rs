@@ -146,7 +146,17 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
                   --constraint-add node.hostname==n2 db";
     stage.orchctl(manager, update)?;
     let switched = "orchd_volume_switched service=db slot=1 node=n2 earlier_node=n1";
-    reached(stage, access, manager, &[(switched, 1.0)]).map(drop)
+    reached(stage, access, manager, &[(switched, 1.0)])?;
+    stage.orchctl(
+        manager,
+        "service update -d --label-add orch.volumes=wait db",
+    )?;
+    let tracked = [
+        "orchd_volume_info node=n2 policy=wait",
+        "orchd_volume_available",
+        "orchd_volume_services",
+    ];
+    reached(stage, access, manager, &tracked.map(|series| (series, 1.0))).map(drop)
 }
 
 fn failure_has_its_time(access: &Access, manager: Host) -> Result<()> {

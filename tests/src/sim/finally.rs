@@ -9,7 +9,9 @@ use orch_core::health::is_on_lost_node;
 use orch_core::ids::TaskId;
 use orch_core::level::Level;
 use orch_core::network::Family;
+use orch_core::objects::Operation;
 use orch_core::objects::node::{NodeState, Role};
+use orch_core::objects::operation::Phase;
 use orch_core::objects::service::{ServiceMode, UpdateState};
 use orch_core::objects::task::RestartCondition;
 use orch_core::objects::{Network, Node, Service, SlotId, Task};
@@ -64,7 +66,7 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
             "a rebalancing does not end: {service:#?}"
         );
     }
-    if let Some(operation) = state.operations().next() {
+    if let Some(operation) = state.operations().find(|of| !waits_for_job(state, of)) {
         return Err(Violation(format!(
             "an operation does not end: {operation:#?}"
         )));
@@ -297,6 +299,19 @@ fn is_blocked(state: &State, task: &Task) -> bool {
     (task.status.state == TaskState::New && out_of_addresses)
         || (task.status.state == TaskState::Pending && !placement::fits_somewhere(state, task))
         || (task.status.state == TaskState::Pending && waits_for_volume(state, task))
+}
+
+/// An operation interrupts no job, and some simulated jobs never end.
+fn waits_for_job(state: &State, operation: &Operation) -> bool {
+    let mut jobs = state
+        .tasks()
+        .filter(|task| task.runs_once && task.occupies_node());
+    operation.phase == Phase::Prepared
+        && jobs.any(|job| {
+            user::volumes::of(job)
+                .iter()
+                .any(|of| operation.volumes.contains(of))
+        })
 }
 
 /// Whether the node with a task's tracked volume is gone, has lost it, or has no room.

@@ -8,7 +8,7 @@ use orch_core::ids::{NetworkId, ServiceId};
 use orch_core::network::{self, Backend, DesiredNetwork, Family, Frontend};
 use orch_core::objects::service::{EndpointMode, PublishMode, UpdateOrder};
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::{Node, Service, SlotId, Task};
+use orch_core::objects::{Node, Service, SlotId, Takeover, Task};
 use orch_core::store::{Change, Object, ObjectKey, State};
 use orch_core::task_state::{Actor, DesiredState, TaskState, may_move};
 
@@ -73,8 +73,12 @@ fn predecessors_have_stopped(
         let stopping = !other.is_canary && !other.is_wanted() && !other.status.state.is_terminal();
         let node = other.node.as_ref().and_then(|id| after.node(id));
         let alive = !other.is_given_up && node.is_some_and(|n| n.unfit.is_none());
+        // `world::storage` checks that the target of an aborted move never starts its task.
+        let is_unused = other.takeover == Some(Takeover::Move)
+            && other.desired == DesiredState::Remove
+            && other.node != task.node;
         ensure!(
-            !(same_slot && stopping && alive && other.id != task.id),
+            !(same_slot && stopping && alive && !is_unused && other.id != task.id),
             "{task:#?}\nstarts before its predecessor stopped:\n{other:#?}"
         );
     }

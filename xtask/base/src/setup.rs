@@ -8,9 +8,10 @@ mod tools;
 
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::arch::Arch;
+use crate::cmd::Cmd;
 use crate::engines::Engine;
 use crate::{compose, suite};
 
@@ -121,6 +122,20 @@ const BPF_LINTS_ON_DEBIAN: &[Need] = &[BPF_COMPILER, file(DEBIAN_CLIPPY, &["rust
 
 /// The clippy that has the same version as Debian's rustc.
 pub const DEBIAN_CLIPPY: &str = "/usr/bin/clippy-driver";
+
+/// Installs a package of conda-forge into the new directory `prefix`.
+pub fn from_conda_forge(package: &str, prefix: &Path) -> Result<()> {
+    let micromamba = find("micromamba").with_context(|| {
+        format!(
+            "{package} comes from conda-forge: install micromamba (https://mamba.readthedocs.io)"
+        )
+    })?;
+    let create = Cmd::new(micromamba).words("create --yes --quiet --override-channels");
+    let create = create
+        .args(["--channel", "conda-forge", package, "--prefix"])
+        .arg(prefix);
+    create.limit(crate::wait::secs(900)).ok().map(drop)
+}
 
 /// Needed to build Rust crates that contain C code.
 const COMPILERS: &[Need] = &[program("cc", &["gcc", "libc6-dev"])];

@@ -28,6 +28,7 @@ mod shares;
 mod starting;
 mod statistics;
 mod swarm;
+mod volumes;
 mod wireguard;
 
 use std::collections::BTreeMap;
@@ -75,6 +76,8 @@ pub enum Subject {
     Monitoring,
     /// Compose projects and image transfers, compared with Docker on one host
     Compose,
+    /// The move of a volume, compared with rsync by hand
+    Volumes,
 }
 
 /// Options of `cargo xtask bench`.
@@ -144,6 +147,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Compose => {
             prepare(workspace::build_released)?;
             compose::run(options.pairs)
+        }
+        Subject::Volumes => {
+            prepare(workspace::build_released)?;
+            volumes::run(options.pairs)
         }
     }?;
     println!("\n{}", results.page);

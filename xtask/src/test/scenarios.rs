@@ -39,6 +39,8 @@ const LONG: &[&str] = &[
     "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
     "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
     "broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
+    "volumes::backups::backups_bring_a_service_back_on_another_node_and_in_a_new_cluster",
+    "volumes::moves::data_follows_its_task_and_no_task_starts_without_it",
     "story::all_steps_of_the_demo_work",
     "matrix::every_cell_of_the_connectivity_matrix_answers",
 ];

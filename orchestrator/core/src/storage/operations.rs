@@ -11,7 +11,7 @@ use crate::objects::operation::{OperationNews, Phase, Work};
 use crate::objects::volume::{
     CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
 };
-use crate::objects::{Meta, Operation, Task, Volume, VolumeCopy};
+use crate::objects::{Meta, Operation, Takeover, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
 use crate::refusal::ControlError;
 use crate::schedule::may_run_on;
@@ -125,7 +125,11 @@ fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<Str
             && task.has_failed();
         let error = &task.status.error;
         let has_no_room = task.is_wanted() && crate::schedule::is_refused_by_target(task);
-        (is_rejected || has_no_room).then(|| format!("node {name} cannot run a task: {error}"))
+        let has_no_address = task.is_wanted()
+            && (task.takeover, task.status.state) == (Some(Takeover::Move), TaskState::New)
+            && !error.is_empty();
+        (is_rejected || has_no_room || has_no_address)
+            .then(|| format!("node {name} cannot run a task: {error}"))
     })
 }
 

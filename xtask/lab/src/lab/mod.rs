@@ -26,6 +26,7 @@ pub mod proxies;
 mod sweep;
 mod thin;
 mod verdicts;
+pub mod volumes;
 pub mod vpn;
 
 use std::path::Path;

@@ -29,7 +29,7 @@ pub const NGINX: Image = Image {
 /// `/docker-entrypoint-initdb.d` when that is empty.
 pub const POSTGRES: Image = Image {
     name: "postgres:latest",
-    file: "postgres-v1.tar",
+    file: "postgres-v2.tar",
     command: "CMD [\"start-postgres\"]\nVOLUME /var/lib/postgresql/data\nSTOPSIGNAL SIGINT",
     fill: postgres,
 };
@@ -105,9 +105,10 @@ pub fn enable_plugins(home: &Path) -> Result<()> {
     )?)
 }
 
-/// Makes the tar files of both images, unless they exist.
+/// Makes the tar files of these images and of the writer, unless they exist.
 pub fn prepare() -> Result<()> {
     NGINX.prepare()?;
+    super::volumes::MMAP_WRITER.prepare()?;
     POSTGRES.prepare()
 }
 
@@ -138,7 +139,8 @@ fn postgres(tree: &Path) -> Result<()> {
         symlink(&path, tree.join("bin").join(program))?;
         copy = copy.arg(path);
     }
-    let modules = ["plpgsql", "dict_snowball"].map(|module| format!("{lib}/lib/{module}.so"));
+    let modules =
+        ["plpgsql", "dict_snowball", "amcheck"].map(|module| format!("{lib}/lib/{module}.so"));
     copy.args(modules)
         .args([&share, "/usr/share/zoneinfo/UTC"])
         .ok()?;

@@ -6,10 +6,9 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use xtask_base::cmd::Cmd;
 use xtask_base::setup;
-use xtask_base::wait::secs;
 
 use super::images::{Image, add_programs, busybox};
 
@@ -37,16 +36,8 @@ pub fn prepare() -> Result<()> {
 }
 
 fn traefik(tree: &Path) -> Result<()> {
-    let micromamba = setup::find("micromamba").context(
-        "Traefik comes from conda-forge, and micromamba is missing: install it \
-         (https://mamba.readthedocs.io), then run this again",
-    )?;
     let download = tree.join("download");
-    Cmd::new(micromamba)
-        .words("create --yes --quiet --override-channels --channel conda-forge traefik=3 --prefix")
-        .arg(&download)
-        .limit(secs(900))
-        .ok()?;
+    setup::from_conda_forge("traefik=3", &download)?;
     // Without its symbols Traefik is a quarter smaller, and engines import it sooner.
     let strip = Cmd::new("strip").arg(download.join("bin/traefik"));
     strip.arg("-o").arg(tree.join("bin/traefik")).ok()?;

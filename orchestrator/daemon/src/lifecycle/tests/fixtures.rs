@@ -210,6 +210,7 @@ impl TestHost {
             options: Arc::new(options),
             driver: Driver::default(),
             plane: watch::Sender::new(None),
+            volumes: watch::Sender::new(None),
             call_backs: tokio::sync::broadcast::Sender::new(1),
             failures: failed,
         };

@@ -1,0 +1,153 @@
+//! Backups in each mode, and restores: beside the volume, with plain restic, after the loss of a
+//! node, and in a new cluster.
+
+use anyhow::{Result, ensure};
+use orch_lab::lab::volumes::inside;
+use orch_lab::lab::{self, Host, Options, host};
+
+use super::{LISTING, ODD_FILES, Operator};
+use crate::harness::in_unwatched_lab;
+
+const SERVICE: &str = "orchctl service create -q --name db --init --mount src=db,dst=/data";
+const LABEL: &str = "orchctl service update -q db --label-add orch.volumes";
+
+#[test]
+fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result<()> {
+    let options = Options {
+        bystanders: 1,
+        ..Options::swarm(4)
+    };
+    in_unwatched_lab(options, |stage| {
+        let operator = &Operator {
+            stage,
+            manager: stage.host(1)?,
+        };
+        // Thin hosts share this machine's disk.
+        let repository = operator
+            .manager
+            .state()
+            .join("repository")
+            .display()
+            .to_string();
+        operator.add_repository(&repository, "")?;
+        operator.run(&format!(
+            "{SERVICE} --constraint node.role==worker --label orch.volumes.backup.to=offsite \
+             --label orch.volumes.backup.keep=last=2 busybox:1.35 sleep 1d"
+        ))?;
+        let owner = operator.owner("db")?;
+        inside(owner, "db", ODD_FILES)?;
+        each_mode_saves(operator)?;
+        let saved = inside(owner, "db", LISTING)?;
+
+        let restic = format!("RESTIC_PASSWORD=secret restic --no-cache -r {repository}");
+        operator.says(
+            &format!("{restic} snapshots --tag volume=db"),
+            &["2 snapshots"],
+        )?;
+        let plain = operator.manager.state().join("plain").display().to_string();
+        let listing = format!(
+            "{restic} restore -q latest --target {plain} >/dev/null; cd {plain}/_data; {LISTING}"
+        );
+        same(&lab::shell(operator.manager, &listing).ok()?, &saved)?;
+        operator.run("orchctl volume restore db --as trial --to n1")?;
+        same(&inside(operator.owner("trial")?, "trial", LISTING)?, &saved)?;
+
+        recover(operator, owner, &saved)?;
+        new_cluster(
+            &Operator {
+                stage,
+                manager: stage.host(4)?,
+            },
+            &repository,
+            &saved,
+        )
+    })
+}
+
+fn same(restored: &str, saved: &str) -> Result<()> {
+    ensure!(restored == saved, "{restored}\n{saved}");
+    Ok(())
+}
+
+fn each_mode_saves(operator: &Operator<'_>) -> Result<()> {
+    let task = operator.stage.cluster.only("db")?;
+    operator.run(&format!("{LABEL}.backup.max-pause=1ms"))?;
+    operator.says(
+        "! orchctl volume backup db",
+        &["tasks have resumed", "max-pause"],
+    )?;
+    operator.run(&format!(
+        "orchctl exec db.1 true; {LABEL}.backup.max-pause=1m"
+    ))?;
+    operator.says(
+        "orchctl volume backup db",
+        &["saved db as snapshot", "with a pause of"],
+    )?;
+    let hook = format!("{LABEL}.consistency=hook --label-add orch.volumes.backup.hook");
+    operator.run(&format!("{hook}='echo no dump; exit 3'"))?;
+    operator.says("! orchctl volume backup db", &["exit code 3: no dump"])?;
+    operator.says(
+        &format!("{hook}='echo dumped >/data/dump'; orchctl volume backup db"),
+        &["saved"],
+    )?;
+    ensure!(
+        operator.stage.cluster.only("db")?.id == task.id,
+        "a backup has restarted the task"
+    );
+    operator.run(&format!(
+        "{LABEL}.consistency=stop --label-rm orch.volumes.backup.hook"
+    ))?;
+    operator.run("orchctl volume backup db")?;
+    ensure!(
+        operator.stage.running("db", 1)?[0].id != task.id,
+        "the task was not stopped"
+    );
+    Ok(())
+}
+
+fn recover(operator: &Operator<'_>, lost: Host, saved: &str) -> Result<()> {
+    let name = lost.name();
+    inside(lost, "db", "echo later >after-the-backup")?;
+    operator.says(&format!("! orchctl volume recover -y {name}"), &["is up"])?;
+    host::set_link(lost, false)?;
+    operator.will_say(
+        "orchctl why db",
+        &[&format!("its node {name} is down"), "volume restore db"],
+    )?;
+    let recover = format!("orchctl volume recover {name}");
+    operator.says(
+        &format!("! {recover} </dev/null"),
+        &["db: the last backup is from", "nothing was restored"],
+    )?;
+    operator.says(&format!("echo y | {recover}"), &["db: restored on"])?;
+    same(&inside(operator.owner("db")?, "db", LISTING)?, saved)?;
+    host::set_link(lost, true)?;
+    let containers = format!(
+        "docker -H unix://{} ps -q | wc -l",
+        lost.socket(lab::Daemon::Engine).display()
+    );
+    operator.will_say(&format!("echo $({containers}) running"), &["0 running"])?;
+    operator.says(
+        "orchctl exec db.1 test ! -e /data/after-the-backup; orchctl volume ls",
+        &[&name],
+    )?;
+    operator.run(&format!("orchctl volume adopt db --node {name}"))?;
+    operator.will_say("orchctl exec db.1 cat /data/after-the-backup", &["later"])
+}
+
+fn new_cluster(operator: &Operator<'_>, repository: &str, saved: &str) -> Result<()> {
+    let host = operator.manager;
+    operator.run(&format!(
+        "orchctl swarm init --volumes move --advertise-addr {}",
+        host.address()
+    ))?;
+    operator.add_repository(repository, "")?;
+    operator.says(
+        "! orchctl volume restore --from offsite other",
+        &["no snapshot of volume other"],
+    )?;
+    operator.run(&format!(
+        "orchctl volume restore --from offsite db; {SERVICE} busybox:1.35 sleep 1d"
+    ))?;
+    same(&inside(host, "db", LISTING)?, saved)
+}

@@ -1,0 +1,82 @@
+//! Tracked volumes with the real rsync and restic. The kill matrix and S3 are in `heavy`.
+
+mod backups;
+mod moves;
+
+use anyhow::{Result, ensure};
+use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::stage::{SOON, Stage, contains};
+use serde_json::Value;
+use xtask_base::wait::{self, secs};
+
+/// Lists what must survive a move or a restore, in a volume's directory.
+const LISTING: &str = "export LC_ALL=C
+    find . -printf '%p %y %m %U:%G %n %l\\n' | sort | cat -v
+    find . -type f -printf '%p %s %T@\\n' -exec md5sum {} + | sort | cat -v
+    find . -print0 | sort -z | xargs -0 getfattr -h -d -m - -e hex | cat -v";
+
+/// Fills a volume with what a careless copy loses.
+const ODD_FILES: &str =
+    "mkdir -p a/b; echo one >a/b/file; ln a/b/file link; ln -s /etc/passwd outside
+    echo x >\"$(printf 'caf\\351 -\\nx')\"; mkfifo pipe; truncate -s 100M sparse; echo end >>sparse
+    head -c 3M /dev/urandom >large; ln large twin; chown -R 70:71 .; chmod 4750 link; chmod 700 .
+    setfattr -n user.note -v kept a; setfacl -m u:72:r large
+    setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 sparse";
+
+/// Types commands for a manager.
+pub struct Operator<'a> {
+    pub stage: &'a Stage,
+    pub manager: Host,
+}
+
+impl Operator<'_> {
+    /// Runs a shell script that must succeed, and returns both of its outputs.
+    #[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
+    pub fn run(&self, script: &str) -> Result<String> {
+        let shell = lab::shell(self.manager, &format!("set -e; {script}"));
+        let output = shell.limit(secs(300)).output()?;
+        println!("$ {script}\n{}", output.shown());
+        ensure!(output.success(), "`{script}` failed: {}", output.shown());
+        Ok(output.shown())
+    }
+
+    pub fn says(&self, script: &str, wanted: &[&str]) -> Result<()> {
+        contains(&self.run(script)?, wanted)
+    }
+
+    /// Waits until a script, which only reads, prints all of `wanted`.
+    pub fn will_say(&self, script: &str, wanted: &[&str]) -> Result<()> {
+        let said = || contains(&lab::shell(self.manager, script).output()?.shown(), wanted);
+        self.stage.holds(
+            &format!("`{script}` says {wanted:?}"),
+            wait::until("it", SOON, said),
+        )
+    }
+
+    pub fn volume(&self, name: &str) -> Result<Value> {
+        self.manager
+            .api(Daemon::Orchd)
+            .want(&format!("/orch/volumes/{name}"))
+    }
+
+    /// The host with the current copy of a volume, once that is usable and idle.
+    pub fn owner(&self, name: &str) -> Result<Host> {
+        wait::until("the volume to be idle", secs(120), || {
+            let volume = self.volume(name)?;
+            ensure!(
+                volume["Operation"].is_null() && volume["Problem"] == "",
+                "{volume}"
+            );
+            ensure!(!volume["Copies"][0]["Size"].is_null(), "{volume}");
+            lab::host::find(volume["Copies"][0]["Node"].as_str().unwrap_or_default())
+        })
+    }
+
+    /// Creates the secret `offsite`, as an editor on Windows saves it.
+    pub fn add_repository(&self, repository: &str, more: &str) -> Result<()> {
+        let lines =
+            format!("RESTIC_REPOSITORY={repository}\\r\\nRESTIC_PASSWORD=secret\\r\\n{more}");
+        let script = format!("printf '\\357\\273\\277{lines}' | orchctl secret create offsite -");
+        self.run(&script).map(drop)
+    }
+}
