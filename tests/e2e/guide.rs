@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 25] = [
+const PAGES: [&str; 27] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -44,6 +44,8 @@ const PAGES: [&str; 25] = [
     "service-discovery.md",
     "rolling-updates.md",
     "volumes.md",
+    "volume-backups.md",
+    "databases.md",
     "proxies.md",
     "draining-hosts.md",
     "troubleshooting-services.md",

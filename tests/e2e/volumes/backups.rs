@@ -137,6 +137,7 @@ fn recover(operator: &Operator<'_>, lost: Host, saved: &str) -> Result<()> {
 
 fn new_cluster(operator: &Operator<'_>, repository: &str, saved: &str) -> Result<()> {
     let host = operator.manager;
+    lab::start(host, lab::Daemon::Orchd)?;
     operator.run(&format!(
         "orchctl swarm init --volumes move --advertise-addr {}",
         host.address()

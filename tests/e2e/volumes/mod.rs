@@ -34,7 +34,7 @@ impl Operator<'_> {
     #[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
     pub fn run(&self, script: &str) -> Result<String> {
         let shell = lab::shell(self.manager, &format!("set -e; {script}"));
-        let output = shell.limit(secs(300)).output()?;
+        let output = shell.limit(secs(50)).output()?;
         println!("$ {script}\n{}", output.shown());
         ensure!(output.success(), "`{script}` failed: {}", output.shown());
         Ok(output.shown())

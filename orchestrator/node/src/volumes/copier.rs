@@ -52,9 +52,10 @@ const FINAL_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// An attempt that receives this many bytes has made progress.
 const PROGRESS_BYTES: u64 = 32 << 20;
-/// Starts rsync with the stream as descriptor 3, to which its remote shell connects it.
-const RECEIVER: &str =
-    r#"exec 3<&0 </dev/null; exec rsync --rsh "sh -c 'cat <&3 & exec cat >&3'" "$@""#;
+/// Starts rsync with the stream as descriptor 3, to which its remote shell connects it. Like ssh,
+/// that shell must end with the other side: rsync waits for it.
+const RECEIVER: &str = r#"exec 3<&0 </dev/null
+    exec rsync --blocking-io --rsh "sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'" "$@""#;
 
 /// Why a pass has failed.
 enum Fault {

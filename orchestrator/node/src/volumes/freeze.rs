@@ -90,10 +90,10 @@ impl Volumes {
         // This limit begins before that of the second process, so it also ends first.
         let deadline = tokio::time::Instant::now() + limit;
         let mut command = Command::new("/proc/self/exe");
-        command
-            .arg0("orchd")
-            .arg("--engine-socket")
-            .arg(&self.options.engine_socket);
+        command.arg0("orchd").arg(format!(
+            "--engine=unix://{}",
+            self.options.engine_socket.display()
+        ));
         command.args(["freeze", "--milliseconds", &limit.as_millis().to_string()]);
         command.args(containers).env_clear().process_group(0);
         command

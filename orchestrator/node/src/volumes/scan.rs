@@ -34,6 +34,8 @@ pub(super) type Baseline = HashSet<u128>;
 pub(super) struct Usage {
     /// On the disk, without holes.
     pub bytes: u64,
+    /// With holes, which rsync sends as zeros.
+    pub length: u64,
     pub files: u64,
 }
 
@@ -138,6 +140,7 @@ impl Usage {
             // stat(2) counts blocks of 512 bytes.
             let bytes = metadata.blocks().saturating_mul(512);
             self.bytes = self.bytes.saturating_add(bytes);
+            self.length = self.length.saturating_add(metadata.len());
         }
     }
 }

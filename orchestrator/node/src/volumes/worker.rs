@@ -170,9 +170,13 @@ impl Worker {
         title: &str,
         is_final: bool,
     ) -> Result<()> {
-        let (before, (_, total)) = (self.received.load(Ordering::Relaxed), totals(copiers));
+        let before = self.received.load(Ordering::Relaxed);
+        let total = copiers
+            .iter()
+            .map(|of| of.usage.length)
+            .fold(0, u64::saturating_add);
         let progress = || {
-            let copied = decimal_size(self.received.load(Ordering::Relaxed) - before);
+            let copied = decimal_size(total.min(self.received.load(Ordering::Relaxed) - before));
             format!(
                 "{title}: {copied} copied, of at most {}",
                 decimal_size(total)
