@@ -78,6 +78,7 @@ impl Scene<'_> {
         let client = host::cmd_on(CLIENT, &path.display().to_string())?;
         Ok(client
             .args(["-h", &self.address, "-U", "postgres"])
+            .env("PGDATABASE", "postgres")
             .env("PGCONNECT_TIMEOUT", "2"))
     }
 

@@ -67,7 +67,8 @@ impl Operator<'_> {
                 volume["Operation"].is_null() && volume["Problem"] == "",
                 "{volume}"
             );
-            ensure!(!volume["Copies"][0]["Size"].is_null(), "{volume}");
+            let is_measured = !volume["Copies"][0]["Size"].is_null();
+            ensure!(is_measured && volume["Installing"] == false, "{volume}");
             lab::host::find(volume["Copies"][0]["Node"].as_str().unwrap_or_default())
         })
     }

@@ -36,6 +36,8 @@ pub struct Volume {
     pub next_backup: Option<String>,
     /// Why the last attempt of a backup has failed; otherwise empty.
     pub backup_error: String,
+    /// Whether the node of a moved or restored copy has yet to put it in place.
+    pub installing: bool,
 }
 
 /// A copy of a volume on one node.

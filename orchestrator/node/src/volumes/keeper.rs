@@ -20,6 +20,9 @@ use crate::engine::EngineVolume;
 
 /// Interval of the checks that no event triggers, such as for a volume that a user has removed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The same after a volume was skipped, because a task or an operation was using it.
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(300);
 /// Measuring takes at most one part in this many of the time.
@@ -33,14 +36,13 @@ impl Volumes {
     pub(super) async fn keep(&self) {
         loop {
             let assignment = self.assignment();
-            if !assignment.volumes.is_empty()
-                && let Err(error) = self.check_all(&assignment).await
-            {
+            let interval = self.check_all(&assignment).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "volumes are not checked or reported yet");
-            }
+                RETRY_INTERVAL
+            });
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = self.next_change(&assignment, CHECK_INTERVAL) => {}
+                () = self.next_change(&assignment, interval) => {}
             }
         }
     }
@@ -50,15 +52,20 @@ impl Volumes {
         drop(tokio::time::timeout(limit, changed).await);
     }
 
-    async fn check_all(&self, assignment: &Assignment) -> Result<()> {
+    /// Returns the time until the next check.
+    async fn check_all(&self, assignment: &Assignment) -> Result<Duration> {
+        let mut interval = CHECK_INTERVAL;
+        if assignment.volumes.is_empty() {
+            return Ok(interval);
+        }
         let listed = self.engine.volumes().await?.into_iter();
         let listed: BTreeMap<String, EngineVolume> = listed.map(|v| (v.name.clone(), v)).collect();
         let mut reports = Vec::new();
         for name in assignment.volumes.keys() {
-            // A volume that is in use now has its turn next time.
             let permit = self.locks.try_acquire(name.clone());
             let latest = self.assignment().volumes.get(name).cloned();
             let Some((permit, volume)) = permit.zip(latest) else {
+                interval = BUSY_INTERVAL;
                 continue;
             };
             let found = match listed.get(name) {
@@ -76,7 +83,7 @@ impl Volumes {
         if !reports.is_empty() {
             self.client.report_storage(&reports).await?;
         }
-        Ok(())
+        Ok(interval)
     }
 
     async fn check_volume(

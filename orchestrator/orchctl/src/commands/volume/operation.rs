@@ -83,6 +83,7 @@ async fn until_ended(
                     .filter(|operation| operation.id == id)
                 {
                     Some(operation) => display.lines(&lines(operation))?,
+                    None if volume.installing && volume.problem.is_empty() => {}
                     None => return Ok(volume),
                 }
             }
