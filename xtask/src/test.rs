@@ -204,6 +204,10 @@ fn run_part(
             }
         }
         Part::Smoke | Part::Slow | Part::E2e | Part::Heavy | Part::Upgrade | Part::Parity => {
+            // A scenario's namespace has no route to a registry.
+            if part == Part::Heavy {
+                orch_lab::lab::volumes::minio()?;
+            }
             if part == Part::Upgrade {
                 releases::ALL.iter().try_for_each(Release::prepare)?;
             }
