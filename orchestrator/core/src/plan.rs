@@ -14,7 +14,7 @@ use crate::control::{self, Command, ControlError};
 use crate::dispatch::TaskReport;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
-use crate::objects::operation::{CopyNews, OperationNews, Phase, Progress, VolumeReport};
+use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport};
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
@@ -182,8 +182,8 @@ pub(crate) fn simulate_copies(tx: &mut Tx<'_>) {
     });
     let done = working.map(|operation| {
         let (id, phase) = (operation.id.clone(), operation.phase);
-        let news = OperationNews::Done(Progress::default());
-        let report = VolumeReport::Operation { id, phase, news };
+        let event = OperationEvent::Done(Progress::default());
+        let report = VolumeReport::Operation { id, phase, event };
         (operation.worker.clone(), report)
     });
     let unconfirmed = tx.volumes().filter(|volume| !volume.is_present());
@@ -192,9 +192,9 @@ pub(crate) fn simulate_copies(tx: &mut Tx<'_>) {
             .current
             .as_ref()
             .filter(|copy| copy.fault.is_none())?;
-        let (name, id, news) = (volume.name.clone(), copy.id.clone(), CopyNews::Usable);
+        let (name, id, event) = (volume.name.clone(), copy.id.clone(), CopyEvent::Usable);
         let node = copy.place.node.clone();
-        is_up(&node).then_some((node, VolumeReport::Copy { name, id, news }))
+        is_up(&node).then_some((node, VolumeReport::Copy { name, id, event }))
     });
     for (node, report) in Vec::from_iter(done.chain(confirmed)) {
         storage::report(tx, &node, vec![report]);

@@ -262,10 +262,9 @@ impl Running {
             local: self.local.subscribe(),
             fault: fault_of_certificate,
         };
-        let stop = self.stop.clone();
+        let renewing = self.stop.clone().run_until_cancelled_owned(renewer.run());
         self.supervise("the renewal of the certificate", async move {
-            let renewing = stop.run_until_cancelled(renewer.run()).await;
-            Ok(renewing.unwrap_or(Ok(()))?)
+            Ok(renewing.await.unwrap_or(Ok(()))?)
         });
         let agent = AgentContext {
             node_id: membership.node_id.clone(),

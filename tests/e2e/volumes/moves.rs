@@ -28,6 +28,14 @@ fn data_follows_its_task_and_no_task_starts_without_it() -> Result<()> {
     })
 }
 
+/// The `docker` command for a host's engine.
+fn engine(host: Host) -> String {
+    format!(
+        "docker -H unix://{}",
+        host.socket(lab::Daemon::Engine).display()
+    )
+}
+
 fn other(operator: &Operator<'_>, host: Host) -> Result<Host> {
     operator.stage.host(if host.number() == 2 { 3 } else { 2 })
 }
@@ -40,12 +48,6 @@ fn everything_arrives(operator: &Operator<'_>) -> Result<()> {
     let target = other(operator, source)?;
     inside(source, "files", ODD_FILES)?;
     let (before, to) = (inside(source, "files", LISTING)?, target.name());
-    let engine = |host: Host| {
-        format!(
-            "docker -H unix://{}",
-            host.socket(lab::Daemon::Engine).display()
-        )
-    };
 
     operator.run(&format!(
         "{} run --rm -v files:/v busybox:1.35 touch /v/foreign",
@@ -87,7 +89,10 @@ fn everything_arrives(operator: &Operator<'_>) -> Result<()> {
         "orchctl volume ls --format {{.Name}}:{{.Node}}:{{.Policy}}:{{.Services}}:{{.Copies}}",
         &[&row],
     )?;
+    only_orchctl_deletes(operator, source, target)
+}
 
+fn only_orchctl_deletes(operator: &Operator<'_>, source: Host, target: Host) -> Result<()> {
     operator.run("orchctl service rm files")?;
     let proxied = format!(
         "docker -H unix://{}",
@@ -168,10 +173,7 @@ fn missing_data_is_not_replaced(operator: &Operator<'_>) -> Result<()> {
     ))?;
     let owner = operator.owner("kv")?;
     operator.run("orchctl service scale kv=0")?;
-    let engine = format!(
-        "docker -H unix://{}",
-        owner.socket(lab::Daemon::Engine).display()
-    );
+    let engine = engine(owner);
     operator.will_say(
         &format!("{engine} volume rm kv && echo removed"),
         &["removed"],

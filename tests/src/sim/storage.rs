@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_core::agent::volume::{Admission, Found, Marker, admission};
 use orch_core::ids::{CopyId, NodeId};
 use orch_core::objects::Volume;
-use orch_core::objects::operation::CopyNews;
+use orch_core::objects::operation::CopyEvent;
 use orch_core::objects::volume::Fate;
 
 /// An engine's volume, with the copies beside it.
@@ -77,17 +77,17 @@ impl Disk {
     }
 
     /// Does what a node's keeper does for a volume, and returns its reports.
-    pub(super) fn keep(&mut self, host: &NodeId, volume: &Volume) -> Vec<(CopyId, CopyNews)> {
-        let mut news = Vec::new();
+    pub(super) fn keep(&mut self, host: &NodeId, volume: &Volume) -> Vec<(CopyId, CopyEvent)> {
+        let mut events = Vec::new();
         if let Some(current) = volume.current.iter().find(|copy| copy.place.node == *host) {
             let own = match self.provide(host, volume) {
-                Ok(true) if !volume.is_present() => Some(CopyNews::Usable),
+                Ok(true) if !volume.is_present() => Some(CopyEvent::Usable),
                 Err(why) if volume.operation.is_none() && current.fault.is_none() => {
-                    Some(CopyNews::Faulty(why.to_owned()))
+                    Some(CopyEvent::Faulty(why.to_owned()))
                 }
                 Ok(_) | Err(_) => None,
             };
-            news.extend(own.map(|own| (current.id.clone(), own)));
+            events.extend(own.map(|own| (current.id.clone(), own)));
         }
         for old in volume
             .old_copies
@@ -95,7 +95,7 @@ impl Disk {
             .filter(|copy| copy.place.node == *host)
         {
             let is_deleted = old.fate == Fate::Deleted;
-            news.extend(is_deleted.then(|| (old.id.clone(), CopyNews::Deleted)));
+            events.extend(is_deleted.then(|| (old.id.clone(), CopyEvent::Deleted)));
             let Some(directory) = self.0.get_mut(&volume.name) else {
                 continue;
             };
@@ -109,6 +109,6 @@ impl Disk {
                 };
             }
         }
-        news
+        events
     }
 }

@@ -134,7 +134,7 @@ impl Scene {
         Ok([(by_hand, duration).into(), (restart, downtime).into()])
     }
 
-    /// Runs a command that replaces the task. Returns the seconds without a process, and its output.
+    /// Runs a command that replaces the task. Returns the downtime in seconds, and its output.
     fn downtime(&self, command: &str) -> Result<(f64, String)> {
         let old = self.cluster.only("db")?;
         let output = self.shell(command)?;

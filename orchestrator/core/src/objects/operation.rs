@@ -120,7 +120,7 @@ pub enum VolumeReport {
         /// The copy.
         id: CopyId,
         /// What the node has found.
-        news: CopyNews,
+        event: CopyEvent,
     },
     /// About a phase of an operation.
     Operation {
@@ -129,13 +129,13 @@ pub enum VolumeReport {
         /// The phase in which the worker has acted. A late report is ignored.
         phase: Phase,
         /// What has happened.
-        news: OperationNews,
+        event: OperationEvent,
     },
 }
 
 /// What a node has found out about a copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CopyNews {
+pub enum CopyEvent {
     /// Tasks can use it.
     Usable,
     /// Tasks cannot use it, for this reason.
@@ -150,7 +150,7 @@ pub enum CopyNews {
 
 /// What has happened in a phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OperationNews {
+pub enum OperationEvent {
     /// It continues.
     Progress(Progress),
     /// It is complete, and what it has written is durable.

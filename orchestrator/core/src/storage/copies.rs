@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::change;
 use crate::alarm::Alarm;
 use crate::ids::{CopyId, NodeId};
-use crate::objects::operation::CopyNews;
+use crate::objects::operation::CopyEvent;
 use crate::objects::volume::{CopyStatus, Fate, OldCopy};
 use crate::objects::{Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
@@ -16,7 +16,7 @@ use crate::volumes::Group;
 /// How long the source of a verified move is kept.
 const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
-pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId), news: CopyNews) {
+pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId), event: CopyEvent) {
     let now = tx.now();
     change(tx, name, |state, volume| {
         let is_listed = volume.old_copies.iter().any(|copy| copy.id == id)
@@ -24,16 +24,16 @@ pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId),
             || volume.operation.as_ref() == Some(&id);
         let current = volume.current.as_mut();
         let current = current.filter(|copy| copy.id == id && copy.place.node == *node);
-        match (news, current) {
-            (CopyNews::Usable, Some(copy)) => {
+        match (event, current) {
+            (CopyEvent::Usable, Some(copy)) => {
                 (copy.status, copy.fault) = (CopyStatus::Present, None)
             }
-            (CopyNews::Faulty(fault), Some(copy)) => copy.fault = Some(fault),
-            (CopyNews::Size(bytes), Some(_)) => volume.size = Some(bytes),
-            (CopyNews::Deleted, _) => volume.old_copies.retain(|copy| {
+            (CopyEvent::Faulty(fault), Some(copy)) => copy.fault = Some(fault),
+            (CopyEvent::Size(bytes), Some(_)) => volume.size = Some(bytes),
+            (CopyEvent::Deleted, _) => volume.old_copies.retain(|copy| {
                 (&copy.id, &copy.place.node, copy.fate) != (&id, node, Fate::Deleted)
             }),
-            (CopyNews::Found, _) if !is_listed => {
+            (CopyEvent::Found, _) if !is_listed => {
                 volume
                     .old_copies
                     .extend(state.node(node).map(|node| OldCopy {
@@ -43,7 +43,10 @@ pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId),
                         fate: Fate::Kept,
                     }));
             }
-            (CopyNews::Usable | CopyNews::Faulty(_) | CopyNews::Size(_) | CopyNews::Found, _) => {}
+            (
+                CopyEvent::Usable | CopyEvent::Faulty(_) | CopyEvent::Size(_) | CopyEvent::Found,
+                _,
+            ) => {}
         }
     });
 }

@@ -59,9 +59,9 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Optio
 pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
     for report in reports {
         match report {
-            VolumeReport::Copy { name, id, news } => copies::report(tx, node, (&name, id), news),
-            VolumeReport::Operation { id, phase, news } => {
-                operations::report(tx, node, (&id, phase), news);
+            VolumeReport::Copy { name, id, event } => copies::report(tx, node, (&name, id), event),
+            VolumeReport::Operation { id, phase, event } => {
+                operations::report(tx, node, (&id, phase), event);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{change, find, moves};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::node::Availability;
-use crate::objects::operation::{OperationNews, Phase, Work};
+use crate::objects::operation::{OperationEvent, Phase, Work};
 use crate::objects::volume::{
     CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
 };
@@ -186,29 +186,29 @@ pub(super) fn report(
     tx: &mut Tx<'_>,
     node: &NodeId,
     (id, phase): (&CopyId, Phase),
-    news: OperationNews,
+    event: OperationEvent,
 ) {
     let known = tx.operation(id).filter(|known| known.worker == *node);
     let Some(mut operation) = known.map(|known| Operation::clone(known)) else {
         return;
     };
-    match news {
-        OperationNews::Failed(error) => abort(tx, &operation, error),
+    match event {
+        OperationEvent::Failed(error) => abort(tx, &operation, error),
         _ if phase != operation.phase => {}
-        OperationNews::Progress(_) if has_crashed_replica(tx, &operation) => {
+        OperationEvent::Progress(_) if has_crashed_replica(tx, &operation) => {
             abort(
                 tx,
                 &operation,
                 "a task has ended during the copy".to_owned(),
             );
         }
-        OperationNews::Progress(mut progress) => {
+        OperationEvent::Progress(mut progress) => {
             progress.downtime = operation.progress.and_then(|known| known.downtime);
             operation.progress = Some(progress);
             tx.put(operation);
         }
-        OperationNews::Saved { snapshots, message } => saved(tx, &operation, &snapshots, &message),
-        OperationNews::Done(progress) => {
+        OperationEvent::Saved { snapshots, message } => saved(tx, &operation, &snapshots, &message),
+        OperationEvent::Done(progress) => {
             operation.progress = Some(progress);
             match (phase, operation.kind()) {
                 (Phase::Preparing, _) => enter(tx, &operation, Phase::Prepared),

@@ -118,20 +118,15 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         link,
         client,
         options,
-        driver,
-        plane: open_plane,
-        volumes: shared_volumes,
-        seal,
-        call_backs,
         ..
     } = context;
-    let mut kept = SavedAssignment::new(&folder, node_id.clone(), seal);
+    let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
     let last = last_assignment(&mut kept);
     let ledger = Ledger::open(&folder.join("attachments"))?;
     let last_network = last.as_ref().map(Assignment::data_plane);
     let desired = Desired::new(plane.clone(), last_network, ledger.published());
     let (assignment, assigned) = watch::channel(last.map(Arc::new));
-    open_plane.send_replace(Some(plane.clone()));
+    context.plane.send_replace(Some(plane.clone()));
     let engine = Engine::new(&options.engine_socket);
     let node = Arc::new(plugin::Node::new(
         assigned.clone(),
@@ -140,8 +135,9 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         client.clone(),
         ledger.clone(),
     ));
-    driver.plug(Arc::clone(&node));
-    background.spawn(logs::serve(engine.clone(), client.clone(), call_backs));
+    context.driver.plug(Arc::clone(&node));
+    let serving = logs::serve(engine.clone(), client.clone(), context.call_backs);
+    background.spawn(serving);
     background.spawn(acknowledge::acknowledge(plane.clone(), client.clone()));
     background.spawn(ports::watch(assigned.clone(), client.clone()));
     let host = report_host(&mut background, &options, node_address, &plane, &client);
@@ -155,7 +151,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let (progress_sender, progress) = mpsc::channel(64);
     let volumes = Volumes::new(node_id.clone(), &options, client.clone(), assigned.clone());
     background.spawn(volumes.clone().run());
-    shared_volumes.send_replace(Some(volumes.clone()));
+    context.volumes.send_replace(Some(volumes.clone()));
     let artifacts = Artifacts::new(&options, client, assigned.clone());
     background.spawn(artifacts.clone().keep());
     let executor = executor::Executor {
@@ -165,23 +161,27 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         node: node_id,
         networks,
         files: Files::below(&options.run_dir),
-        socket: DockerSocket {
-            engine: options.engine_socket.clone(),
-            api: options.api_socket(),
-        },
+        socket: docker_socket(&options),
         allows_privileges: options.allow_privileges,
         progress: progress_sender,
     };
     background.spawn(swarm::Connector::new(&executor, node, assigned.clone()).run());
     let tasks = tasks::Tasks::new(executor, observer, progress, assigned, link.reports);
     shutdown.run_until_cancelled(tasks.run(host)).await;
-    driver.unplug();
-    open_plane.send_replace(None);
-    shared_volumes.send_replace(None);
+    context.driver.unplug();
+    context.plane.send_replace(None);
+    context.volumes.send_replace(None);
     background.shutdown().await;
     swarm::part(&plane, &ledger).await;
     plane.close().await;
     Ok(())
+}
+
+fn docker_socket(options: &Options) -> DockerSocket {
+    DockerSocket {
+        engine: options.engine_socket.clone(),
+        api: options.api_socket(),
+    }
 }
 
 /// Opens the data plane, and starts the owners of its keys and its barriers.

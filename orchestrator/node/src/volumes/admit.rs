@@ -36,7 +36,7 @@ fn refusal(volume: &Volume, reason: String) -> EngineError {
 }
 
 impl Volumes {
-    /// Checks a task's volumes around the creation of its container. Returns those that are on their
+    /// Checks a task's volumes around its container's creation. Returns those that are on their
     /// way to this node.
     pub(crate) async fn prepare(
         &self,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use orch_core::agent::container_name;
 use orch_core::ids::FileId;
-use orch_core::objects::operation::{Backup, OperationNews, Phase, Restore, SnapshotChoice};
+use orch_core::objects::operation::{Backup, OperationEvent, Phase, Restore, SnapshotChoice};
 use orch_core::objects::options::volumes::Consistency;
 use orch_units::decimal_size;
 use orchd_trust::durable;
@@ -70,7 +70,7 @@ impl Worker {
                 message.push_str(&format!("; old snapshots of {name} remain: {error:#}"));
             }
         }
-        self.report(self.phase(), OperationNews::Saved { snapshots, message })
+        self.report(self.phase(), OperationEvent::Saved { snapshots, message })
             .await;
         Ok(())
     }

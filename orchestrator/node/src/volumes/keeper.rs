@@ -8,7 +8,7 @@ use orch_core::agent::volume::Marker;
 use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
 use orch_core::objects::Volume;
-use orch_core::objects::operation::{CopyNews, VolumeReport};
+use orch_core::objects::operation::{CopyEvent, VolumeReport};
 use orch_core::objects::volume::Fate;
 use orchd_trust::durable;
 use tokio::sync::OwnedSemaphorePermit;
@@ -30,7 +30,7 @@ const MEASURE_DUTY: u32 = 100;
 /// A size is reported when it has changed by this fraction, and by a mebibyte.
 const SIZE_TOLERANCE: u64 = 10;
 
-type News = Vec<(CopyId, CopyNews)>;
+type Events = Vec<(CopyId, CopyEvent)>;
 
 impl Volumes {
     pub(super) async fn keep(&self) {
@@ -73,9 +73,9 @@ impl Volumes {
                 None => self.engine.volume(name).await?,
             };
             match self.check_volume(&volume, found.as_ref(), permit).await {
-                Ok(news) => reports.extend(news.into_iter().map(|(id, news)| {
+                Ok(events) => reports.extend(events.into_iter().map(|(id, event)| {
                     let name = name.clone();
-                    VolumeReport::Copy { name, id, news }
+                    VolumeReport::Copy { name, id, event }
                 })),
                 Err(error) => tracing::warn!(volume = name, %error, "cannot check a volume"),
             }
@@ -91,8 +91,8 @@ impl Volumes {
         volume: &Volume,
         found: Option<&EngineVolume>,
         mut permit: OwnedSemaphorePermit,
-    ) -> Result<News> {
-        let mut news = News::new();
+    ) -> Result<Events> {
+        let mut events = Events::new();
         if let Some(current) = volume.current.iter().find(|of| of.place.node == self.node) {
             let readiness;
             (readiness, permit) = self.provide(volume, found, permit).await?;
@@ -101,35 +101,35 @@ impl Volumes {
                 operation.excludes_tasks() && operation.volumes.contains(&volume.name)
             });
             let own = match readiness {
-                Readiness::Ready => (!volume.is_present()).then_some(CopyNews::Usable),
+                Readiness::Ready => (!volume.is_present()).then_some(CopyEvent::Usable),
                 Readiness::Refused(why) if !is_final && current.fault.as_ref() != Some(&why) => {
-                    Some(CopyNews::Faulty(why))
+                    Some(CopyEvent::Faulty(why))
                 }
                 Readiness::Refused(_) | Readiness::NotCreated => None,
             };
-            news.extend(own.map(|own| (current.id.clone(), own)));
+            events.extend(own.map(|own| (current.id.clone(), own)));
         }
         match self.check_old_copies(volume, found).await {
-            Ok(more) => news.extend(more),
+            Ok(more) => events.extend(more),
             Err(error) => tracing::warn!(volume = volume.name, %error, "cannot check old copies"),
         }
         drop(permit);
-        Ok(news)
+        Ok(events)
     }
 
     async fn check_old_copies(
         &self,
         volume: &Volume,
         found: Option<&EngineVolume>,
-    ) -> Result<News> {
+    ) -> Result<Events> {
         let old = volume.old_copies.iter();
         let old: Vec<_> = old.filter(|copy| copy.place.node == self.node).collect();
         let doomed = old.iter().filter(|copy| copy.fate == Fate::Deleted);
         let doomed: Vec<CopyId> = doomed.map(|copy| copy.id.clone()).collect();
-        let deleted = doomed.iter().map(|id| (id.clone(), CopyNews::Deleted));
-        let mut news: News = deleted.collect();
+        let deleted = doomed.iter().map(|id| (id.clone(), CopyEvent::Deleted));
+        let mut events: Events = deleted.collect();
         let Some(layout) = found.and_then(Layout::of) else {
-            return Ok(news);
+            return Ok(events);
         };
         let read = layout.clone();
         let (marker, beside) = on_disk(move || Ok((read.marker()?, read.copies()))).await?;
@@ -144,7 +144,7 @@ impl Volumes {
             .into_iter()
             .chain(in_place.clone())
             .filter(|id| !is_known(id));
-        news.extend(unknown.map(|id| (id, CopyNews::Found)));
+        events.extend(unknown.map(|id| (id, CopyEvent::Found)));
         if in_place.as_ref().is_some_and(|id| doomed.contains(id))
             && let Some(reason) = self.obstacle_to_swap(found).await?
         {
@@ -157,7 +157,7 @@ impl Volumes {
             doomed.iter().try_for_each(|id| layout.discard(id))
         });
         changing.await?;
-        Ok(news)
+        Ok(events)
     }
 
     /// Frees the space of deleted and abandoned copies. That may take minutes, so it holds no lock.
@@ -239,13 +239,13 @@ impl Volumes {
             .size
             .is_none_or(|known| known.abs_diff(bytes) > tolerance)
         {
-            let (name, id, news) = (
+            let (name, id, event) = (
                 volume.name.clone(),
                 current.id.clone(),
-                CopyNews::Size(bytes),
+                CopyEvent::Size(bytes),
             );
             self.client
-                .report_storage(&[VolumeReport::Copy { name, id, news }])
+                .report_storage(&[VolumeReport::Copy { name, id, event }])
                 .await?;
         }
         Ok(())

@@ -2,8 +2,8 @@
 //!
 //! Size and modification time prove nothing: programs set the time, and a write to a dirty page of
 //! a mapping changes no time at all. So a baseline records each file's inode and change time, and
-//! is followed by `syncfs`, which write-protects all mapped pages. From then on, every write changes
-//! the change time. docs/design/volumes.md has the whole argument.
+//! is followed by `syncfs`, which write-protects all mapped pages. From then on, every write
+//! updates the change time. docs/design/volumes.md has the whole argument.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::Metadata;
@@ -26,7 +26,7 @@ const WRITE_MARGIN: i64 = 300;
 /// With more suspects than this, all files are compared.
 const MAX_SUSPECTS: usize = 500_000;
 
-/// The files that were at rest during a scan, as digests of their path, inode, size and change time.
+/// The files at rest during a scan, as digests of their path, inode, size and change time.
 pub(super) type Baseline = HashSet<u128>;
 
 /// The amount of data in a volume.

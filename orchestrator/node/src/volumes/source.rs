@@ -107,7 +107,7 @@ impl Volumes {
         }
     }
 
-    /// Waits until this node knows the operation, and for a final pass, that its tasks have stopped.
+    /// Waits until this node knows the operation, and for a final pass, that tasks have stopped.
     async fn served_operation(&self, id: &CopyId, is_final: bool) -> io::Result<Arc<Operation>> {
         let find = |assignment: &Assignment| {
             let operation = assignment.operations.get(id).cloned();
@@ -200,7 +200,7 @@ impl Volumes {
         all.remove(key).unwrap_or_default()
     }
 
-    /// Fails if a container uses the volume that the move does not stop, or that it has not stopped.
+    /// Fails if a container uses the volume that the move does not stop, or has not stopped.
     async fn refuse_other_users(&self, name: &str, is_final: bool) -> Result<()> {
         let assignment = self.assignment();
         let replicas = assignment.tasks.iter();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use orch_core::ids::CopyId;
 use orch_core::objects::Operation;
-use orch_core::objects::operation::{OperationNews, Phase, Progress, VolumeReport, Work};
+use orch_core::objects::operation::{OperationEvent, Phase, Progress, VolumeReport, Work};
 use orch_units::decimal_size;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -91,7 +91,7 @@ impl Worker {
         if let Err(error) = result {
             let error = format!("{error:#}");
             tracing::warn!(kind, ?volumes, error, "an operation has failed");
-            self.report(self.phase(), OperationNews::Failed(error))
+            self.report(self.phase(), OperationEvent::Failed(error))
                 .await;
         }
     }
@@ -208,7 +208,7 @@ impl Worker {
                         message,
                         downtime: None,
                     };
-                    self.report(self.phase(), OperationNews::Progress(progress))
+                    self.report(self.phase(), OperationEvent::Progress(progress))
                         .await;
                 }
                 sleep(PROGRESS_INTERVAL).await;
@@ -226,15 +226,15 @@ impl Worker {
         message: String,
         downtime: Option<Duration>,
     ) -> Result<()> {
-        self.report(phase, OperationNews::Done(Progress { message, downtime }))
+        self.report(phase, OperationEvent::Done(Progress { message, downtime }))
             .await;
         Ok(())
     }
 
     /// Returns when the leader has stored the report.
-    pub(super) async fn report(&self, phase: Phase, news: OperationNews) {
+    pub(super) async fn report(&self, phase: Phase, event: OperationEvent) {
         let id = self.operation.id.clone();
-        let report = [VolumeReport::Operation { id, phase, news }];
+        let report = [VolumeReport::Operation { id, phase, event }];
         while let Err(error) = self.volumes.client.report_storage(&report).await {
             tracing::debug!(%error, "an operation is not reported yet");
             sleep(REPORT_RETRY_DELAY).await;

@@ -5,7 +5,7 @@ use orch_core::agent::Action;
 use orch_core::agent::volume::Marker;
 use orch_core::ids::TaskId;
 use orch_core::objects::Operation;
-use orch_core::objects::operation::{OperationNews, Phase, Progress, VolumeReport};
+use orch_core::objects::operation::{OperationEvent, Phase, Progress, VolumeReport};
 use orch_core::objects::volume::{Fate, OperationKind};
 
 use super::{Event, World};
@@ -106,38 +106,38 @@ impl World<'_> {
         let (volumes, operations) = (assignment.volumes.clone(), assignment.operations.clone());
         let (own, mut reports) = (host.id.clone(), Vec::new());
         for (name, volume) in &volumes {
-            reports.extend(host.disk.keep(&own, volume).into_iter().map(|(id, news)| {
+            reports.extend(host.disk.keep(&own, volume).into_iter().map(|(id, event)| {
                 let name = name.clone();
-                VolumeReport::Copy { name, id, news }
+                VolumeReport::Copy { name, id, event }
             }));
         }
         for operation in operations
             .values()
             .filter(|operation| operation.worker == own)
         {
-            let (id, phase, news) = (
+            let (id, phase, event) = (
                 operation.id.clone(),
                 operation.phase,
                 self.carry_out_phase(index, operation),
             );
-            reports.extend(news.map(|news| VolumeReport::Operation { id, phase, news }));
+            reports.extend(event.map(|event| VolumeReport::Operation { id, phase, event }));
         }
         reports
     }
 
-    fn carry_out_phase(&mut self, index: usize, operation: &Operation) -> Option<OperationNews> {
+    fn carry_out_phase(&mut self, index: usize, operation: &Operation) -> Option<OperationEvent> {
         if !self.quiet && self.dice.percent(2) {
-            return Some(OperationNews::Failed("the disk is full".to_owned()));
+            return Some(OperationEvent::Failed("the disk is full".to_owned()));
         }
-        let done = OperationNews::Done(Progress::default());
+        let done = OperationEvent::Done(Progress::default());
         match operation.phase {
             Phase::Prepared | Phase::Stopping => None,
-            _ if self.dice.percent(60) => Some(OperationNews::Progress(Progress::default())),
+            _ if self.dice.percent(60) => Some(OperationEvent::Progress(Progress::default())),
             Phase::Finishing if operation.kind() == OperationKind::Move => self
                 .final_pass(index, operation)
                 .map(|failure| failure.unwrap_or(done)),
             Phase::Preparing | Phase::Finishing => Some(done),
-            Phase::Uploading => Some(OperationNews::Saved {
+            Phase::Uploading => Some(OperationEvent::Saved {
                 snapshots: Default::default(),
                 message: String::new(),
             }),
@@ -150,7 +150,7 @@ impl World<'_> {
         &mut self,
         target: usize,
         operation: &Operation,
-    ) -> Option<Option<OperationNews>> {
+    ) -> Option<Option<OperationEvent>> {
         let source = self.host_of(operation.source.as_ref()?)?;
         let assignment = self.hosts[source].assignment()?.clone();
         let is_due = assignment.operations.get(&operation.id)?.phase == Phase::Finishing;
@@ -164,7 +164,7 @@ impl World<'_> {
             let is_current =
                 |marker: &Option<Marker>| marker.as_ref().and_then(Marker::copy) == Some(&id);
             let Some(directory) = directory.filter(|of| is_current(&of.marker)) else {
-                return Some(Some(OperationNews::Failed(
+                return Some(Some(OperationEvent::Failed(
                     "its data is missing".to_owned(),
                 )));
             };

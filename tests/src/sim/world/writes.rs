@@ -173,6 +173,16 @@ impl World<'_> {
             self.queue.at(again, Event::Submit(intent, 0, again));
             return Ok(());
         }
+        self.continue_after(leader, life, intent, outcome)
+    }
+
+    fn continue_after(
+        &mut self,
+        leader: usize,
+        life: u64,
+        intent: Intent,
+        outcome: Outcome,
+    ) -> Result<(), Violation> {
         let committed = outcome == Outcome::Committed;
         match intent {
             // A retry is refused if an earlier attempt founded the cluster. So check the state.

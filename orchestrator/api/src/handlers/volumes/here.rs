@@ -79,7 +79,7 @@ async fn remove(State(api): State<Api>, params: Params) -> Result<Json<bool>, Ap
     Ok(Json(is_local))
 }
 
-/// `DELETE /volumes/{name}`: the engine would delete a tracked volume's only data, or its old copies.
+/// `DELETE /volumes/{name}`: the engine would delete a tracked volume's only data, or old copies.
 pub async fn refuse_removal(
     State(api): State<Api>,
     Path(name): Path,

@@ -33,7 +33,7 @@ fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
 fn save(bench: &mut Bench) {
     let names = bench.operation().volumes.clone().into_iter();
     let snapshots = names.map(|name| (name, "0123abcd".to_owned())).collect();
-    bench.tell(OperationNews::Saved {
+    bench.tell(OperationEvent::Saved {
         snapshots,
         message: String::new(),
     });
@@ -59,7 +59,7 @@ fn schedule_saves_the_volumes_of_a_task_at_once_and_only_their_node_gets_the_sec
     );
 
     bench.run_for(HOUR);
-    bench.tell(OperationNews::Failed("no route".to_owned()));
+    bench.tell(OperationEvent::Failed("no route".to_owned()));
     assert_eq!(
         bench.volume("wal").backups.error.as_deref(),
         Some("no route")
@@ -127,7 +127,7 @@ fn task_waits_for_the_restore_of_a_new_volume_even_if_that_fails() {
         .command(VolumeCommand::Restore(request.clone()))
         .unwrap();
     let id = bench.create(with_volume(service_spec("new", 1), "other"));
-    bench.tell(OperationNews::Failed("wrong password".to_owned()));
+    bench.tell(OperationEvent::Failed("wrong password".to_owned()));
     assert_says(&bench.pending_reason(&id), &["its restore has failed"]);
     bench.command(VolumeCommand::Restore(request)).unwrap();
     let target = bench.operation().worker.clone();

@@ -13,7 +13,7 @@ use crate::fixture::faults::with_volume;
 use crate::fixture::{Bench, service_spec, with_labels};
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::Availability;
-use crate::objects::operation::{CopyNews, OperationNews, Phase, Progress, VolumeReport};
+use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport};
 use crate::objects::volume::Fate;
 use crate::objects::{HostVolumes, Operation, ServiceSpec, Volume};
 use crate::task_state::TaskState;
@@ -59,16 +59,16 @@ impl Bench {
     }
 
     /// Reports on the only operation, as its worker.
-    fn tell(&mut self, news: OperationNews) {
+    fn tell(&mut self, event: OperationEvent) {
         let operation = self.operation();
         let (id, phase) = (operation.id.clone(), operation.phase);
-        let report = vec![VolumeReport::Operation { id, phase, news }];
+        let report = vec![VolumeReport::Operation { id, phase, event }];
         self.change(|tx| super::report(tx, &operation.worker, report));
         self.settle();
     }
 
     fn finish_phase(&mut self) {
-        self.tell(OperationNews::Done(Progress::default()));
+        self.tell(OperationEvent::Done(Progress::default()));
     }
 
     fn command(&mut self, command: VolumeCommand) -> Result<(), ControlError> {

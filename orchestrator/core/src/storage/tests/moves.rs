@@ -8,7 +8,7 @@ use crate::plan::{Plan, foresee};
 use crate::volumes;
 
 fn fail(bench: &mut Bench) {
-    bench.tell(OperationNews::Failed("no space".to_owned()));
+    bench.tell(OperationEvent::Failed("no space".to_owned()));
 }
 
 fn without_restarts(mut spec: ServiceSpec) -> ServiceSpec {
@@ -28,7 +28,7 @@ fn drain_copies_then_stops_then_commits_and_keeps_the_source_for_a_day() {
     let old = bench.serving(&id);
     let planned = foresee(&bench.state, bench.now, Plan::Drain(bench.node(0))).unwrap();
     bench.drain(0);
-    bench.tell(OperationNews::Progress(Progress::default()));
+    bench.tell(OperationEvent::Progress(Progress::default()));
     let target = bench.operation().worker.clone();
     let new = Arc::clone(
         bench
@@ -74,7 +74,7 @@ fn failure_in_any_phase_leaves_the_task_running_on_the_source_and_tries_another_
     {
         let (mut bench, id) = Bench::tracking(spec);
         bench.drain(0);
-        bench.tell(OperationNews::Progress(Progress::default()));
+        bench.tell(OperationEvent::Progress(Progress::default()));
         (0..phases).for_each(|_| bench.finish_phase());
         let failed = bench.operation();
         fail(&mut bench);
@@ -88,11 +88,11 @@ fn failure_in_any_phase_leaves_the_task_running_on_the_source_and_tries_another_
 
         // A report of the aborted move must not commit the next one.
         bench.run_for(61);
-        let (id_of_failed, news) = (failed.id.clone(), OperationNews::Done(Progress::default()));
+        let (id_of_failed, event) = (failed.id.clone(), OperationEvent::Done(Progress::default()));
         let late = VolumeReport::Operation {
             id: id_of_failed,
             phase: Phase::Finishing,
-            news,
+            event,
         };
         bench.change(|tx| crate::storage::report(tx, &failed.worker, vec![late]));
         assert_ne!(bench.operation().worker, failed.worker);
@@ -124,7 +124,7 @@ fn canceled_move_is_not_repeated_and_an_undone_drain_ends_its_move() {
     assert_eq!(bench.state.operations().count(), 0);
     bench.update_node(0, |spec| spec.availability = Availability::Active);
     bench.drain(0);
-    bench.tell(OperationNews::Progress(Progress::default()));
+    bench.tell(OperationEvent::Progress(Progress::default()));
     bench.update_node(0, |spec| spec.availability = Availability::Active);
     bench.run_for(1);
     assert_eq!(bench.state.operations().count(), 0);
@@ -253,11 +253,11 @@ fn move_waits_for_a_job_and_repeats_no_finished_task() {
 fn crash_during_a_long_copy_restarts_the_task_on_the_source() {
     let (mut bench, id) = Bench::tracking(db("move"));
     bench.drain(0);
-    bench.tell(OperationNews::Progress(Progress::default()));
+    bench.tell(OperationEvent::Progress(Progress::default()));
     bench.run_for(1);
     bench.report(&bench.serving(&id), TaskState::Failed);
     bench.run_for(31);
-    bench.tell(OperationNews::Progress(Progress::default()));
+    bench.tell(OperationEvent::Progress(Progress::default()));
     assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
 }
 

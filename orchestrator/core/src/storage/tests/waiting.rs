@@ -111,13 +111,13 @@ fn missing_data_keeps_the_task_pending_until_a_user_gives_it_up() {
         "data".to_owned(),
         bench.volume("data").current.clone().unwrap().id,
     );
-    let news = CopyNews::Faulty("its data is missing".to_owned());
+    let event = CopyEvent::Faulty("its data is missing".to_owned());
     let (node, report) = (
         bench.node(0),
         VolumeReport::Copy {
             name,
             id: copy,
-            news,
+            event,
         },
     );
     bench.change(|tx| crate::storage::report(tx, &node, vec![report]));
