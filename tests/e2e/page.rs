@@ -53,6 +53,8 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         visit.logs_in()?;
         let loaded = visit.browser.value("performance.timeOrigin")?;
         visit.sees_hosts_and_traffic()?;
+        let facts = ["on n1", "policy move", "used by web", "no backup"];
+        visit.shows("a volume", ".volume[data-name=uploads]", &facts)?;
         visit.follows_logs()?;
         visit.photograph("good")?;
         visit.sees_a_failure()?;
@@ -85,7 +87,11 @@ fn create_services(stage: &Stage, n1: Host) -> Result<()> {
     })?;
     stage.orchctl(n1, "network create --driver overlay net")?;
     let server = "exec httpd -f -h /etc";
-    create("--name web --constraint node.hostname==n1", server)?;
+    let volume = "--mount src=uploads,dst=/data --label orch.volumes=move";
+    create(
+        &format!("--name web --constraint node.hostname==n1 {volume}"),
+        server,
+    )?;
     create("--name cache --replicas 0", server)?;
     let on_n2 = "--constraint node.hostname==n2";
     let pay = format!("echo '{MARKUP}'; until [ -e /stop ]; do sleep 0.1; done; exit 3");

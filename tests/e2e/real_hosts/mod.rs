@@ -74,7 +74,9 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         for &host in stage.cluster.hosts().iter().rev() {
             stage.orchctl(host, "swarm leave --force")?;
         }
-        guide::play(stage, &reader, FIRST_PAGE)
+        // The sandbox of rsync and restic must also work below systemd.
+        let pages = [FIRST_PAGE, "volumes.md", "volume-backups.md"];
+        (pages.iter()).try_for_each(|page| guide::play(stage, &reader, page))
     })
 }
 
