@@ -147,10 +147,15 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     stage.orchctl(manager, update)?;
     let switched = "orchd_volume_switched service=db slot=1 node=n2 earlier_node=n1";
     reached(stage, access, manager, &[(switched, 1.0)])?;
-    stage.orchctl(
-        manager,
-        "service update -d --label-add orch.volumes=wait db",
-    )?;
+    let operator = crate::volumes::Operator { stage, manager };
+    let repository = manager.state().join("repository");
+    operator.add_repository(&repository.display().to_string(), "")?;
+    let label = "--label-add orch.volumes.backup";
+    operator.run(&format!(
+        "orchctl service update -d {label}=@yearly {label}.to=offsite db"
+    ))?;
+    operator.owner("db")?;
+    operator.run("orchctl volume backup db")?;
     let tracked = [
         "orchd_volume_info node=n2 policy=wait",
         "orchd_volume_available",
