@@ -197,10 +197,12 @@ impl Scene<'_> {
         );
         match fault {
             Fault::FullDisk | Fault::Cancel => ensure!(owner == source, "{outcome}"),
-            _ => ensure!(
-                owner == target || matches!(step, "stopping its tasks" | "final pass"),
-                "{outcome}"
-            ),
+            Fault::None | Fault::Source | Fault::Target | Fault::Managers | Fault::Leader => {
+                ensure!(
+                    owner == target || matches!(step, "stopping its tasks" | "final pass"),
+                    "{outcome}"
+                )
+            }
         }
         self.serves_on(owner)?;
         if let Some(disk) = small_disk {
