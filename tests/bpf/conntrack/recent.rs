@@ -2,6 +2,7 @@
 //! one tick of the kernel's clock where they have sent the earlier one.
 
 use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
 
 use orch_ebpf_common::{Address, DropReason, EndpointKey};
 
@@ -97,5 +98,27 @@ fn repeated_datagrams_to_a_vip_are_all_translated_and_counted_and_move_with_the_
         }
         let packets: u64 = world.flows().iter().map(|(_, flow)| flow.packets).sum();
         assert_eq!(packets, MANY as u64);
+    }
+}
+
+/// A browser can use one port number for HTTPS over TCP and over QUIC.
+#[test]
+fn tcp_and_udp_with_the_same_addresses_and_ports_keep_their_own_backends() {
+    let mut world = World::new();
+    world.set("TUNNELS", Address::from(OTHER_NODE), 1_u32);
+    let from = (CLIENT, 40_000);
+    world.serve(vip(), 1, &[(REMOTE, None)]);
+    world.run("task_ingress", &syn(FROM_CLIENT, from, (VIP, 443)));
+    world.serve(vip(), 2, &[(LOCAL, None)]);
+    // The cache is not used in the tick in which a flow begins, which lasts up to 10 ms.
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_millis(50) {
+        let sent = world.run("task_ingress", &udp(FROM_CLIENT, from, (VIP, 443), b"a"));
+        assert_eq!(sent, (REDIRECT, udp(TO_LOCAL, from, (LOCAL, 443), b"a")));
+        let sent = world.run(
+            "task_ingress",
+            &segment(FROM_CLIENT, from, (VIP, 443), b"b"),
+        );
+        assert_eq!(sent, (REDIRECT, segment(TUNNEL, from, (REMOTE, 443), b"b")));
     }
 }

@@ -36,12 +36,14 @@ pub struct Way {
     pub vni: Vni,
     /// How the packets are handled.
     course: Course,
+    /// A TCP connection and a UDP flow can have the same addresses and ports.
+    protocol: u8,
     /// The task to which the packets are delivered, if they go to a task.
     pub endpoint: Endpoint,
 }
 
 /// The ways in which the packets of a connection can be handled.
-#[repr(u32)]
+#[repr(u8)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Course {
     /// The packets are delivered unchanged to the task that has their destination address.
@@ -92,6 +94,7 @@ pub fn way(packet: &Packet, named: Vni) -> Option<&'static Way> {
     let now = tick();
     let is_its = way.tick == now
         && way.ports == ports
+        && way.protocol == packet.ip.protocol
         && way.ifindex == packet.skb.ifindex()
         && way.named == named
         && way.source.is(&packet.ip.source)
@@ -149,6 +152,7 @@ fn note(packet: &Packet, named: Vni, course: Course, endpoint: &Endpoint) {
     way.source = packet.ip.source;
     way.destination = packet.ip.destination;
     way.ports = ports;
+    way.protocol = packet.ip.protocol;
     way.vni = packet.vni;
     way.course = course;
     way.endpoint = *endpoint;
