@@ -216,6 +216,7 @@ fn task(number: u32, service: &Service) -> Task {
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         runs_once: false,
         attachments: vec![NetworkAttachment {

@@ -47,6 +47,8 @@ use wire::encoded::Encoded;
 /// Longest time that the first requests after a restart wait until this host has found its swarm
 /// again.
 const START_PATIENCE: Duration = Duration::from_secs(10);
+/// Longest time that a shutdown waits for the web UI's events to be saved.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 struct Api {
@@ -61,6 +63,7 @@ struct Api {
     shells: remote::Shells,
     images: remote::Images,
     logins: page::Logins,
+    recorded: page::Recorded,
 }
 
 impl Api {
@@ -84,6 +87,7 @@ impl Api {
             shells: remote::Shells::default(),
             images: remote::Images::default(),
             logins: page::Logins::default(),
+            recorded: page::Recorded::default(),
             daemon,
         }
     }
@@ -143,6 +147,7 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
     let listening = Listening::open(&api, socket).await?;
     let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
+    let recording = tokio::spawn(page::record(api.clone(), shutdown.clone()));
     tokio::spawn(remote::answer_managers(api.clone(), shutdown.clone()));
     tokio::spawn(
         shutdown
@@ -157,6 +162,9 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
     }
     listening.run(shutdown).await;
     api.execs.abort_inputs().await;
+    if tokio::time::timeout(SAVE_TIMEOUT, recording).await.is_err() {
+        tracing::warn!("the last events of the web UI are not saved: the disk is too slow");
+    }
     Ok(())
 }
 

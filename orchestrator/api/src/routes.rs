@@ -14,7 +14,7 @@ use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
 use crate::handlers::{
     artifacts, backup, encryption, events, files, images, logs, net, networks, nodes, plan,
-    rebalance, schedules, services, stack_volumes, swarm, system, tasks, volumes,
+    rebalance, schedules, services, stack_volumes, swarm, system, tasks, usage, volumes,
 };
 use crate::server::freshness;
 use crate::wire::version;
@@ -88,6 +88,7 @@ fn of_the_cluster() -> Router<Api> {
         .route("/orch/versions", get(nodes::versions))
         .route("/orch/in-force", get(nodes::in_force))
         .route("/orch/why", get(plan::why))
+        .route("/orch/usage", get(usage::usage))
         .route("/orch/containers/{id}", get(remote::find))
         .route("/orch/page/links", post(page::link))
         .route("/orch/services/{id}/promote", post(services::promote))

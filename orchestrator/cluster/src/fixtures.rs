@@ -97,6 +97,7 @@ fn task(bits: u128, owner: TaskOwner, desired: DesiredState) -> Task {
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         runs_once: false,
         claimed: GenericResources::default(),

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alarm::Clockwork;
 use crate::consensus::Group;
 use crate::control::{self, ControlError, InitCluster};
 use crate::dispatch::TaskReport;
@@ -23,6 +24,7 @@ use crate::reconcile;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::usage::{Reports, Usage};
 
 /// The cluster under test.
 pub(crate) struct Bench {
@@ -30,6 +32,8 @@ pub(crate) struct Bench {
     pub now: Timestamp,
     pub entropy: Entropy,
     pub wake_at: Option<Timestamp>,
+    /// The samples of the nodes.
+    pub reports: Reports,
     nodes: Vec<NodeId>,
 }
 
@@ -51,6 +55,7 @@ impl Bench {
             now: Timestamp::default() + Duration::from_secs(1_000),
             entropy: Entropy::from_seed(7),
             wake_at: None,
+            reports: Reports::new(),
             nodes: (1..=count)
                 .map(|n| NodeId::from_random(u128::from(n)))
                 .collect(),
@@ -82,6 +87,10 @@ impl Bench {
         self
     }
 
+    pub(crate) fn usage(&self) -> Usage {
+        Usage::new(&self.state, self.reports.clone())
+    }
+
     pub(crate) fn node(&self, index: usize) -> NodeId {
         self.nodes[index].clone()
     }
@@ -91,7 +100,8 @@ impl Bench {
         &mut self,
         decide: impl FnOnce(&mut Tx<'_>) -> Result<T, ControlError>,
     ) -> Result<T, ControlError> {
-        let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
+        let usage = self.usage();
+        let mut tx = Tx::new(&self.state, self.now, &mut self.entropy).with_usage(&usage);
         let result = decide(&mut tx)?;
         let changes = tx.into_changes();
         self.apply(&changes);
@@ -107,7 +117,8 @@ impl Bench {
 
     /// Runs one pass of reconciliation and applies it.
     pub(crate) fn step(&mut self) -> Vec<Change> {
-        let outcome = reconcile::step(&self.state, self.now, &mut self.entropy);
+        let known = (&self.state, &self.usage());
+        let outcome = reconcile::step_with(known, self.now, Clockwork::Runs, &mut self.entropy);
         self.apply(&outcome.changes);
         self.wake_at = outcome.wake_at;
         outcome.changes

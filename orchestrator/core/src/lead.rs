@@ -25,6 +25,7 @@ use crate::planted::{self, Fault};
 use crate::reconcile::Reconciler;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
+use crate::usage::{Monitor, NodeSample, Usage};
 
 /// Limit of reconciliation passes in a row. Reaching it means that the decisions have a bug.
 const MAX_PASSES: u32 = 200;
@@ -75,6 +76,7 @@ pub struct Lead {
     /// When it began to lead, until that is committed as the start of the nodes' outages.
     began: Option<Timestamp>,
     reconciler: Reconciler,
+    monitor: Monitor,
     /// Nothing is committed before this time on the steady clock.
     not_before: Option<Timestamp>,
     /// When another manager may next be asked to take over, and until when the last such request
@@ -107,6 +109,7 @@ impl Lead {
             findings: BTreeMap::new(),
             began: Some(now.wall),
             reconciler: Reconciler::default(),
+            monitor: Monitor::default(),
             not_before: None,
             relief: (now.steady + RELIEF_PAUSE, now.steady),
             step: None,
@@ -188,6 +191,7 @@ impl Lead {
         let state = self.state.clone();
         self.write_down(&state, now, entropy)
             .or_else(|| self.reconcile(&state, now, entropy))
+            .or_else(|| self.review(&state, now, entropy))
             .or_else(|| self.reshape(&state, now, group, entropy))
     }
 
@@ -252,6 +256,19 @@ impl Lead {
         };
         *last_beat = now.steady;
         self.sessions.beat(node, now.steady)
+    }
+
+    /// A node sent a sample.
+    pub fn measured(&mut self, node: &NodeId, sample: NodeSample, now: Moment) {
+        let usage = &mut self.reconciler.usage;
+        usage.follow(&self.state);
+        usage.record(node, sample, now.wall);
+        self.monitor.observe(usage, node, now.steady);
+    }
+
+    /// The samples of all nodes.
+    pub fn usage(&self) -> &Usage {
+        &self.reconciler.usage
     }
 
     /// The connection of a session was lost.
@@ -328,6 +345,16 @@ impl Lead {
             self.not_before = Some(now.steady + PAUSE);
         }
         Some(Act::Commit(changes))
+    }
+
+    fn review(&mut self, state: &State, now: Moment, entropy: &mut Entropy) -> Option<Act> {
+        if !self.monitor.is_due() {
+            return None;
+        }
+        self.reconciler.usage.expire(now.wall);
+        let mut tx = Tx::new(state, now.wall, entropy).with_usage(self.usage());
+        self.monitor.review(&mut tx, now.steady);
+        (!tx.is_empty()).then(|| Act::Commit(tx.into_changes()))
     }
 
     /// The next step towards the raft group that the state names. First, nodes that have left the

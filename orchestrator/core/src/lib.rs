@@ -43,5 +43,6 @@ pub mod store;
 pub mod task_state;
 pub mod time;
 pub mod trust;
+pub mod usage;
 pub mod validate;
 pub mod volumes;

@@ -20,6 +20,7 @@ use crate::objects::{Node, ServiceSpec, SlotId, Task};
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::usage::Usage;
 use crate::{reconcile, storage};
 
 /// How far to look ahead: an update may have pauses.
@@ -57,18 +58,30 @@ pub struct Step {
     pub error: String,
 }
 
-/// The slots whose task would be replaced, added or removed.
+/// What a change would do.
+#[derive(Debug, Clone)]
+pub struct Forecast {
+    /// The slots whose task would be replaced, added or removed.
+    pub steps: Vec<Step>,
+    /// The state afterwards, in which new tasks count with their expected memory.
+    pub usage: Usage,
+}
+
+/// Predicts the effects of a change to the state of `usage`.
 ///
 /// # Errors
 ///
 /// Those that the change itself would have.
-pub fn foresee(state: &State, now: Timestamp, plan: Plan) -> Result<Vec<Step>, ControlError> {
+pub fn foresee(usage: &Usage, now: Timestamp, plan: Plan) -> Result<Forecast, ControlError> {
+    let (state, mut usage) = (usage.state(), usage.clone());
     let mut entropy = Entropy::from_seed(0);
     let mut after = state.clone();
     write(&mut after, now, &mut entropy, |tx| begin(tx, plan))?;
     let (mut moment, end) = (now, now + HORIZON);
     for _ in 0..MAX_STEPS {
-        let outcome = reconcile::step_with(&after, moment, Clockwork::Stands, &mut entropy);
+        usage.follow(&after);
+        let outcome =
+            reconcile::step_with((&after, &usage), moment, Clockwork::Stands, &mut entropy);
         let decided = apply(&mut after, outcome.changes)?;
         let obeyed = write(&mut after, moment, &mut entropy, |tx| {
             simulate_nodes(tx);
@@ -82,7 +95,9 @@ pub fn foresee(state: &State, now: Timestamp, plan: Plan) -> Result<Vec<Step>, C
             }
         }
     }
-    Ok(compare(state, &after))
+    usage.follow(&after);
+    let steps = compare(state, &after);
+    Ok(Forecast { steps, usage })
 }
 
 /// Runs a transaction; returns whether it changed something.

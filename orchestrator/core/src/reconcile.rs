@@ -22,6 +22,7 @@ use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
+use crate::usage::Usage;
 use crate::{allocate, artifacts, level, orchestrate, outage, schedule, storage, trust};
 use shortage::Shortages;
 
@@ -39,17 +40,17 @@ pub struct Outcome {
 
 /// Decides what follows from the whole state at the moment `now`.
 pub fn step(state: &State, now: Timestamp, entropy: &mut Entropy) -> Outcome {
-    step_with(state, now, Clockwork::Runs, entropy)
+    step_with((state, &Usage::default()), now, Clockwork::Runs, entropy)
 }
 
-/// [`step`], with or without what the time alone begins.
+/// [`step`] with measurements, and with or without what the time alone begins.
 pub(crate) fn step_with(
-    state: &State,
+    (state, usage): (&State, &Usage),
     now: Timestamp,
     clockwork: Clockwork,
     entropy: &mut Entropy,
 ) -> Outcome {
-    let pass = Pass::run(state, &Scope::All, (now, clockwork), entropy);
+    let pass = Pass::run((state, usage), &Scope::All, (now, clockwork), entropy);
     Outcome {
         changes: pass.changes,
         wake_at: pass
@@ -75,12 +76,12 @@ struct Pass {
 
 impl Pass {
     fn run(
-        state: &State,
+        (state, usage): (&State, &Usage),
         scope: &Scope,
         (now, clockwork): (Timestamp, Clockwork),
         entropy: &mut Entropy,
     ) -> Self {
-        let mut tx = Tx::new(state, now, entropy);
+        let mut tx = Tx::new(state, now, entropy).with_usage(usage);
         let mut alarms = Alarms::default();
         // Every change of a node leads to a complete pass.
         let outage_at = (*scope == Scope::All).then(|| outage::age(&mut tx));
@@ -125,6 +126,8 @@ pub struct Reconciler {
     alarms: Alarms,
     shortages: Shortages,
     has_overlooked: bool,
+    /// Samples only choose between nodes, so a new one needs no pass.
+    pub(crate) usage: Usage,
 }
 
 impl Reconciler {
@@ -133,6 +136,7 @@ impl Reconciler {
     pub fn step(&mut self, state: &State, now: Timestamp, entropy: &mut Entropy) -> Vec<Change> {
         let is_check =
             self.alarms.lowest().is_none_or(|at| *at > now) && self.settled.as_ref() == Some(state);
+        self.usage.follow(state);
         let (scope, pass) = self.decide(state, now, entropy);
         if !pass.changes.is_empty() {
             self.has_overlooked =
@@ -164,7 +168,12 @@ impl Reconciler {
         let first = entropy.clone();
         let mut scope = self.scope(state, now);
         loop {
-            let pass = Pass::run(state, &scope, (now, Clockwork::Runs), entropy);
+            let pass = Pass::run(
+                (state, &self.usage),
+                &scope,
+                (now, Clockwork::Runs),
+                entropy,
+            );
             let wider = self.scope(&pass.after, now);
             let (Scope::Only(known), Scope::Only(more)) = (&mut scope, wider) else {
                 return (scope, pass);

@@ -1,28 +1,40 @@
-//! A node's report on whether it can work.
+//! A node's reports on whether it can work, and on how full it is.
+//!
+//! Unlike other reports, they neither wait for a connection nor are repeated: they would be stale.
 
 use std::time::Duration;
 
 use orch_core::fitness::FitnessReport;
-use orch_proto::ReportFitnessRequest;
+use orch_core::usage::NodeSample;
+use orch_proto::{ReportFitnessRequest, ReportUsageRequest};
 
 use super::client::{ManagerClient, dispatcher};
 use super::limits::in_time;
 use super::{RpcError, wire};
 
 impl ManagerClient {
-    /// Unlike other reports, this one neither waits for a connection nor is repeated: it would be
-    /// stale by then.
+    /// Reports whether the engine, the disks and the tunnels work.
     pub async fn report_fitness(&self, report: &FitnessReport) -> Result<(), RpcError> {
         let report = wire::encode(report)?;
         let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
-        let request = ReportFitnessRequest { report };
-        match in_time(async { Ok(client.report_fitness(request).await?) }).await {
-            // A leader of an older release has no use for it.
-            Err(RpcError::Refused {
-                code: tonic::Code::Unimplemented,
-                ..
-            }) => Ok(()),
-            outcome => outcome.map(drop),
-        }
+        send(client.report_fitness(ReportFitnessRequest { report })).await
+    }
+
+    /// Reports the use of CPU and memory.
+    pub async fn report_usage(&self, sample: &NodeSample) -> Result<(), RpcError> {
+        let sample = wire::encode(sample)?;
+        let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
+        send(client.report_usage(ReportUsageRequest { sample })).await
+    }
+}
+
+async fn send<T>(call: impl Future<Output = Result<T, tonic::Status>>) -> Result<(), RpcError> {
+    match in_time(async { Ok(call.await?) }).await {
+        // A leader of an older release has no use for it.
+        Err(RpcError::Refused {
+            code: tonic::Code::Unimplemented,
+            ..
+        }) => Ok(()),
+        outcome => outcome.map(drop),
     }
 }

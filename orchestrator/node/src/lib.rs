@@ -6,6 +6,7 @@
 //! | [`engine`] | the host's container engine |
 //! | [`artifacts`] | pushed images and project files |
 //! | [`volumes`] | tracked volumes: their checks, moves, backups and restores |
+//! | `usage` | measures CPU and memory of the node and its tasks |
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
 //! | [`netplane`] | the owner of the data plane |
@@ -27,4 +28,5 @@ pub mod options;
 pub mod plugin;
 pub mod sockets;
 pub mod templates;
+mod usage;
 pub mod volumes;

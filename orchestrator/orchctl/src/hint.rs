@@ -45,13 +45,15 @@ pub fn for_error(error: &clap::Error) -> Option<String> {
 /// The command that does `verb` to a `noun`.
 fn equivalent(noun: &str, verb: &str) -> Option<String> {
     let command = match (noun, verb) {
-        ("service", "restart" | "redeploy") => "service update --force SERVICE",
+        ("service", "redeploy") => "service update --force SERVICE",
+        ("service", "stats") => "stats --service SERVICE",
+        ("node", "stats" | "top") => "node usage",
         ("service", "stop" | "kill") => "service scale SERVICE=0",
         ("service", "start" | "scale") => "service scale SERVICE=REPLICAS",
         ("service", "exec") => "exec SERVICE COMMAND",
         ("service", "cp") => "cp SERVICE:PATH PATH",
-        ("service", "attach" | "stats" | "top" | "why") => return Some(format!("{verb} SERVICE")),
-        ("service", "inspect" | "logs" | "promote" | "rollback") => {
+        ("service", "attach" | "top" | "why") => return Some(format!("{verb} SERVICE")),
+        ("service", "inspect" | "logs" | "promote" | "restart" | "rollback") => {
             return Some(format!("service {verb} SERVICE"));
         }
         ("stack", "create" | "start" | "update") => "stack deploy -c FILE STACK",
@@ -80,7 +82,7 @@ mod tests {
     fn hint_depends_on_the_parent_command() {
         for (line, expected) in [
             (
-                "service restart shop",
+                "service redeploy shop",
                 "Use: orchctl service update --force",
             ),
             (
@@ -88,17 +90,14 @@ mod tests {
                 "Use: orchctl service scale SERVICE=0",
             ),
             ("service exec shop sh", "Use: orchctl exec"),
-            (
-                "stack restart proxy",
-                "stack: orchctl service update --force",
-            ),
+            ("stack restart proxy", "stack: orchctl service restart"),
             (
                 "node drain n2",
                 "Use: orchctl node update --availability drain",
             ),
             (
                 "restart shop",
-                "docker restart. For services: orchctl service update",
+                "docker restart. For services: orchctl service restart",
             ),
         ] {
             let hint = hint(line).unwrap_or_default();

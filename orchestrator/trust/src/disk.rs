@@ -44,6 +44,13 @@ pub fn free(folder: &Path) -> Option<u64> {
     Room::of(folder).map(|room| room.free_bytes)
 }
 
+/// The used and the total bytes of the disk of `folder`; `None` if unknown. What only root may
+/// write counts as used.
+pub fn used_of(folder: &Path) -> Option<(u64, u64)> {
+    let room = Room::of(folder).filter(|room| room.bytes > 0)?;
+    Some((room.bytes.saturating_sub(room.free_bytes), room.bytes))
+}
+
 /// Says which of these folders is on a full disk. One that cannot be measured is not full: writing
 /// will show it. The text does not change with the amount.
 pub fn shortage(folders: &[PathBuf]) -> Option<String> {

@@ -10,6 +10,7 @@ mod plan;
 mod service;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod volume;
 
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
@@ -22,6 +23,7 @@ pub use net::{
 };
 pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
+pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
     Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation, VolumeOutcome, Volumes,
 };

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::TaskMemory;
+
 /// `GET /orch/why`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -23,6 +25,8 @@ pub struct Reasons {
     /// Only with `ejections=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ejections: Option<Ejections>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<TaskMemory>,
 }
 
 /// The tasks that load balancers avoid, because connections to them have failed.

@@ -31,6 +31,7 @@ pub mod service;
 mod spelling;
 pub mod task;
 pub mod task_spec;
+pub mod usage;
 pub mod volume;
 pub mod words;
 

@@ -73,19 +73,6 @@ impl EventLog {
         (past, Reader { log, id })
     }
 
-    /// The latest events that `select` accepts, at most `count`, with their numbers.
-    pub fn latest<T>(&self, count: usize, select: fn(&ClusterEvent) -> Option<T>) -> Vec<(u64, T)> {
-        let kept = self.kept();
-        let numbered = (0..kept.count()).rev().zip(kept.events.iter().rev());
-        let selected = numbered.filter_map(|(number, event)| Some((number, select(event)?)));
-        selected.take(count).collect()
-    }
-
-    /// Is notified after each new event.
-    pub fn changes(&self) -> watch::Receiver<u64> {
-        self.count.subscribe()
-    }
-
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -19,4 +19,5 @@ pub mod stack_volumes;
 pub mod swarm;
 pub mod system;
 pub mod tasks;
+pub mod usage;
 pub mod volumes;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
 use orch_api_types::orch;
 use orch_core::control::{find_node, find_service, find_task};
 use orch_core::health::is_on_lost_node;
@@ -15,11 +16,13 @@ use orch_core::plan::{self, Plan, Step};
 use orch_core::schedule;
 use orch_core::store::State as Store;
 use orch_core::task_state::TaskState;
+use orch_core::usage::{Demand, Usage};
 use orchd_cluster::manager::now;
 use serde_json::Value;
 
 use crate::Api;
 use crate::convert::scalar::rfc3339;
+use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;
 use crate::handlers::net::ejections;
 use crate::handlers::services;
@@ -34,7 +37,8 @@ const FAILURES: usize = 5;
 /// asks the nodes which tasks they avoid.
 pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Reasons>, ApiError> {
     let manager = api.manager()?;
-    let state = manager.state();
+    let usage = manager.usage().await;
+    let state = usage.state().clone();
     let of = params.text("of");
     let (service, only) = match find_service(&state, of) {
         Ok(service) => (service, None),
@@ -57,14 +61,15 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Re
         .map(AsRef::as_ref)
         .collect();
     tasks.retain(|task| only.as_ref().is_none_or(|only| task.id == only.id));
-    let mut reasons = reasons(&state, &service, tasks.clone());
+    let mut reasons = reasons(&usage, &service, tasks.clone());
     if params.truth("ejections")? {
         reasons.ejections = Some(ejections::collect(&manager, &state, &tasks).await);
     }
     Ok(Json(reasons))
 }
 
-fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons {
+fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons {
+    let state = usage.state();
     let mut exhausted = exhausted_slots(state, service);
     let asked: BTreeSet<_> = tasks.iter().filter_map(|task| task.slot()).collect();
     exhausted.retain(|slot| asked.contains(slot));
@@ -89,7 +94,7 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
         .iter()
         .map(|slot| format!("{}.{slot}", service.spec.name))
         .collect();
-    let hosts = schedule::explain(state, service, now())
+    let hosts = schedule::explain(usage, service, now())
         .into_iter()
         .map(|host| orch::Suitability {
             name: hostname(state, Some(&host.node)),
@@ -115,6 +120,7 @@ fn reasons(state: &Store, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .filter(|status| status.canary.is_some())
             .map(|status| status.message.clone()),
         ejections: None,
+        memory: Some(next_task(usage, service)),
         is_job: service.runs_once(),
         exhausted,
         volume_switches: crate::handlers::volumes::switches(state, service),
@@ -149,12 +155,15 @@ fn hostname(state: &Store, id: Option<&NodeId>) -> String {
 }
 
 /// `POST /orch/plan`: what would happen to the tasks. The body is one of `{"Drain": NODE}`,
-/// `{"Lose": NODE}`, `{"Service": SERVICE, "Spec": {...}}` and `{"Rebalance": SERVICES}`.
+/// `{"Lose": NODE}`, `{"Service": SERVICE, "Spec": {...}}` and `{"Rebalance": SERVICES}`. With
+/// `memory=true`, the response also says how full the nodes would be.
 pub async fn plan(
     State(api): State<Api>,
+    params: Params,
     JsonBody(mut body): JsonBody,
-) -> Result<Json<Vec<orch::PlannedStep>>, ApiError> {
-    let state = api.manager()?.state();
+) -> Result<Response, ApiError> {
+    let (usage, with_memory) = (api.manager()?.usage().await, params.truth("memory")?);
+    let state = usage.state().clone();
     let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
     let plan = match (text("Drain"), text("Lose"), text("Service")) {
         (Some(node), None, None) => Plan::Drain(find_node(&state, &node)?.id.clone()),
@@ -176,14 +185,21 @@ pub async fn plan(
     };
     // Takes long in a large cluster, and must not block other requests.
     let foreseen = tokio::task::spawn_blocking(move || {
-        let steps = plan::foresee(&state, now(), plan)?;
-        let shown = steps.iter().map(|step| show_step(&state, step));
-        Ok::<_, orch_core::control::ControlError>(shown.collect())
+        let after = plan::foresee(&usage, now(), plan)?;
+        let steps = after.steps.iter().map(|step| show_step(&state, step));
+        Ok::<_, orch_core::control::ControlError>(orch::Forecast {
+            steps: steps.collect(),
+            nodes: open_nodes(&after.usage, Demand::default()),
+        })
     });
     let failed = |error: tokio::task::JoinError| {
         ApiError::new(http::StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
     };
-    Ok(Json(foreseen.await.map_err(failed)??))
+    let forecast = foreseen.await.map_err(failed)??;
+    Ok(match with_memory {
+        true => Json(forecast).into_response(),
+        false => Json(forecast.steps).into_response(),
+    })
 }
 
 fn show_step(state: &Store, step: &Step) -> orch::PlannedStep {

@@ -8,7 +8,7 @@ use orch_core::consensus::Group;
 use orch_core::control::encryption_faults;
 use orch_core::health::{Condition, Health};
 use orch_core::objects::node::{NodeState, Role};
-use orch_core::objects::{FileKind, Node, Service};
+use orch_core::objects::{FileKind, Level, Node, Service};
 use orch_core::store::State;
 use orch_core::task_state::TaskState;
 use orch_core::volumes;
@@ -75,6 +75,7 @@ fn services(state: &State, sheet: &mut Sheet) {
         .map(|service| (service.as_ref(), Health::of(state, service)))
         .collect();
     let named = |service: &Service| label("service", &service.spec.name);
+    last_successes(state, services.iter().map(|(of, _)| *of), sheet);
     let mut gauge = |name, help, value: fn(&Service, &Health<'_>) -> Option<u64>| {
         let series = services.iter().filter_map(|(of, health)| {
             let value = value(of, health)?;
@@ -119,6 +120,17 @@ fn services(state: &State, sheet: &mut Sheet) {
         "Tasks of a service that have not ended.",
         tasks,
     );
+}
+
+fn last_successes<'a>(state: &State, all: impl Iterator<Item = &'a Service>, sheet: &mut Sheet) {
+    let jobs = all.filter(|of| of.runs_once() && state.level() >= Level::FOURTH);
+    let series = jobs.map(|job| {
+        let at = state.stats_of(&job.id).and_then(|stats| stats.last_success);
+        let seconds = at.unwrap_or_default().as_nanos() / 1_000_000_000;
+        (label("service", &job.spec.name), seconds)
+    });
+    let help = "When a run of a job last completed all its tasks; 0 if none has.";
+    sheet.gauge("orchd_job_last_success_timestamp_seconds", help, series);
 }
 
 fn volume_switches(state: &State, sheet: &mut Sheet) {

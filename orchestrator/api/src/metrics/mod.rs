@@ -5,6 +5,7 @@ mod cluster;
 mod host;
 mod requests;
 mod sheet;
+mod usage;
 mod volumes;
 
 use axum::Router;
@@ -51,7 +52,14 @@ async fn scrape(
 ) -> Result<Response, ApiError> {
     let mut sheet = Sheet::default();
     host::describe(&api, &mut sheet).await;
+    let usage = match api.manager() {
+        Ok(manager) if manager.manager().leads() => Some(manager.usage().await),
+        Ok(_) | Err(_) => None,
+    };
     let _turn = turns.encoder().await;
+    if let Some(usage) = usage {
+        usage::describe(&usage, &mut sheet);
+    }
     let mut registry = Registry::default();
     let help = "Time until the engine starts to respond to a request from orchd";
     registry.register(

@@ -6,7 +6,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-/// Most objects of one kind that get series of their own. With it, an answer has fewer than 35,000
+/// Most objects of one kind that get series of their own. With it, an answer has fewer than 70,000
 /// series.
 const OBJECTS: usize = 2000;
 
@@ -24,6 +24,8 @@ struct Metric {
     help: &'static str,
     kind: MetricType,
     series: Vec<(Labels, u64)>,
+    /// Whether the values are in billionths.
+    is_fraction: bool,
 }
 
 /// Gauges and counters.
@@ -50,6 +52,19 @@ impl Sheet {
         series: impl IntoIterator<Item = (Labels, u64)>,
     ) {
         self.add(name, help, MetricType::Gauge, series.into_iter().collect());
+    }
+
+    /// Adds a gauge whose values are given in billionths.
+    pub fn fraction(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        series: impl IntoIterator<Item = (Labels, u64)>,
+    ) {
+        self.gauge(name, help, series);
+        if let Some(added) = self.metrics.last_mut() {
+            added.is_fraction = true;
+        }
     }
 
     /// Adds a counter. The encoder appends `_total` to its name.
@@ -88,6 +103,7 @@ impl Sheet {
             help,
             kind,
             series,
+            is_fraction: false,
         });
     }
 }
@@ -99,14 +115,15 @@ impl Collector for Sheet {
             help: "Objects that have no series because there are too many.",
             kind: MetricType::Gauge,
             series: self.omitted.clone(),
+            is_fraction: false,
         };
         let metrics = self.metrics.iter().chain([&omitted]);
         for metric in metrics.filter(|metric| !metric.series.is_empty()) {
             let mut out = encoder.encode_descriptor(metric.name, metric.help, None, metric.kind)?;
             for (labels, value) in &metric.series {
                 match labels.is_empty() {
-                    true => encode_value(&mut out, metric.kind, *value)?,
-                    false => encode_value(&mut out.encode_family(labels)?, metric.kind, *value)?,
+                    true => encode_value(&mut out, metric, *value)?,
+                    false => encode_value(&mut out.encode_family(labels)?, metric, *value)?,
                 }
             }
         }
@@ -114,8 +131,11 @@ impl Collector for Sheet {
     }
 }
 
-fn encode_value(out: &mut MetricEncoder<'_>, kind: MetricType, value: u64) -> fmt::Result {
-    match matches!(kind, MetricType::Counter) {
+fn encode_value(out: &mut MetricEncoder<'_>, metric: &Metric, value: u64) -> fmt::Result {
+    if metric.is_fraction {
+        return out.encode_gauge(&(value as f64 / 1e9));
+    }
+    match matches!(metric.kind, MetricType::Counter) {
         true => out.encode_counter::<NoLabelSet, _, u64>(&value, None),
         false => out.encode_gauge(&value),
     }

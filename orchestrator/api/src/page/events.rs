@@ -1,11 +1,27 @@
 //! The cluster's events as short sentences. The many steps of a task's start are left out.
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use crate::convert::event::ClusterEvent;
 
+/// A line of the list: an event, or the latest of several that are alike.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Line {
+    /// What alike events have in common: all but the time, the slot and the node.
+    pub group: String,
+    /// The object, or the service if the events are of several of its tasks.
+    pub name: String,
+    pub text: String,
+    pub tone: String,
+    /// Of the latest event, in milliseconds since 1970.
+    pub time: u64,
+    /// The same for the first one.
+    pub since: u64,
+    pub count: u64,
+}
+
 /// An event as the page shows it; `None` if it is not worth a line.
-pub fn show(event: &ClusterEvent) -> Option<Value> {
+pub fn show(event: &ClusterEvent) -> Option<Line> {
     let attribute = |name: &str| event.attributes.get(name).map(String::as_str);
     let (text, tone) = match (event.kind, event.action) {
         ("task", "update") => of_task(
@@ -18,8 +34,22 @@ pub fn show(event: &ClusterEvent) -> Option<Value> {
         (kind, "remove") => (format!("{kind} removed"), "idle"),
         (kind, _) => change(kind, event),
     };
-    let time = event.at.as_nanos() / 1_000_000;
-    Some(json!({ "time": time, "name": attribute("name"), "text": text, "tone": tone }))
+    let error = super::plain_error(attribute("error").unwrap_or_default(), "");
+    let time = super::millis(event.at);
+    let name = attribute("name").unwrap_or_default();
+    let group = match attribute("service") {
+        Some(id) => [id, attribute("state.new").unwrap_or_default(), &error],
+        None => [event.kind, name, &text],
+    };
+    Some(Line {
+        group: group.join(" "),
+        name: name.to_owned(),
+        tone: tone.to_owned(),
+        text,
+        time,
+        since: time,
+        count: 1,
+    })
 }
 
 fn of_task(state: &str, host: Option<&str>, error: Option<&str>) -> Option<(String, &'static str)> {

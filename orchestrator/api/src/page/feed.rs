@@ -1,23 +1,25 @@
 //! Keeps the view current while at least one page is open. All pages share it, and nothing runs
 //! without one.
 
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use orchd_cluster::rpc::control::Control;
+use serde::Serialize;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::view::{self, View};
-use super::{events, traffic};
-use crate::handlers::event_log::EventLog;
+use super::{Recorded, traffic};
+use crate::convert::usage::summary;
 
 /// Shortest pause between two views.
 const PAUSE: Duration = Duration::from_millis(250);
 /// In a large cluster, the pause is this many times as long as making a view takes.
 const PAUSE_FACTOR: u32 = 4;
-/// Events that are shown.
-const EVENTS: usize = 100;
+/// Time between two readings of the nodes' samples.
+const USAGE_PAUSE: Duration = Duration::from_secs(3);
 
 /// The current view and traffic. The channels close when this host stops being a manager.
 pub struct Feed {
@@ -33,7 +35,7 @@ pub struct Feeds(Arc<Mutex<Weak<Feed>>>);
 
 impl Feeds {
     /// The running feed, or a new one. It ends when its last user drops it.
-    pub fn join(&self, manager: Control, events: EventLog) -> Arc<Feed> {
+    pub fn join(&self, manager: Control, recorded: Recorded) -> Arc<Feed> {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let running = current
             .upgrade()
@@ -42,8 +44,10 @@ impl Feeds {
             let (views, view) = watch::channel(Arc::default());
             let (figures, traffic) = watch::channel(String::new());
             let task = tokio::spawn(async move {
+                let (measured, usage) = watch::channel(Arc::default());
                 tokio::select! {
-                    _ = follow(&manager, &events, views) => {}
+                    _ = follow(&manager, &recorded, usage, views) => {}
+                    () = follow_usage(&manager, &recorded, measured) => {}
                     () = traffic::follow(manager.clone(), figures) => {}
                 }
             });
@@ -60,27 +64,61 @@ impl Feeds {
 }
 
 /// Makes a view after each change. Returns when the manager has stopped.
-async fn follow(manager: &Control, log: &EventLog, views: watch::Sender<Arc<View>>) -> Option<()> {
+async fn follow(
+    manager: &Control,
+    recorded: &Recorded,
+    mut usage: watch::Receiver<Arc<View>>,
+    views: watch::Sender<Arc<View>>,
+) -> Option<()> {
     let (mut states, mut leadership) = (manager.manager().watch(), manager.manager().leadership());
-    let mut logged = log.changes();
+    let mut journals = recorded.journal.subscribe();
     // Until then, the state is one of the past.
     manager.manager().resumed().await.ok()?;
     loop {
         let began = Instant::now();
         let state = states.borrow_and_update().clone();
         let leader = leadership.borrow_and_update().leader;
-        logged.mark_unchanged();
-        let making = move || view::of(&state, leader, &orchd_node::host::name());
-        let mut view = tokio::task::spawn_blocking(making).await.ok()?;
-        let events = log.latest(EVENTS, events::show).into_iter();
-        view.extend(events.map(|(number, event)| (format!("event/{number}"), event.to_string())));
-        views.send_replace(Arc::new(view));
+        let journal = Arc::clone(&journals.borrow_and_update());
+        let measured = Arc::clone(&usage.borrow_and_update());
+        let making = move || {
+            let mut view = view::of(&state, leader, &orchd_node::host::name());
+            view.extend(
+                journal
+                    .lines()
+                    .map(|(number, line)| part("event", number, line)),
+            );
+            view.extend(View::clone(&measured));
+            view
+        };
+        views.send_replace(Arc::new(tokio::task::spawn_blocking(making).await.ok()?));
         tokio::time::sleep(PAUSE.max(began.elapsed() * PAUSE_FACTOR)).await;
         let changed = tokio::select! {
             changed = states.changed() => changed,
             changed = leadership.changed() => changed,
-            changed = logged.changed() => changed,
+            changed = journals.changed() => changed,
+            changed = usage.changed() => changed,
         };
         changed.ok()?;
     }
+}
+
+/// Keeps the parts about CPU and memory current. The leader may be slow, so the view does not wait.
+async fn follow_usage(manager: &Control, recorded: &Recorded, shown: watch::Sender<Arc<View>>) {
+    loop {
+        let (usage, began) = (summary(&manager.usage().await), Instant::now());
+        let curves = Arc::clone(&recorded.curves.borrow());
+        let nodes = usage.nodes.iter().map(|of| part("usage", &of.id, of));
+        let services = usage.services.iter().map(|of| part("usage", &of.id, of));
+        let curves = curves.0.iter().map(|(id, curve)| part("curve", id, curve));
+        let parts: View = nodes.chain(services).chain(curves).collect();
+        if parts != **shown.borrow() {
+            shown.send_replace(Arc::new(parts));
+        }
+        tokio::time::sleep(USAGE_PAUSE.max(began.elapsed() * 10 * PAUSE_FACTOR)).await;
+    }
+}
+
+fn part(kind: &str, id: impl Display, content: impl Serialize) -> (String, String) {
+    let json = serde_json::to_string(&content).unwrap_or_else(|_| "null".to_owned());
+    (format!("{kind}/{id}"), json)
 }

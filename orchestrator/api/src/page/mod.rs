@@ -4,14 +4,19 @@
 //! |---|---|
 //! | `assets` | the files that the browser runs |
 //! | `login` | links that work once, and the tokens that browsers get for them |
-//! | `view`, `events`, `traffic` | what is shown |
+//! | `view`, `details`, `events`, `traffic` | what is shown |
+//! | `recorder`, `journal`, `curves` | what is remembered: events, and the last hour's usage |
 //! | `feed` | keeps that current while a page is open |
 //! | `streams` | sends it, and logs |
 
 mod assets;
+mod curves;
+mod details;
 mod events;
 mod feed;
+mod journal;
 mod login;
+mod recorder;
 mod streams;
 mod traffic;
 mod view;
@@ -26,10 +31,12 @@ use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use orch_api_types::failure::in_short;
+use orch_core::time::Timestamp;
 
 use crate::Api;
 use crate::access::{host_header, redact};
 pub use login::{Logins, link};
+pub use recorder::{Recorded, record};
 
 /// The page loads only its own files, and no other site may show it in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -45,6 +52,7 @@ pub fn router(api: Api) -> Router {
     let router = router.route("/login", post(login::log_in));
     let router = router
         .with_state(api.clone())
+        .merge(details::router(api.clone()))
         .merge(streams::router(api.clone()));
     router
         .layer(from_fn_with_state(api, host_header::check))
@@ -73,4 +81,9 @@ fn plain_error(error: &str, image: &str) -> String {
         image,
         MAX_LENGTH,
     )
+}
+
+/// A time as JavaScript has it.
+fn millis(time: Timestamp) -> u64 {
+    time.as_nanos() / 1_000_000
 }

@@ -4,6 +4,7 @@
 //! larger differences, and nothing waits for it or piles up.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ use super::login;
 use super::view::View;
 use crate::Api;
 use crate::error::ApiError;
-use crate::wire::extract::Path;
+use crate::wire::extract::{Params, Path};
 
 /// Pages that may be open at the same time, and logs.
 const STREAMS: usize = 32;
@@ -35,6 +36,8 @@ const STREAMS: usize = 32;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Past lines of each task's log that are shown.
 const TAIL: &str = "200";
+/// Past lines of each task's log that are searched or downloaded.
+const LONG_TAIL: &str = "100000";
 
 #[derive(Clone)]
 struct Streams {
@@ -101,7 +104,7 @@ async fn view(State(streams): State<Streams>, headers: HeaderMap) -> Result<Resp
         api, feeds, views, ..
     } = streams;
     let ticket = Ticket::take(&api, &headers, &views, "pages")?;
-    let feed = feeds.join(api.manager()?, api.events.clone());
+    let feed = feeds.join(api.manager()?, api.recorded.clone());
     Ok(ticket.answer(changes(feed)))
 }
 
@@ -152,18 +155,26 @@ fn difference(sent: Option<&View>, view: &View) -> Option<String> {
     differs.then(|| format!("{{\"set\":{{{set}}},\"remove\":{}}}\n", json!(gone)))
 }
 
+/// With `search=TEXT`, only the lines that have it. With `download=true`, the stream ends after the
+/// past lines.
 async fn logs(
     State(Streams { api, logs, .. }): State<Streams>,
     Path(service): Path,
+    params: Params,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let ticket = Ticket::take(&api, &headers, &logs, "logs")?;
     let manager = api.manager()?;
+    let (search, is_download) = (
+        params.text("search").to_lowercase(),
+        params.truth("download")?,
+    );
+    let is_long = is_download || !search.is_empty();
     let options = LogOptions {
         stdout: true,
         stderr: true,
-        follow: true,
-        tail: TAIL.to_owned(),
+        follow: !is_download,
+        tail: if is_long { LONG_TAIL } else { TAIL }.to_owned(),
         ..LogOptions::default()
     };
     let wanted = ReadLogsRequest {
@@ -172,13 +183,16 @@ async fn logs(
         ..ReadLogsRequest::default()
     };
     let lines = manager.logs(wanted).await?.map(move |lines| match lines {
-        Ok(lines) => log_lines(&manager.state(), &lines),
+        Ok(lines) => log_lines(&manager.state(), &lines, &search),
         Err(status) => format!("{}\n", json!({ "error": status.message() })),
     });
-    Ok(ticket.answer(lines))
+    let lines = lines.filter(|lines| ready(!lines.is_empty()));
+    let end = is_download.then(|| "{\"end\":true}\n".to_owned());
+    Ok(ticket.answer(lines.chain(stream::iter(end))))
 }
 
-fn log_lines(state: &Store, lines: &TaskLines) -> String {
+/// The lines that have the lowercase text `search`.
+fn log_lines(state: &Store, lines: &TaskLines, search: &str) -> String {
     let known = find_task(state, &lines.task).ok();
     let task = known
         .as_ref()
@@ -193,10 +207,10 @@ fn log_lines(state: &Store, lines: &TaskLines) -> String {
         let text = String::from_utf8_lossy(text);
         let text = text.trim_end_matches(['\r', '\n']);
         let line =
-            json!({"task": task, "host": host, "time": time, "stderr": stderr, "text": text});
-        line.to_string() + "\n"
+            || json!({"task": task, "host": host, "time": time, "stderr": stderr, "text": text});
+        (search.is_empty() || text.to_lowercase().contains(search)).then(|| format!("{}\n", line()))
     };
-    lines.lines.iter().map(line).collect()
+    lines.lines.iter().filter_map(line).collect()
 }
 
 #[cfg(test)]

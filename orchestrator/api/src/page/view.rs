@@ -10,11 +10,11 @@ use orch_core::objects::{Node, Service, Task};
 use orch_core::orchestrate::cron::next_run;
 use orch_core::schedule::Constraint;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_node::engine::labels::STACK;
 use serde_json::{Value, json};
 
+use super::millis;
 use crate::convert::words::{self, AVAILABILITIES, NODE_STATES, PROTOCOLS, ROLES};
 
 /// Tasks of a host that are shown.
@@ -109,7 +109,6 @@ fn explain(state: &State, service: &Service, error: &str) -> String {
 /// The next and the last run of a scheduled job.
 fn schedule(state: &State, service: &Service, health: &Health<'_>) -> Option<Value> {
     let runs = service.runs.as_ref()?;
-    let millis = |time: Timestamp| time.as_nanos() / 1_000_000;
     let last = service.job.as_ref().map(|run| {
         let result = match (health.condition, runs.current) {
             (Condition::Failed, _) => "failed",
@@ -119,7 +118,9 @@ fn schedule(state: &State, service: &Service, health: &Health<'_>) -> Option<Val
         };
         json!({ "time": millis(run.started_at), "result": result })
     });
-    Some(json!({ "next": next_run(state, service, now()).map(millis), "last": last }))
+    let success = state.stats_of(&service.id).and_then(|of| of.last_success);
+    let next = next_run(state, service, now()).map(millis);
+    Some(json!({ "next": next, "last": last, "success": success.map(millis) }))
 }
 
 /// Says whether all services run, and else which one does not and why.

@@ -4,10 +4,10 @@ use orch_api_types::orch;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::storage::backup_deadline;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
+use super::millis;
 use crate::convert::volume;
 
 pub fn parts(state: &State) -> impl Iterator<Item = (String, Value)> {
@@ -41,7 +41,6 @@ fn part(state: &State, volume: orch::Volume) -> Value {
         let copies = volume.copies.iter().filter(|copy| copy.current == current);
         Vec::from_iter(copies.map(|copy| copy.node.clone()))
     };
-    let millis = |time: Timestamp| time.as_nanos() / 1_000_000;
     json!({
         "name": volume.name,
         "policy": volume.policy,

@@ -254,7 +254,7 @@ impl Leader {
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(Write(decide)) = next {
-            let mut tx = Tx::new(&working, now(), &mut self.entropy);
+            let mut tx = Tx::new(&working, now(), &mut self.entropy).with_usage(lead.usage());
             if let Some(complete) = decide(Ok(&mut tx)) {
                 let decided = tx.into_changes();
                 // Each write gets its own version. So a second update of the same object in this
@@ -344,6 +344,8 @@ impl Leader {
                 session,
                 alive,
             } => answer(alive, lead.beat(&node, &session, now)),
+            SessionEvent::Measured { node, sample } => lead.measured(&node, *sample, now),
+            SessionEvent::ReadUsage(reply) => answer(reply, lead.usage().clone()),
             SessionEvent::Broken { node, session } => lead.broken(&node, &session, now),
             SessionEvent::Asked { node, answered } => lead.asked(node, answered, now),
             SessionEvent::Closed { node } => lead.closed(&node),

@@ -22,6 +22,7 @@ use orch_core::consensus::{Group, Leadership};
 use orch_core::control::ControlError;
 use orch_core::store::{State, Tx};
 use orch_core::time::Timestamp;
+use orch_core::usage::Usage;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 pub use addresses::ManagerAddresses;
@@ -145,6 +146,13 @@ impl ManagerHandle {
         let write = leader::Write::new(decide, reply);
         self.writes.send(write).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?
+    }
+
+    /// The samples of all nodes, which only the leader has.
+    pub async fn usage(&self) -> Result<Usage, WriteError> {
+        let (reply, answer) = oneshot::channel();
+        self.session(SessionEvent::ReadUsage(reply)).await;
+        answer.await.map_err(|_| WriteError::NotLeader)
     }
 
     /// Reports an event of a node's session to the manager.

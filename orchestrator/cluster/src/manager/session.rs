@@ -2,6 +2,7 @@
 
 use orch_core::dispatch::{Claimant, Verdict};
 use orch_core::ids::NodeId;
+use orch_core::usage::{NodeSample, Usage};
 use tokio::sync::oneshot;
 
 /// An event of a node's session.
@@ -32,6 +33,15 @@ pub enum SessionEvent {
         /// Receives whether that session is valid. If it is not, the node must register again.
         alive: oneshot::Sender<bool>,
     },
+    /// The node sent a sample.
+    Measured {
+        /// The node.
+        node: NodeId,
+        /// What it and its tasks use.
+        sample: Box<NodeSample>,
+    },
+    /// A reader asks for the samples of all nodes.
+    ReadUsage(oneshot::Sender<Usage>),
     /// The connection of a session broke.
     Broken {
         /// The node.

@@ -62,12 +62,14 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/Claim", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportHost", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportFitness", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportUsage", ANY_MEMBER),
     ("/orch.node.v1.Managers/Carry", Access::Peers),
     ("/orch.node.v1.Managers/Enroll", MANAGERS),
     ("/orch.node.v1.Managers/Control", MANAGERS),
     ("/orch.node.v1.Managers/ReadLogs", MANAGERS),
     ("/orch.node.v1.Managers/InForce", MANAGERS),
     ("/orch.node.v1.Managers/RequestCallBack", MANAGERS),
+    ("/orch.node.v1.Managers/ReadUsage", MANAGERS),
 ];
 
 /// The member that makes a call; services find it in the request's extensions.

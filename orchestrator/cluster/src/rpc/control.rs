@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use orch_core::control::{self, Command, ControlError};
 use orch_core::store::State;
+use orch_core::usage::{Reports, Usage};
 use orch_proto::managers_client::ManagersClient;
 use orch_proto::{
-    ControlRequest, InForceRequest, LogLine, ReadLogsRequest, RequestCallBackRequest,
+    ControlRequest, InForceRequest, LogLine, ReadLogsRequest, ReadUsageRequest,
+    RequestCallBackRequest,
 };
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
@@ -30,6 +32,8 @@ const ANSWER: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time that a reader waits for the current state.
 const READ_PATIENCE: Duration = Duration::from_secs(1);
+/// Time that a reader waits for the leader's samples.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time that a reader waits until a manager that has just started has read its own log.
 const RESUME_PATIENCE: Duration = Duration::from_secs(30);
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers \
@@ -166,6 +170,26 @@ impl Control {
             answered(said).map(|said| said.in_force)
         })
         .await
+    }
+
+    /// This manager's state with the samples of all nodes. They are missing if the leader does not
+    /// respond within a moment, or is of an older release.
+    pub async fn usage(&self) -> Usage {
+        let asked = tokio::time::timeout(USAGE_TIMEOUT, self.ask_for_usage()).await;
+        let mut usage = asked.ok().flatten().unwrap_or_default();
+        usage.follow(&self.state());
+        usage
+    }
+
+    async fn ask_for_usage(&self) -> Option<Usage> {
+        if self.manager.leads() {
+            return self.manager.usage().await.ok();
+        }
+        let leader = self.connect(self.manager.leader()?).await.ok()?;
+        let mut leader = leader.max_decoding_message_size(wire::MAX_MESSAGE);
+        let response = leader.read_usage(ReadUsageRequest {}).await.ok()?;
+        let reports: Reports = wire::decode_answer(&response.into_inner().reports).ok()?;
+        Some(Usage::new(&self.state(), reports))
     }
 
     /// Tries to run a command. After [`WriteError::NotLeader`], nothing has changed, and another

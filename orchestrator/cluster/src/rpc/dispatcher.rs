@@ -25,8 +25,9 @@ use orch_proto::{
     ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
     ReportRangesRequest, ReportRangesResponse, ReportStorageRequest, ReportStorageResponse,
     ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
-    ReportVolumesRequest, ReportVolumesResponse, SendLogResponse, SessionMessage, SessionRequest,
-    SyncAttachmentsRequest, SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    ReportUsageRequest, ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse,
+    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
+    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -168,6 +169,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             .await
             .map_err(write_refused)?;
         Ok(Response::new(ReportFitnessResponse {}))
+    }
+
+    async fn report_usage(
+        &self,
+        request: Request<ReportUsageRequest>,
+    ) -> Result<Response<ReportUsageResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let sample = wire::decode_request("usage sample", &request.into_inner().sample)?;
+        let measured = SessionEvent::Measured { node, sample };
+        self.manager.session(measured).await;
+        Ok(Response::new(ReportUsageResponse {}))
     }
 
     async fn heartbeat(

@@ -9,7 +9,8 @@ use orch_core::level::Level;
 use orch_proto::{
     CallBackRequest, CarryResponse, ControlRequest, ControlResponse, EnrollRequest, EnrollResponse,
     InForceRequest, InForceResponse, LogLine, LogRequest, RaftPiece, ReadLogsRequest,
-    RequestCallBackRequest, RequestCallBackResponse, managers_server,
+    ReadUsageRequest, ReadUsageResponse, RequestCallBackRequest, RequestCallBackResponse,
+    managers_server,
 };
 use orchd_trust::pki::Identity;
 use tokio::sync::mpsc;
@@ -180,6 +181,15 @@ impl managers_server::Managers for Managers {
     ) -> Result<Response<InForceResponse>, Status> {
         let in_force = self.source.is_in_force(request.into_inner().version);
         Ok(Response::new(InForceResponse { in_force }))
+    }
+
+    async fn read_usage(
+        &self,
+        _: Request<ReadUsageRequest>,
+    ) -> Result<Response<ReadUsageResponse>, Status> {
+        let usage = self.manager.usage().await.map_err(write_refused)?;
+        let reports = wire::encode(usage.reports())?;
+        Ok(Response::new(ReadUsageResponse { reports }))
     }
 
     async fn request_call_back(

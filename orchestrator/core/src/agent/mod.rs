@@ -316,7 +316,7 @@ fn exit_error(exit_code: i64, out_of_memory: bool, error: &str) -> String {
     }
     let mut words = format!("task: non-zero exit ({exit_code})");
     if out_of_memory {
-        words.push_str(": the container ran out of memory");
+        words.push_str(crate::objects::OUT_OF_MEMORY);
     }
     if !error.is_empty() {
         words.push_str(": ");

@@ -33,6 +33,7 @@ fn task(desired: DesiredState) -> Task {
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         runs_once: false,
     }

@@ -92,6 +92,7 @@ pub fn attach(
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         default_log_driver: None,
         attachments: vec![NetworkAttachment {

@@ -201,7 +201,7 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
     if let Some(balance) = service
         .balance
         .as_mut()
-        .filter(|of| of.is_asked && service.spec != spec)
+        .filter(|of| of.is_active() && service.spec != spec)
     {
         let failure = Some("the service was changed meanwhile".to_owned());
         // Without the hosts, an automatic rebalancing is due again later.
@@ -209,6 +209,11 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
             failure,
             ..Balance::default()
         };
+    }
+    if let Some(balance) = &mut service.balance
+        && service.spec.task != spec.task
+    {
+        balance.moved.clear();
     }
     service.spec = spec;
     service
@@ -258,6 +263,7 @@ pub fn rebalance(tx: &mut Tx<'_>, ids: &[ServiceId]) -> Result<(), ControlError>
     for mut service in services {
         let balance = service.balance.get_or_insert_default();
         (balance.is_asked, balance.is_by_label, balance.failure) = (true, false, None);
+        balance.moved.clear();
         tx.put(service);
     }
     Ok(())
@@ -275,6 +281,7 @@ pub fn remove_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlErro
         orchestrate::stop(tx, task, DesiredState::Remove);
     }
     tx.remove(ObjectKey::Service(id.clone()));
+    tx.remove(ObjectKey::Stats(id.clone()));
     Ok(())
 }
 

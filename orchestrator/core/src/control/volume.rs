@@ -83,7 +83,7 @@ pub fn revert_volumes(
     if !claims.is_empty() {
         revert_group(tx, &service, &node);
     }
-    let mut nodes = schedule::explain(tx, &service, tx.now()).into_iter();
+    let mut nodes = schedule::explain(&tx.usage(), &service, tx.now()).into_iter();
     let obstacles = nodes.find(|of| of.node == node.id).map(|of| of.obstacles);
     let refusal = if claims.is_empty() {
         "it has left no copy of a volume there".to_owned()

@@ -1,7 +1,10 @@
 //! The progress of rebalancing a service.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
+use super::SlotId;
 use crate::ids::TaskId;
 use crate::time::Timestamp;
 
@@ -21,6 +24,17 @@ pub struct Balance {
     pub hosts: u64,
     /// When rebalancing begins by itself, because these hosts have changed.
     pub due: Option<Timestamp>,
+    /// The slots that were moved because of memory. That happens once, so that a task that leaks
+    /// does not move from node to node. Level 4.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub moved: BTreeSet<SlotId>,
+}
+
+impl Balance {
+    /// Whether a task is being moved, or the service waits for its turn.
+    pub fn is_active(&self) -> bool {
+        self.is_asked || self.moving.is_some()
+    }
 }
 
 /// A task that makes way for one on another host.

@@ -11,6 +11,8 @@ const NO_SPACE: &str = "no space left on device";
 pub const UNHEALTHY: &str = "unhealthy container";
 /// How the error of a task ends if its engine or its host has stopped it.
 pub const INTERRUPTED: &str = "Docker Engine stopped the container when it shut down";
+/// Part of the error of a task that the kernel's OOM killer has ended.
+pub const OUT_OF_MEMORY: &str = ": the container ran out of memory";
 
 impl Task {
     /// Whether its health check has failed.
@@ -43,6 +45,11 @@ impl Task {
     /// Whether it has failed or was rejected.
     pub fn has_failed(&self) -> bool {
         matches!(self.status.state, TaskState::Failed | TaskState::Rejected)
+    }
+
+    /// Whether the kernel's OOM killer has ended it.
+    pub fn ran_out_of_memory(&self) -> bool {
+        self.has_failed() && self.status.error.contains(OUT_OF_MEMORY)
     }
 
     /// Whether it has failed because a disk of its node was full.

@@ -74,6 +74,9 @@ pub struct Task {
     /// Whether it runs an update's new spec beside its slot's task, and is not promoted. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_canary: bool,
+    /// Whether it was placed on the node of a predecessor that exits first. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_in_place: bool,
 }
 
 /// What the connections of a stopping task need after its service was removed.

@@ -10,8 +10,6 @@
 //! given up may still finish its task while another host runs it too. The first one to end counts,
 //! and the other is stopped. To rule that out, a job would have to wait for every host that does
 //! not answer, as those of Docker Swarm do.
-//!
-//! [`JobRun`]: crate::objects::JobRun
 
 use std::sync::Arc;
 
@@ -20,7 +18,7 @@ use super::tasks::new_in_pass;
 use super::{drain, failover, global, relocate, restart, takeover};
 use crate::alarm::Alarm;
 use crate::objects::service::ServiceMode;
-use crate::objects::{Service, SlotId};
+use crate::objects::{JobRun, Service, SlotId, Task};
 use crate::store::{Object, Tx};
 use crate::task_state::DesiredState;
 
@@ -41,6 +39,8 @@ pub(super) fn advance(
     for slot in slots.0.values_mut() {
         slot.stop(tx, DesiredState::Remove, |t| t.spec_version < version);
     }
+    let completed = |service: &Service| service.job.as_ref().map(JobRun::completed);
+    let before = completed(&service);
     let service = note_completions(tx, service, slots);
     if mode == ServiceMode::GlobalJob {
         global::leave(tx, &service, slots);
@@ -58,7 +58,27 @@ pub(super) fn advance(
     }
     failover::give_up(tx, &service, slots, alarm);
     restart::start_waiting(tx, slots, alarm);
+    if completed(&service) != before && has_succeeded(&service, (version, &mode), slots) {
+        let now = tx.now();
+        tx.update_stats(&service.id, |stats| stats.last_success = Some(now));
+    }
     service
+}
+
+/// Whether all tasks of the run that began with `version` have completed.
+fn has_succeeded(service: &Service, (version, mode): (u64, &ServiceMode), slots: &Slots) -> bool {
+    let Some(job) = &service.job else {
+        return false;
+    };
+    if let ServiceMode::ReplicatedJob {
+        total_completions, ..
+    } = mode
+    {
+        return job.completed() >= *total_completions;
+    }
+    let counts = |task: &Task| task.spec_version >= version && task.desired != DesiredState::Remove;
+    let mut slots = slots.0.iter();
+    slots.all(|(id, slot)| job.is_done(id) || !slot.0.iter().any(|task| counts(task)))
 }
 
 /// Stores what has run to its end since the last pass. A host that counted as down may still have

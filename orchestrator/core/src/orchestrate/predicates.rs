@@ -79,7 +79,8 @@ pub(crate) fn takes_tasks(state: &State, slot: &SlotId) -> bool {
     }
 }
 
-pub(super) fn is_open(node: &Node) -> bool {
+/// Whether a node takes new tasks.
+pub fn is_open(node: &Node) -> bool {
     node.unfit.is_none()
         && node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active

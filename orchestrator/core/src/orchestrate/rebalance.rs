@@ -204,7 +204,7 @@ fn open_hosts(state: &State) -> u64 {
         .fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
-/// A move that would make the spread better.
+/// A move that would make the spread better, or relieve a node.
 struct Candidate {
     gain: Gain,
     service: Arc<Service>,
@@ -223,32 +223,60 @@ pub(super) fn take_turns(tx: &mut Tx<'_>) {
             }
             return;
         };
-        let id = next.service.id.clone();
-        let begun = begin_move(tx, next);
-        let Some(service) = tx.service(&id).cloned() else {
-            return;
-        };
-        change(tx, service, |balance| match begun {
-            Ok(moving) => balance.moving = Some(moving),
-            Err(why) => end(balance, Some(why)),
-        });
+        take_turn(tx, next);
     }
+}
+
+/// Moves the largest task with `orch.rebalance` that has room elsewhere off a node under memory
+/// pressure, unless a move is under way. Returns whether it tried to.
+pub(crate) fn relieve(tx: &mut Tx<'_>, node: &NodeId) -> bool {
+    if tx.rebalancing().next().is_some() {
+        return false;
+    }
+    let usage = tx.usage();
+    let services = tx.tasks_on(node).filter_map(|task| task.service());
+    let services = BTreeSet::from_iter(services).into_iter();
+    let next = services
+        .filter_map(|id| tx.service(id))
+        .filter(|service| is_automatic(&service.spec.labels) == Ok(true))
+        .filter_map(|service| candidate(tx, service, Some(node)))
+        .filter(|found| found.gain == Gain::Relief)
+        .max_by_key(|found| usage.demand(&found.old).used);
+    next.map(|next| take_turn(tx, next)).is_some()
+}
+
+fn take_turn(tx: &mut Tx<'_>, next: Candidate) {
+    let id = next.service.id.clone();
+    let is_for_memory = matches!(next.gain, Gain::Relief | Gain::Memory);
+    let slot = next.old.slot().filter(|_| is_for_memory).cloned();
+    let begun = begin_move(tx, next);
+    let Some(service) = tx.service(&id).cloned() else {
+        return;
+    };
+    change(tx, service, |balance| {
+        balance.moved.extend(slot);
+        match begun {
+            Ok(moving) => (balance.moving, balance.failure) = (Some(moving), None),
+            Err(why) => end(balance, Some(why)),
+        }
+    });
 }
 
 /// All services are spread before the hosts are evened out. In the other order, tasks would fill an
 /// empty host, and have to leave it again when other services take their share of it.
 fn next_move(tx: &Tx<'_>) -> Option<Candidate> {
-    let mut first = None;
-    for found in tx.rebalancing().filter_map(|of| candidate(tx, of)) {
-        match found.gain {
-            Gain::Service => return Some(found),
-            Gain::Cluster => first = first.or(Some(found)),
+    let mut best: Option<Candidate> = None;
+    for found in tx.rebalancing().filter_map(|of| candidate(tx, of, None)) {
+        if found.gain <= Gain::Service {
+            return Some(found);
         }
+        best = best.filter(|best| best.gain <= found.gain).or(Some(found));
     }
-    first
+    best
 }
 
-fn candidate(tx: &Tx<'_>, service: &Arc<Service>) -> Option<Candidate> {
+/// The best move of a service's task, on any node or `only` on one.
+fn candidate(tx: &Tx<'_>, service: &Arc<Service>, only: Option<&NodeId>) -> Option<Candidate> {
     // The hosts have changed again, so the label waits for calm once more.
     let awaits_calm = (service.balance.iter()).any(|of| of.is_by_label && of.due.is_some());
     if awaits_calm || service.is_updating() || why_fixed(&service.spec).is_some() {
@@ -260,6 +288,7 @@ fn candidate(tx: &Tx<'_>, service: &Arc<Service>) -> Option<Candidate> {
         let only = wanted.next().filter(|_| wanted.next().is_none());
         only.filter(|task| is_settled(tx, task) && is_up_to_date(service, task))
     });
+    let movable = movable.filter(|task| only.is_none() || task.node.as_ref() == only);
     let (gain, old, to) = schedule::better_place(tx, service, movable.map(AsRef::as_ref))?;
     Some(Candidate {
         gain,

@@ -41,7 +41,13 @@ pub(super) fn replace_ended(
             let again = slot
                 .newest()
                 .is_some_and(|newest| should_restart(newest, slot));
+            if task.ran_out_of_memory() {
+                tx.update_stats(&service.id, |stats| stats.oom_kills += 1);
+            }
             if again && !is_replaced(tx, service, slot, &task) {
+                if task.has_exited() || task.is_unhealthy() {
+                    tx.update_stats(&service.id, |stats| stats.restarts += 1);
+                }
                 let not_before = restart_at(tx, &task);
                 slot.replace(tx, (service, id), not_before, task.takeover);
             }

@@ -87,6 +87,7 @@ pub(super) fn new_task(
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         runs_once: service.runs_once(),
         attachments: Vec::new(),

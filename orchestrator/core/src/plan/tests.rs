@@ -7,7 +7,10 @@ use crate::objects::service::ServiceMode;
 /// Slots with the indexes of the nodes that they have and would have.
 fn steps(bench: &Bench, plan: Plan) -> Vec<(String, Option<usize>, Option<usize>)> {
     let index = |id: Option<NodeId>| id.and_then(|id| (0..3).find(|i| bench.node(*i) == id));
-    let steps = foresee(&bench.state, bench.now, plan).unwrap().into_iter();
+    let steps = foresee(&bench.usage(), bench.now, plan)
+        .unwrap()
+        .steps
+        .into_iter();
     let steps = steps.map(|s| {
         (
             format!("{}.{}", s.service, s.slot),
@@ -61,7 +64,9 @@ fn plan_shows_all_steps_of_an_update() {
     let updated = steps(&bench, Plan::Update(id.clone(), Box::new(spec.clone())));
     assert_eq!(updated.len(), 2, "{updated:?}");
     spec.task.resources.reservations.nano_cpus = 99_000_000_000;
-    let stuck = foresee(&bench.state, bench.now, Plan::Update(id, Box::new(spec))).unwrap();
+    let stuck = foresee(&bench.usage(), bench.now, Plan::Update(id, Box::new(spec)))
+        .unwrap()
+        .steps;
     let reason = "no suitable node (insufficient resources on 2 nodes)";
     assert!(
         stuck.iter().any(|step| step.wanted && step.error == reason),

@@ -9,8 +9,8 @@ use super::request::Request;
 use crate::ids::NodeId;
 use crate::objects::Service;
 use crate::objects::node::{Availability, NodeState};
-use crate::store::State;
 use crate::time::Timestamp;
+use crate::usage::Usage;
 use crate::volumes;
 
 /// How suitable a node is for a service.
@@ -29,7 +29,8 @@ pub struct Suitability {
 }
 
 /// Checks every node for the service's next task.
-pub fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<Suitability> {
+pub fn explain(usage: &Usage, service: &Service, now: Timestamp) -> Vec<Suitability> {
+    let state = usage.state();
     let request = Request::of_next(state, service);
     let tasks = state.tasks_of(Some(&service.id));
     let tasks =
@@ -41,7 +42,7 @@ pub fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<Suitabil
             .or_default()
             .insert(claim.key.volume.clone());
     }
-    let nodes = NodeInfo::all(state, now, [&service.id]).into_iter();
+    let nodes = NodeInfo::all(usage, now, [&service.id]).into_iter();
     let nodes = nodes.map(|info| Suitability {
         obstacles: Obstacle::ALL
             .into_iter()

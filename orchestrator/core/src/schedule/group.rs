@@ -6,18 +6,24 @@ use std::sync::Arc;
 
 use super::history::History;
 use super::nodes::{NodeInfo, index_of};
+use super::rank::{Rank, Ranking};
 use super::request::Request;
-use super::spread::{Rank, Spread};
+use super::spread::Spread;
 use super::tracked::{self, Destination};
 use super::{filter, volumes};
 use crate::alarm::Alarm;
 use crate::ids::{NodeId, ServiceId};
-use crate::objects::Task;
+use crate::objects::{Level, Task};
 use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
+use crate::usage::{Fit, Usage};
 use crate::volumes::Binding;
+
+/// Up to this many replacements are ranked one by one, each without its own predecessor. More are
+/// ranked together, so that the cost is not tasks times nodes.
+const RANKED_ALONE: usize = 64;
 
 /// A service with a task that waits for the node with its data.
 #[derive(Debug)]
@@ -32,6 +38,8 @@ pub struct Wait {
 pub(super) struct Group {
     request: Request,
     history: History,
+    /// As at the start of the pass.
+    usage: Usage,
     /// Those that have no node yet.
     tasks: Vec<Arc<Task>>,
     /// Those that wait for the node with their data.
@@ -41,7 +49,8 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(state: &State, tasks: Vec<Arc<Task>>) -> Option<Self> {
+    pub(super) fn new(usage: &Usage, tasks: Vec<Arc<Task>>) -> Option<Self> {
+        let state = usage.state();
         let request = Request::of(state, tasks.first()?)?;
         let history = History::of(state, &request.service);
         let is_free = |task: &Arc<Task>| Binding::of(state, task).is_empty();
@@ -49,6 +58,7 @@ impl Group {
         Some(Self {
             request,
             history,
+            usage: usage.clone(),
             tasks,
             tracked,
             waiting: Vec::new(),
@@ -190,29 +200,62 @@ impl Group {
         if tasks.is_empty() {
             return;
         }
-        let (request, superseded) = (&self.request, self.history.superseded());
-        let rank = |nodes: &[NodeInfo], index: usize| {
-            let info = nodes.get(index).filter(|info| allowed(&info.node.id))?;
-            let leaving = superseded.get(&info.node.id).copied().unwrap_or_default();
-            filter::obstacle(request, info).is_none().then(|| Rank {
-                failing: info.is_failing(request),
-                of_service: info.tasks_of(&request.service).saturating_sub(leaving),
-                missing_volumes: request.volumes.len() - info.volumes(request).count(),
-                tasks: info.tasks.saturating_sub(leaving),
-                index,
-            })
-        };
-        let fitting: Vec<Rank> = (0..nodes.len()).filter_map(|i| rank(nodes, i)).collect();
-        let mut spread = Spread::over(&request.preferences, fitting, &|index| &*nodes[index].node);
+        let superseded = self.history.superseded();
+        let predecessor = |task: &Arc<Task>| self.history.predecessor(&self.usage, task);
+        let is_alone =
+            tasks.len() <= RANKED_ALONE && tasks.iter().any(|task| predecessor(task).is_some());
+        let all = std::mem::take(tasks);
+        for batch in all.chunks(if is_alone { 1 } else { all.len() }) {
+            let is_candidate = |info: &NodeInfo| allowed(&info.node.id) && self.can_run_on(info);
+            let mut candidates =
+                Vec::from_iter((0..nodes.len()).filter(|i| is_candidate(&nodes[*i])));
+            let ranking = Ranking::new(
+                (&self.request, &superseded),
+                batch.first().filter(|_| is_alone).and_then(predecessor),
+                candidates.iter().map(|index| &nodes[*index]),
+            );
+            let mut left = batch.to_vec();
+            // Preferences choose a branch before a node, and would choose a branch of full nodes.
+            if !self.request.preferences.is_empty() {
+                let has_room = |rank: &Rank| rank.fit == Fit::Good && !rank.failing;
+                self.fill(tx, &mut left, nodes, (&ranking, &candidates), has_room);
+                candidates.retain(|index| left.is_empty() || self.can_run_on(&nodes[*index]));
+            }
+            self.fill(tx, &mut left, nodes, (&ranking, &candidates), |_| true);
+            tasks.append(&mut left);
+        }
+    }
+
+    /// Gives tasks to the best of the candidates whose rank is `accepted`.
+    fn fill(
+        &self,
+        tx: &mut Tx<'_>,
+        tasks: &mut Vec<Arc<Task>>,
+        nodes: &mut [NodeInfo],
+        (ranking, candidates): (&Ranking<'_>, &[usize]),
+        accepted: impl Fn(&Rank) -> bool,
+    ) {
+        if tasks.is_empty() {
+            return;
+        }
+        let rank =
+            |nodes: &[NodeInfo], index| Some(ranking.rank(&nodes[index], index)).filter(&accepted);
+        let ranks = candidates.iter().filter_map(|index| rank(nodes, *index));
+        let preferences = &self.request.preferences;
+        let mut spread = Spread::over(preferences, ranks.collect(), &|index| &*nodes[index].node);
         tasks.retain(|task| {
             let mut is_placed = false;
             spread.take(&mut |index| {
                 self.assign(tx, task, &mut nodes[index]);
                 is_placed = true;
-                rank(nodes, index)
+                rank(nodes, index).filter(|_| self.can_run_on(&nodes[index]))
             });
             !is_placed
         });
+    }
+
+    fn can_run_on(&self, info: &NodeInfo) -> bool {
+        filter::obstacle(&self.request, info).is_none()
     }
 
     /// Assigns a task to the node with this index, if it fits there.
@@ -232,7 +275,13 @@ impl Group {
     fn assign(&self, tx: &mut Tx<'_>, task: &Task, info: &mut NodeInfo) {
         let (node, claimed) = info.add(&self.request);
         Binding::of(tx, task).settle_on(tx, &info.node);
+        let old = self.history.predecessor(&self.usage, task);
         let mut task = Task::clone(task);
+        task.replaces_in_place = tx.level() >= Level::FOURTH
+            && old.is_some_and(|old| old.stops_first && old.node == node);
+        if task.replaces_in_place {
+            info.memory = info.memory.without(self.request.demand);
+        }
         task.warning = volumes::left_behind(tx, &task, &info.node);
         task.node = Some(node);
         task.claimed = claimed;

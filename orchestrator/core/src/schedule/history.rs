@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use super::filter::Obstacle;
 use super::nodes::{NodeInfo, is_recent};
+use super::rank::Predecessor;
 use super::request::Request;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::{SlotId, Takeover, Task};
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
+use crate::usage::Usage;
 
 /// The tasks of a service by slot, oldest first.
 pub(super) struct History(BTreeMap<SlotId, Vec<Arc<Task>>>);
@@ -45,6 +47,19 @@ impl History {
             .before(task)
             .find(|old| old.is_wanted() && old.occupies_node());
         old.filter(|_| task.takeover == Some(Takeover::Update))
+    }
+
+    /// The task in the same slot that still uses memory on a node.
+    pub(super) fn predecessor(&self, usage: &Usage, task: &Task) -> Option<Predecessor> {
+        let is_beside = |old: &&Task| old.is_canary == task.is_canary;
+        let mut placed = self.before(task).filter(|old| old.occupies_node());
+        let old = placed.find(is_beside)?;
+        let is_stopped = !old.is_wanted() || task.takeover == Some(Takeover::Update);
+        Some(Predecessor {
+            node: old.node.clone()?,
+            demand: usage.demand(old),
+            stops_first: is_stopped && task.desired == DesiredState::Ready,
+        })
     }
 
     /// The first reason why a node cannot take `task`, even in the place of its predecessor.

@@ -13,6 +13,7 @@ mod group;
 mod history;
 mod nodes;
 mod preference;
+mod rank;
 mod request;
 mod spread;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod tracked;
 mod volumes;
 
 use std::cell::LazyCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -39,6 +41,7 @@ use crate::objects::{Node, Task};
 use crate::scope::Scope;
 use crate::store::Tx;
 use crate::task_state::TaskState;
+use crate::usage::Demand;
 
 use filter::Obstacle;
 use group::Group;
@@ -59,7 +62,7 @@ pub(crate) fn may_run_on(placement: &Placement, node: &Node) -> bool {
 /// task could run on a node if one task less of its service were there, and cannot run anywhere
 /// now.
 pub(crate) fn waits_for_place(tx: &Tx<'_>, service: &ServiceId) -> impl Fn(&Task, &NodeId) -> bool {
-    let nodes = LazyCell::new(move || NodeInfo::all(tx, tx.now(), [service]));
+    let nodes = LazyCell::new(move || NodeInfo::all(&tx.usage(), tx.now(), [service]));
     move |task, node| {
         let Some(request) = Request::of(tx, task) else {
             return false;
@@ -81,10 +84,11 @@ pub fn run(tx: &mut Tx<'_>, scope: &Scope) -> Vec<Wait> {
         return Vec::new();
     }
     let services = groups.iter().filter_map(|tasks| tasks.first()?.service());
-    let mut nodes = NodeInfo::all(tx, tx.now(), services);
+    let usage = tx.usage();
+    let mut nodes = NodeInfo::all(&usage, tx.now(), services);
     let mut groups: Vec<Group> = groups
         .into_iter()
-        .filter_map(|tasks| Group::new(tx, tasks))
+        .filter_map(|tasks| Group::new(&usage, tasks))
         .collect();
     for group in &mut groups {
         group.place_bound(tx, &mut nodes);
@@ -113,7 +117,11 @@ fn pending(tx: &Tx<'_>, scope: &Scope) -> Vec<Vec<Arc<Task>>> {
         tasks.sort_by(|a, b| (a.meta.created_at, a.slot()).cmp(&(b.meta.created_at, b.slot())));
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|((free, ..), tasks)| (*free, tasks.first().map(|t| t.meta.created_at)));
+    groups.sort_by_cached_key(|((free, service, _), tasks)| {
+        // Of tasks that were made together, as in a failover, small ones fill the gaps.
+        let size = |task: &Task| Reverse(Demand::of_new(tx, service, &task.spec).expected);
+        (*free, tasks.first().map(|t| (t.meta.created_at, size(t))))
+    });
     let tasks = groups.into_iter().map(|(_, tasks)| tasks);
     tasks
         .map(|tasks| tasks.into_iter().cloned().collect())

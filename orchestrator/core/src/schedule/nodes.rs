@@ -10,6 +10,7 @@ use crate::objects::task::ResourceAmounts;
 use crate::objects::{GenericResources, Node, Service, Task};
 use crate::store::State;
 use crate::time::Timestamp;
+use crate::usage::{NodeMemory, Usage};
 
 /// Number of tasks of a spec that must fail on a node within [`LATELY`] to make it the last choice
 /// for more of them.
@@ -29,6 +30,8 @@ pub(super) struct NodeInfo {
     by_service: BTreeMap<ServiceId, u64>,
     /// Reserved by tasks that have not ended, those that are being stopped included.
     pub reserved: ResourceAmounts,
+    /// What is used there, or expected to be.
+    pub memory: NodeMemory,
     /// The generic resources that are free.
     pub generic: GenericResources,
     /// Ports that wanted tasks publish on this host only, once for each task.
@@ -41,7 +44,8 @@ pub(super) struct NodeInfo {
 }
 
 impl NodeInfo {
-    fn new(node: &Arc<Node>, state: &State) -> Self {
+    fn new(node: &Arc<Node>, usage: &Usage) -> Self {
+        let state = usage.state();
         let description = node.description.as_ref();
         let load = state.load(&node.id);
         Self {
@@ -49,6 +53,7 @@ impl NodeInfo {
             is_outdated: node.level() < state.level(),
             tasks: load.tasks,
             by_service: BTreeMap::new(),
+            memory: usage.memory(node),
             reserved: ResourceAmounts {
                 nano_cpus: load.nano_cpus.try_into().unwrap_or(u64::MAX),
                 memory_bytes: load.memory_bytes.try_into().unwrap_or(u64::MAX),
@@ -64,11 +69,12 @@ impl NodeInfo {
     /// All nodes, in id order, for placing tasks of these services. Does not walk through the tasks
     /// of other services, unless they compete for a host port.
     pub(super) fn all<'a>(
-        state: &'a State,
+        usage: &'a Usage,
         now: Timestamp,
         services: impl IntoIterator<Item = &'a ServiceId>,
     ) -> Vec<Self> {
-        let nodes = state.nodes().map(|node| (&node.id, Self::new(node, state)));
+        let state = usage.state();
+        let nodes = state.nodes().map(|node| (&node.id, Self::new(node, usage)));
         let mut infos: BTreeMap<&NodeId, Self> = nodes.collect();
         for task in state.notable_tasks().filter(|t| t.service().is_some()) {
             if let Some(info) = task.node.as_ref().and_then(|id| infos.get_mut(id)) {
@@ -165,6 +171,7 @@ impl NodeInfo {
         self.tasks += 1;
         self.count(&request.service);
         self.reserve(&request.reservations);
+        self.memory = self.memory.with(request.demand);
         self.ports.extend(request.ports.iter().copied());
         (self.node.id.clone(), self.generic.take(&request.generic))
     }

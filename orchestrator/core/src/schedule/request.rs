@@ -12,6 +12,7 @@ use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerSpec, LogDriver, ResourceAmounts, TaskSpec};
 use crate::objects::{ContainerOptions, GenericAmounts, Node, Service, SlotId, Task};
 use crate::store::State;
+use crate::usage::Demand;
 
 /// A port that a task uses on its host only.
 pub(super) type HostPort = (Protocol, u16);
@@ -23,6 +24,8 @@ pub(super) struct Request {
     /// The spec that it was made from.
     pub spec: (ServiceId, u64),
     pub reservations: ResourceAmounts,
+    /// The memory that it is expected to use. Unlike a reservation, that excludes no node.
+    pub demand: Demand,
     pub generic: GenericAmounts,
     pub preferences: Vec<Preference>,
     pub ports: Vec<HostPort>,
@@ -99,6 +102,7 @@ impl Request {
             service: service.id.clone(),
             spec: (service.id.clone(), version),
             reservations: spec.resources.reservations,
+            demand: Demand::of_new(state, &service.id, spec),
             generic: spec.resources.generic.clone(),
             preferences: preferences.flat_map(|p| Preference::parse(p)).collect(),
             ports: service.host_ports().into_iter().collect(),

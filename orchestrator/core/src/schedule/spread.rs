@@ -4,22 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::Preference;
+use super::rank::Rank;
 use crate::objects::Node;
-
-/// The rank of a node: the lowest is preferred.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
-    /// Whether tasks of this spec have failed there recently.
-    pub failing: bool,
-    /// Tasks of the service there.
-    pub of_service: u64,
-    /// Volumes of the task that do not exist there: it would get new ones, which are empty.
-    pub missing_volumes: usize,
-    /// All tasks there.
-    pub tasks: u64,
-    /// The index of the node.
-    pub index: usize,
-}
 
 /// The nodes that can take a task, as a tree of the labels over which tasks are spread.
 #[derive(Debug)]
@@ -28,9 +14,9 @@ pub(super) enum Spread {
     Nodes(BinaryHeap<Reverse<Rank>>),
     /// One branch for each value of a label; nodes without it have one too.
     Branches {
-        /// The branches that can take more tasks: the number of the service's tasks there, and the
-        /// branch's index.
-        order: BinaryHeap<Reverse<(u64, usize)>>,
+        /// The branches that can take more tasks: the number of the service's tasks there, the
+        /// fullness of its best node, and the branch's index.
+        order: BinaryHeap<Reverse<(u64, i64, usize)>>,
         /// The content of each branch.
         below: Vec<Spread>,
     },
@@ -51,12 +37,11 @@ impl Spread {
             let value = label.value(node(rank.index));
             values.entry(value).or_default().push(rank);
         }
-        let counts = values
-            .values()
-            .map(|nodes| nodes.iter().map(|n| n.of_service).sum());
-        let order = counts
-            .enumerate()
-            .map(|(branch, tasks)| Reverse((tasks, branch)));
+        let order = values.values().enumerate().map(|(branch, nodes)| {
+            let tasks = nodes.iter().map(|rank| rank.of_service).sum();
+            let fullness = nodes.iter().map(|rank| rank.fullness).min();
+            Reverse((tasks, fullness.unwrap_or(0), branch))
+        });
         Self::Branches {
             order: order.collect(),
             below: values
@@ -76,13 +61,13 @@ impl Spread {
                 }
             }
             Self::Branches { order, below } => {
-                let Some(Reverse((tasks, branch))) = order.pop() else {
+                let Some(Reverse((tasks, fullness, branch))) = order.pop() else {
                     return;
                 };
                 if let Some(spread) = below.get_mut(branch) {
                     spread.take(give);
                     if !spread.is_full() {
-                        order.push(Reverse((tasks + 1, branch)));
+                        order.push(Reverse((tasks + 1, fullness, branch)));
                     }
                 }
             }

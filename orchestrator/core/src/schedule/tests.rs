@@ -131,7 +131,7 @@ fn tasks_are_placed_on_nodes_with_the_clusters_log_driver() {
     let id = bench.create(service_spec("s", 2));
     assert_eq!(spread(&bench, &id, 2), [0, 2]);
     let service = bench.service(&id);
-    let all = explain(&bench.state, &service, bench.now);
+    let all = explain(&bench.usage(), &service, bench.now);
     let hindered = |index| {
         !all.iter()
             .find(|s| s.node == bench.node(index))
@@ -307,7 +307,7 @@ fn task_is_placed_on_the_node_that_has_its_volumes() {
     let both = [volume("data", None), volume("logs", Some("local"))];
     let db = bench.create(with_volumes("db", 1, &both));
     assert_eq!(spread(&bench, &db, 3), [0, 0, 1]);
-    let all = explain(&bench.state, &bench.service(&db), bench.now);
+    let all = explain(&bench.usage(), &bench.service(&db), bench.now);
     let volumes: Vec<usize> = all.iter().map(|node| node.volumes.len()).collect();
     assert_eq!(volumes, [0, 1, 2]);
 
@@ -376,7 +376,7 @@ fn host_with_a_full_disk_gets_no_tasks_until_it_has_room() {
     let waiting = bench.create(service_spec("t", 1));
     let words = "no suitable node (disk full on 2 nodes)";
     assert_eq!(error_of(&bench, &waiting), words);
-    let why = explain(&bench.state, &bench.service(&waiting), bench.now);
+    let why = explain(&bench.usage(), &bench.service(&waiting), bench.now);
     assert_eq!(why[0].obstacles, [full]);
     report_disk(&mut bench, 0, None);
     bench.step();
@@ -418,7 +418,7 @@ fn task_of_an_encrypted_network_waits_for_a_node_with_a_key_and_other_tasks_do_n
         error_of(&bench, &id),
         "no suitable node (no encrypted tunnel on 2 nodes)"
     );
-    let nodes = explain(&bench.state, &bench.service(&id), bench.now);
+    let nodes = explain(&bench.usage(), &bench.service(&id), bench.now);
     for (index, fault) in [
         (0, "its port is taken"),
         (1, "it has not reported a key yet"),

@@ -1,9 +1,12 @@
 //! Places tasks with tracked volumes: on the node with the data, or on the target of its move.
 
+use std::iter::repeat_n;
+
 use super::explain::detail;
 use super::filter::Obstacle;
 use super::history::History;
 use super::nodes::{NodeInfo, index_of};
+use super::rank::Scale;
 use super::request::Request;
 use super::volumes::{self, WaitsFor};
 use crate::alarm::Alarm;
@@ -13,6 +16,7 @@ use crate::objects::volume::OperationKind;
 use crate::objects::{Service, Task};
 use crate::store::Tx;
 use crate::task_state::{DesiredState, TaskState};
+use crate::usage::Demand;
 use crate::volumes::Binding;
 
 /// In the error of a task that does not fit on the target of a move.
@@ -113,10 +117,21 @@ pub(crate) fn rank_for_group(
         .iter()
         .map(|(of, count)| (Request::of_next(tx, of), *count));
     let requests: Vec<(Request, usize)> = requests.collect();
-    let mut nodes = NodeInfo::all(tx, tx.now(), demand.iter().map(|(of, _)| &of.id));
+    let mut nodes = NodeInfo::all(&tx.usage(), tx.now(), demand.iter().map(|(of, _)| &of.id));
+    let each = requests
+        .iter()
+        .flat_map(|(of, count)| repeat_n(of.demand, *count));
+    let needed = each.fold(Demand::default(), |sum, task| sum + task);
+    let scale = Scale::of(nodes.iter().map(|info| info.memory));
     nodes.sort_by_key(|info| {
         let own = requests.iter().map(|(of, _)| info.tasks_of(&of.service));
-        (own.sum::<u64>(), info.tasks)
+        let fit = info.memory.fit(needed);
+        (
+            fit,
+            own.sum::<u64>(),
+            scale.fullness(&info.memory),
+            info.tasks,
+        )
     });
     let ranked = nodes.into_iter().map(|mut info| {
         let is_open = info.node.may_serve() && info.node.spec.availability == Availability::Active;

@@ -168,7 +168,7 @@ impl Index {
             cron::is_add_on(&service.spec).then(|| service.id.clone())
         });
         follow(&mut self.rebalancing, change, |service| {
-            let balance = service.balance.as_ref().filter(|balance| balance.is_asked);
+            let balance = service.balance.as_ref().filter(|of| of.is_active());
             balance.map(|balance| (balance.moving.is_none(), service.id.clone()))
         });
         follow(&mut self.locality_labels, change, |service| {

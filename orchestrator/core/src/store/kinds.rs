@@ -17,8 +17,8 @@ use super::tables::{Changed, changed, stored_kinds};
 use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, ClaimKey, Cluster, Meta, Network, Node, Operation, Service, StoredFile, Task, Volume,
-    VolumeClaim,
+    Artifact, ClaimKey, Cluster, Meta, Network, Node, Operation, Service, ServiceStats, StoredFile,
+    Task, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -101,6 +101,14 @@ stored_kinds! {
         table: operations,
         get: operation,
         changed: changed_operations,
+    }
+    /// The statistics of a service.
+    Stats(ServiceStats) {
+        key: id as ServiceId,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: stats,
+        get: stats_of,
+        changed: changed_stats,
     }
 }
 

@@ -7,7 +7,10 @@ use rand::{RngCore, SeedableRng};
 
 use super::kinds::{Object, ObjectKey, State};
 use super::state::Change;
+use crate::ids::ServiceId;
+use crate::objects::{Level, ServiceStats};
 use crate::time::Timestamp;
+use crate::usage::Usage;
 
 /// Randomness as an input: the same seed gives the same ids and choices.
 #[derive(Debug, Clone)]
@@ -35,6 +38,7 @@ pub struct Tx<'a> {
     entropy: &'a mut Entropy,
     working: State,
     changes: Vec<Change>,
+    usage: Option<Usage>,
 }
 
 impl Deref for Tx<'_> {
@@ -53,7 +57,33 @@ impl<'a> Tx<'a> {
             entropy,
             working: base.clone(),
             changes: Vec::new(),
+            usage: None,
         }
+    }
+
+    /// The same transaction, which places tasks by these measurements.
+    #[must_use]
+    pub fn with_usage(mut self, usage: &Usage) -> Self {
+        self.usage = Some(usage.clone());
+        self
+    }
+
+    /// The use of memory after the changes so far.
+    pub fn usage(&self) -> Usage {
+        let mut usage = self.usage.clone().unwrap_or_default();
+        usage.follow(&self.working);
+        usage
+    }
+
+    /// Changes the statistics of a service, unless an older manager could not read them.
+    pub(crate) fn update_stats(&mut self, id: &ServiceId, change: impl FnOnce(&mut ServiceStats)) {
+        if self.level() < Level::FOURTH || self.service(id).is_none() {
+            return;
+        }
+        let known = self.stats_of(id).map(|stats| ServiceStats::clone(stats));
+        let mut stats = known.unwrap_or_else(|| ServiceStats::new(id.clone()));
+        change(&mut stats);
+        self.put(stats);
     }
 
     /// The moment of the decision.

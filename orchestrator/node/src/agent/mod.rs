@@ -65,7 +65,7 @@ use crate::netplane::NetPlane;
 use crate::options::Options;
 use crate::plugin::{self, Ledger};
 use crate::volumes::Volumes;
-use crate::{dns, host};
+use crate::{dns, host, usage};
 
 pub use fitness::probe_timeout;
 
@@ -140,7 +140,13 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     background.spawn(serving);
     background.spawn(acknowledge::acknowledge(plane.clone(), client.clone()));
     background.spawn(ports::watch(assigned.clone(), client.clone()));
-    let host = report_host(&mut background, &options, node_address, &plane, &client);
+    let host = report_host(
+        &mut background,
+        (&options, node_address),
+        &plane,
+        &client,
+        &assigned,
+    );
     background.spawn(intake::take_in(link.assignments, kept, desired, assignment));
     node.watch_engine(&mut background);
     background.spawn(dns::serve(plane.clone(), ledger.clone(), shutdown.clone()));
@@ -243,15 +249,18 @@ fn last_assignment(kept: &mut SavedAssignment) -> Option<Assignment> {
 /// disks.
 fn report_host(
     background: &mut JoinSet<()>,
-    options: &Arc<Options>,
-    node_address: IpAddr,
+    (options, node_address): (&Arc<Options>, IpAddr),
     plane: &NetPlane,
     client: &ManagerClient,
+    assigned: &watch::Receiver<Option<Arc<Assignment>>>,
 ) -> watch::Receiver<Status> {
     let fitness = fitness::monitor(background, options, node_address, plane, client);
     let engine = Engine::new(&options.engine_socket);
     background.spawn(ranges::watch(client.clone()));
     background.spawn(volumes::watch(engine, client.clone()));
+    let info = fitness.info.clone();
+    let data_root = move || info.borrow().as_ref()?.1.first().cloned();
+    background.spawn(usage::report(assigned.clone(), data_root, client.clone()));
     let (options, client) = (Arc::clone(options), client.clone());
     background.spawn(changes::watch(options, node_address, client, fitness.info));
     fitness.host
@@ -306,6 +315,7 @@ async fn describe_host(
         tracing::warn!(%error, "cannot determine this host's MTU");
         None
     });
+    let description = usage::within_limits(description);
     NodeDescription {
         packet_bytes,
         full_disk: shortage(options, folders).await,

@@ -372,6 +372,7 @@ mod tests {
             takeover: None,
             is_given_up: false,
             is_canary: false,
+            replaces_in_place: false,
             warning: String::new(),
             runs_once: false,
         })

@@ -52,7 +52,7 @@ pub use node::{DrainOrder, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpd
 pub use plan::{PlanCommand, PlanService};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{
-    ServiceCommand, ServiceCreate, ServiceInspect, ServiceLogs, ServicePs, ServiceRollback,
+    LogFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceRollback,
     ServiceScale, ServiceUpdate, TaskViewFlags, WaitFlags,
 };
 pub use service_spec::{

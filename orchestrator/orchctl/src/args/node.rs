@@ -15,6 +15,15 @@ pub enum NodeCommand {
     Inspect(NodeInspect),
     /// List tasks running on one or more nodes, defaults to current node
     Ps(NodePs),
+    /// Show the CPU, memory and disk usage of nodes
+    Usage {
+        /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// `self`, or nodes by ID or hostname [default: all]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Update a node
     Update(NodeUpdate),
     /// Promote one or more nodes to manager in the swarm

@@ -35,6 +35,15 @@ pub enum ServiceCommand {
     Logs(ServiceLogs),
     /// Revert changes to a service's configuration
     Rollback(ServiceRollback),
+    /// Replace the tasks of one or more services by a rolling update, with the same image
+    Restart {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// Services by ID or name
+        #[arg(required = true, value_name = "SERVICE")]
+        services: Vec<String>,
+    },
     /// Continue an update that is held at its canary
     Promote {
         /// Waiting.
@@ -177,6 +186,17 @@ pub struct ServiceInspect {
 /// `service logs`
 #[derive(Debug, Args)]
 pub struct ServiceLogs {
+    /// Which lines, and how.
+    #[command(flatten)]
+    pub flags: LogFlags,
+    /// Service or task
+    #[arg(value_name = "SERVICE|TASK")]
+    pub target: String,
+}
+
+/// The flags of `service logs` and `stack logs`.
+#[derive(Debug, Args)]
+pub struct LogFlags {
     /// Show extra details provided to logs
     #[arg(long)]
     pub details: bool,
@@ -204,9 +224,6 @@ pub struct ServiceLogs {
     /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
-    /// Service or task
-    #[arg(value_name = "SERVICE|TASK")]
-    pub target: String,
 }
 
 /// `service rollback`

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{FilterFlag, ListFlags, TaskViewFlags};
+use super::{FilterFlag, ListFlags, LogFlags, TaskViewFlags};
 use crate::flags::GoDuration;
 
 /// Verbs on stacks.
@@ -31,6 +31,15 @@ pub enum StackCommand {
         /// What to list, and how.
         #[command(flatten)]
         list: ListFlags,
+        /// Stack name
+        #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+    },
+    /// Fetch the logs of all services in the stack
+    Logs {
+        /// Which lines, and how.
+        #[command(flatten)]
+        flags: LogFlags,
         /// Stack name
         #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
         stack: String,

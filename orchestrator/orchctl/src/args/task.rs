@@ -147,7 +147,10 @@ pub struct Stats {
     /// Do not truncate output
     #[arg(long)]
     pub no_trunc: bool,
-    /// The tasks
-    #[arg(required = true, value_name = "TASK")]
+    /// Show all tasks of this service
+    #[arg(long, value_name = "SERVICE", conflicts_with = "tasks")]
+    pub service: Option<String>,
+    /// The tasks [default: all running tasks of the cluster]
+    #[arg(value_name = "TASK")]
     pub tasks: Vec<String>,
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use orch_api_types::orch::Versions;
+use orch_api_types::orch::{Usage, Versions};
 use serde_json::Value;
 
 use super::{
@@ -24,6 +24,7 @@ pub async fn run(client: &Client, command: NodeCommand) -> Result<()> {
         NodeCommand::Ls(args) => list(client, &args).await,
         NodeCommand::Inspect(args) => inspect_nodes(client, &args).await,
         NodeCommand::Ps(args) => tasks(client, args).await,
+        NodeCommand::Usage { format, nodes } => usage(client, &nodes, format.as_deref()).await,
         NodeCommand::Update(args) => update(client, &args).await,
         NodeCommand::Promote { nodes } => set_role(client, &nodes, TokenRole::Manager).await,
         NodeCommand::Demote { nodes } => set_role(client, &nodes, TokenRole::Worker).await,
@@ -61,6 +62,19 @@ async fn list(client: &Client, args: &ListFlags) -> Result<()> {
     );
     output::list(&view::NODES.render(&rows, args.format.as_deref(), args.quiet)?)?;
     Ok(())
+}
+
+async fn usage(client: &Client, references: &[String], format: Option<&str>) -> Result<()> {
+    let mut ids = Vec::new();
+    for reference in references {
+        ids.push(decode::<Node>(&fetch(client, reference).await?)?.id);
+    }
+    let Usage { mut nodes, .. } = client.get_orch("/usage").json().await?;
+    nodes.retain(|node| ids.is_empty() || ids.contains(&node.id));
+    let rows = view::node_usage_rows(nodes);
+    Ok(output::print(
+        &view::NODE_USAGE.render(&rows, format, false)?,
+    )?)
 }
 
 /// Each node's version of orchd; empty from an older daemon.

@@ -1,7 +1,8 @@
 //! `plan ...`
 
 use anyhow::Result;
-use orch_api_types::orch::PlannedStep;
+use orch_api_types::orch::{Forecast, PlannedStep};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{rebalance, service};
@@ -38,7 +39,23 @@ pub async fn run(client: &Client, command: PlanCommand) -> Result<()> {
     }
 }
 
+/// An older daemon responds with the steps only.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Response {
+    Steps(Vec<PlannedStep>),
+    Forecast(Forecast),
+}
+
 async fn ask(client: &Client, plan: &Value) -> Result<()> {
-    let steps: Vec<PlannedStep> = client.post("/orch/plan").body(plan)?.json().await?;
-    Ok(output::report(&view::steps(&steps))?)
+    let call = client.post("/orch/plan").query("memory", "true");
+    let (steps, nodes) = match call.body(plan)?.json().await? {
+        Response::Steps(steps) => (steps, Vec::new()),
+        Response::Forecast(Forecast { steps, nodes }) => (steps, nodes),
+    };
+    output::report(&view::steps(&steps))?;
+    if !steps.is_empty() {
+        output::report(&view::planned_memory(&nodes))?;
+    }
+    Ok(())
 }

@@ -14,7 +14,7 @@ use crate::{
         ListFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceScale,
         ServiceUpdate, TaskViewFlags, WaitFlags,
     },
-    client::{Call, Client, credentials, decode, segment},
+    client::{Call, Client, credentials, decode, from_value, segment},
     flags::{Assignment, parse_env_file},
     model::{Created, Network, Service, Task},
     output,
@@ -30,7 +30,8 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Ls(args) => list(client, &args).await,
         ServiceCommand::Ps(args) => tasks(client, args).await,
         ServiceCommand::Inspect(args) => inspect_services(client, &args).await,
-        ServiceCommand::Logs(args) => service_logs::run(client, &args).await,
+        ServiceCommand::Logs(args) => service_logs::run(client, &args.target, &args.flags).await,
+        ServiceCommand::Restart { services, wait } => restart(client, &services, &wait).await,
         ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
         ServiceCommand::Promote { service, wait } => promote(client, &service, &wait).await,
         ServiceCommand::Run(args) => schedule::run(client, &args).await,
@@ -236,6 +237,25 @@ async fn rollback(client: &Client, reference: &str, flags: &WaitFlags) -> Result
     warn(&answer.warnings);
     output::line(reference)?;
     wait(client, &service.id, Wish::Rollback, flags).await
+}
+
+/// One service after the other, so that a failure stops the rest.
+async fn restart(client: &Client, references: &[String], flags: &WaitFlags) -> Result<()> {
+    for reference in references {
+        let service = fetch(client, reference).await?;
+        let parsed: orch_api_types::ServiceSpec = from_value(service.spec.clone())?;
+        let is_job = parsed.mode.replicated_job.is_some() || parsed.mode.global_job.is_some();
+        ensure!(
+            !is_job && !spec::schedule::is_asked(&parsed.labels),
+            "service {reference} is a job: start it with \"orchctl service run {reference}\""
+        );
+        let mut spec = service.spec.clone();
+        spec["TaskTemplate"]["ForceUpdate"] = (parsed.task_template.force_update + 1).into();
+        let wish = post(client, &service, &spec, false, None).await?;
+        output::line(reference)?;
+        wait(client, &service.id, wish, flags).await?;
+    }
+    Ok(())
 }
 
 async fn promote(client: &Client, reference: &str, flags: &WaitFlags) -> Result<()> {

@@ -6,19 +6,43 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
 use super::{lookup, system::unix_time, task::flag};
 use crate::{
-    args::ServiceLogs,
-    client::{Client, LogFrame, LogStream, LogTarget, segment},
+    args::LogFlags,
+    client::{Client, LogFrame, LogStream, LogTarget, segment, with_causes},
     model::{Service, Task},
+    output,
     view::TaskNames,
 };
 
+/// Follows or prints the logs of several services. One that fails does not end the others.
+pub async fn run_all(client: &Client, services: &[String], args: &LogFlags) -> Result<()> {
+    let logs = services.iter().map(async |service| {
+        let failure = run(client, service, args).await.err();
+        match failure {
+            Some(error) if error.is::<io::Error>() => Err(error),
+            Some(error) => {
+                output::diagnostic(&format!("{service}: {}", with_causes(error.as_ref())));
+                Ok(Some(service.as_str()))
+            }
+            None => Ok(None),
+        }
+    });
+    let failed = Vec::from_iter(try_join_all(logs).await?.into_iter().flatten());
+    anyhow::ensure!(
+        failed.is_empty(),
+        "incomplete logs of {}",
+        failed.join(", ")
+    );
+    Ok(())
+}
+
 /// Follows or prints the logs of a service, or of one task.
-pub async fn run(client: &Client, args: &ServiceLogs) -> Result<()> {
-    let target = segment(&args.target);
+pub async fn run(client: &Client, name: &str, args: &LogFlags) -> Result<()> {
+    let target = segment(name);
     let service = client
         .get(&format!("/services/{target}"))
         .json::<Service>()
@@ -33,7 +57,7 @@ pub async fn run(client: &Client, args: &ServiceLogs) -> Result<()> {
             let task = match task {
                 Err(error) if error.is_not_found() => {
                     let hint = no_service.hint();
-                    anyhow::bail!("no such task or service: {}{hint}", args.target)
+                    anyhow::bail!("no such task or service: {name}{hint}")
                 }
                 task => task?,
             };
@@ -83,7 +107,7 @@ fn write(frame: &LogFrame, text: Option<&[u8]>) -> io::Result<()> {
 /// Turns the ids in a line's details into `web.1.abc@n1    | `.
 struct Labels<'a> {
     client: &'a Client,
-    args: &'a ServiceLogs,
+    args: &'a LogFlags,
     known: BTreeMap<(String, String), String>,
     width: usize,
 }
@@ -95,7 +119,7 @@ const CONTEXT: [&str; 3] = [
 ];
 
 impl<'a> Labels<'a> {
-    fn new(client: &'a Client, args: &'a ServiceLogs) -> Self {
+    fn new(client: &'a Client, args: &'a LogFlags) -> Self {
         Self {
             client,
             args,

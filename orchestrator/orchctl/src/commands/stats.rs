@@ -1,9 +1,11 @@
-//! `stats`: the resources that tasks use, once or until their containers are gone.
+//! `stats`: the resources that tasks use. Named tasks are followed at their engines, until their
+//! containers are gone. For a service or the cluster, the figures are the leader's samples.
 
 use std::{cell::RefCell, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
+use orch_api_types::orch::Usage;
 
 use super::task::{self, flag};
 use crate::{
@@ -15,10 +17,43 @@ use crate::{
 
 /// The engines send a sample each second.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Nodes send a sample at most this often.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Moves the cursor to the top of the screen, and clears everything below it.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub async fn run(client: &Client, args: &Stats) -> Result<()> {
+    match args.tasks.is_empty() {
+        true => of_cluster(client, args).await,
+        false => of_named(client, args).await,
+    }
+}
+
+async fn of_cluster(client: &Client, args: &Stats) -> Result<()> {
+    ensure!(
+        args.service.as_deref() != Some(""),
+        "the service name is empty"
+    );
+    let clear = if output::is_live() && !args.no_stream {
+        CLEAR
+    } else {
+        ""
+    };
+    loop {
+        let call = client.get_orch("/usage").query("tasks", "true");
+        let call = call.query("service", args.service.as_deref().unwrap_or_default());
+        let usage: Usage = call.json().await?;
+        let rows = view::task_usage_rows(usage.tasks, !args.no_trunc);
+        let table = view::TASK_USAGE.render(&rows, args.format.as_deref(), false)?;
+        output::print(&format!("{clear}{table}"))?;
+        if args.no_stream {
+            return Ok(());
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+async fn of_named(client: &Client, args: &Stats) -> Result<()> {
     let mut paths = Vec::new();
     for task in &args.tasks {
         paths.push(task::locate(client, task).await?);

@@ -59,11 +59,12 @@ async fn look(client: &Client) -> Look {
         let flows: Result<Vec<Flow>, _> = text.lines().map(decode).collect();
         flows.map_err(|error| error.to_string())
     };
-    let (info, nodes, services, tasks, flows) = tokio::join!(
+    let (info, nodes, services, tasks, usage, flows) = tokio::join!(
         ask(client.get("/info")),
         ask(client.get("/nodes")),
         ask(client.get("/services").query("status", "true")),
         ask(client.get("/tasks")),
+        ask(client.get_orch("/usage")),
         flows,
     );
     Look {
@@ -72,6 +73,7 @@ async fn look(client: &Client) -> Look {
         nodes,
         services,
         tasks,
+        usage: usage.unwrap_or_default(),
         flows,
     }
 }

@@ -24,6 +24,7 @@ mod task;
 mod time;
 mod top;
 mod trace;
+mod usage;
 mod volume;
 mod waiting;
 
@@ -53,6 +54,7 @@ pub use task::{TASKS, TaskNames, task_rows};
 pub use time::seconds_since;
 pub use top::{Answer, Look, Table, TableRow, top};
 pub use trace::trace;
+pub use usage::{NODE_USAGE, TASK_USAGE, node_usage_rows, planned_memory, task_usage_rows};
 pub use volume::{VOLUMES, ago, volume_rows};
 pub use waiting::waits_for;
 

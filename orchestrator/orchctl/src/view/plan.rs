@@ -24,6 +24,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         volume_switches,
         canary,
         ejections,
+        memory,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
     for note in canary.iter().chain(volume_switches) {
@@ -54,6 +55,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
     });
     out += "\n";
     out += &table("HOST\tTASKS\tANOTHER ONE", lines);
+    out.extend(memory.as_ref().map(super::usage::task_memory));
     out
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use orch_api_types::ResourceAmounts;
-use orch_api_types::orch::Flow;
+use orch_api_types::orch::{Flow, NodeUsage, ServiceUsage, Usage};
 
 use super::{
     capitalize,
@@ -14,6 +14,7 @@ use super::{
     service::{mode_name, replicas},
     task::TaskNames,
     time::seconds_since,
+    usage::{self, percent, size},
     waiting::waits_for,
 };
 use crate::{
@@ -40,6 +41,8 @@ pub struct Look {
     pub services: Answer<Vec<Service>>,
     /// All tasks that still exist.
     pub tasks: Answer<Vec<Task>>,
+    /// CPU and memory; empty if the daemon does not report them.
+    pub usage: Usage,
     /// Connections through the host that was asked.
     pub flows: Answer<Vec<Flow>>,
 }
@@ -115,6 +118,8 @@ fn hosts(look: &Look) -> Table {
         "RUNNING",
         "RESERVED CPUS",
         "RESERVED MEMORY",
+        "CPU",
+        "MEMORY",
     ];
     let none = Vec::new();
     let tasks = look.tasks.as_ref().unwrap_or(&none);
@@ -123,14 +128,14 @@ fn hosts(look: &Look) -> Table {
         nodes.sort_by(|a, b| natural_order(&a.description.hostname, &b.description.hostname));
         let away = nodes.iter().filter(|node| node.status.state != "ready");
         let summary = counted(nodes.len(), &[(away.count(), "not ready")]);
-        (
-            summary,
-            nodes.iter().map(|node| host(node, tasks)).collect(),
-        )
+        let used = BTreeMap::from_iter(look.usage.nodes.iter().map(|of| (&of.id, of)));
+        let unknown = NodeUsage::default();
+        let row = |node: &&Node| host(node, tasks, used.get(&node.id).unwrap_or(&&unknown));
+        (summary, nodes.iter().map(row).collect())
     })
 }
 
-fn host(node: &Node, tasks: &[Task]) -> TableRow {
+fn host(node: &Node, tasks: &[Task], used: &NodeUsage) -> TableRow {
     let own = tasks.iter().filter(|task| task.node_id == node.id);
     let live: Vec<&Task> = own.filter(|task| is_live(task)).collect();
     let reserved = |amount: fn(&ResourceAmounts) -> u64| {
@@ -163,9 +168,11 @@ fn host(node: &Node, tasks: &[Task]) -> TableRow {
                 bytes_size(reserved(|has| has.memory_bytes)),
                 bytes_size(has.memory_bytes)
             ),
+            percent(used.cpu, used.cpu_total, 0),
+            percent(used.memory, used.memory_total, 0),
         ],
         tone: match (node.status.state.as_str(), node.spec.availability.as_str()) {
-            ("ready", "active") => Tone::Plain,
+            ("ready", "active") if !used.is_under_pressure => Tone::Plain,
             ("ready", _) => Tone::Waiting,
             _ => Tone::Bad,
         },
@@ -173,20 +180,23 @@ fn host(node: &Node, tasks: &[Task]) -> TableRow {
 }
 
 fn services(look: &Look) -> Table {
-    const HEADINGS: &[&str] = &["SERVICE", "MODE", "REPLICAS", "PORTS", "IMAGE", "UPDATE"];
+    const HEADINGS: &[&str] = &[
+        "SERVICE", "MODE", "REPLICAS", "PORTS", "IMAGE", "UPDATE", "CPUS", "MEMORY",
+    ];
     Table::new("SERVICES", HEADINGS, &look.services, |services| {
         let mut services: Vec<&Service> = services.iter().collect();
         services.sort_by(|a, b| natural_order(&a.spec.name, &b.spec.name));
+        let used = BTreeMap::from_iter(look.usage.services.iter().map(|of| (&of.id, of)));
         let rows: Vec<TableRow> = services
             .iter()
-            .map(|service| one_service(service))
+            .map(|service| one_service(service, used.get(&service.id).copied()))
             .collect();
         let short = rows.iter().filter(|row| row.tone != Tone::Plain).count();
         (counted(rows.len(), &[(short, "degraded")]), rows)
     })
 }
 
-fn one_service(service: &Service) -> TableRow {
+fn one_service(service: &Service, used: Option<&ServiceUsage>) -> TableRow {
     let status = service.service_status.clone().unwrap_or_default();
     let update = service.update_status.as_ref();
     let update = update.filter(|update| !update.state.contains("completed"));
@@ -201,6 +211,8 @@ fn one_service(service: &Service) -> TableRow {
             update.map_or_else(String::new, |update| {
                 format!("{}: {}", update.state, update.message)
             }),
+            usage::cpus(used.and_then(|of| of.cpu)),
+            size(used.and_then(|of| of.memory)),
         ],
         tone: match (status.running_tasks, status.desired_tasks) {
             _ if is_stuck => Tone::Bad,

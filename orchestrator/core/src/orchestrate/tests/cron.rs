@@ -320,8 +320,8 @@ fn wrong_schedules_are_refused_at_once_with_the_reason() {
 #[test]
 fn plan_starts_no_run() {
     let (bench, _) = scheduled(2, job(&[EACH_MINUTE]));
-    let steps = foresee(&bench.state, at(1020), Plan::Drain(bench.node(1)));
-    assert_eq!(steps.unwrap().len(), 0);
+    let steps = foresee(&bench.usage(), at(1020), Plan::Drain(bench.node(1)));
+    assert_eq!(steps.unwrap().steps.len(), 0);
 }
 
 #[test]

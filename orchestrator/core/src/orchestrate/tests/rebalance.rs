@@ -281,7 +281,9 @@ fn label_rebalances_when_a_host_has_been_ready_for_ten_minutes() {
 fn plan_of_a_rebalancing_is_what_then_happens() {
     let specs = [("a", 5), ("b", 1), ("c", 2), ("d", 1)];
     let (mut bench, ids) = crowded(3, specs.map(|(name, n)| service_spec(name, n)));
-    let steps = foresee(&bench.state, bench.now, Plan::Rebalance(Vec::new())).unwrap();
+    let steps = foresee(&bench.usage(), bench.now, Plan::Rebalance(Vec::new()))
+        .unwrap()
+        .steps;
     assert_eq!(rebalance_all(&mut bench), steps.len());
     assert_eq!(spread(&bench, &ids), [3, 3, 3]);
     for step in steps {

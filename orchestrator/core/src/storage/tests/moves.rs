@@ -26,7 +26,9 @@ fn without_restarts(mut spec: ServiceSpec) -> ServiceSpec {
 fn drain_copies_then_stops_then_commits_and_keeps_the_source_for_a_day() {
     let (mut bench, id) = Bench::tracking(db("move"));
     let old = bench.serving(&id);
-    let planned = foresee(&bench.state, bench.now, Plan::Drain(bench.node(0))).unwrap();
+    let planned = foresee(&bench.usage(), bench.now, Plan::Drain(bench.node(0)))
+        .unwrap()
+        .steps;
     bench.drain(0);
     bench.tell(OperationEvent::Progress(Progress::default()));
     let target = bench.operation().worker.clone();

@@ -81,6 +81,7 @@ fn task(spec: TaskSpec) -> Task {
         takeover: None,
         is_given_up: false,
         is_canary: false,
+        replaces_in_place: false,
         warning: String::new(),
         runs_once: false,
     }

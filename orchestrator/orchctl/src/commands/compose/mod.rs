@@ -13,7 +13,6 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
-use futures_util::future::try_join_all;
 use jiff::Timestamp;
 use orch_api_types::orch::{Artifact, CopyState, StackVolumes};
 use orch_compose::Document;
@@ -22,8 +21,8 @@ use serde_json::{Value, json};
 use super::stack::{self as stack_commands, files::Variables, started};
 use super::{exec, fail_with, image, lookup, service_logs, warn};
 use crate::args::{
-    Compose, ComposeBuild, ComposeCommand, ComposeFiles, ComposeLogs, Exec, Process, ProjectFlags,
-    ServiceLogs,
+    Compose, ComposeBuild, ComposeCommand, ComposeFiles, ComposeLogs, Exec, LogFlags, Process,
+    ProjectFlags,
 };
 use crate::client::{self, Client, Endpoint, segment};
 use crate::model::{Service, Task};
@@ -340,22 +339,18 @@ async fn replicas(
 
 /// Prints the logs of services, by their names in the cluster.
 async fn follow_logs(cluster: &Cluster, services: &[String], args: &ComposeLogs) -> Result<()> {
-    let logs = services.iter().map(async |service| {
-        let args = ServiceLogs {
-            details: false,
-            follow: args.follow,
-            no_resolve: false,
-            no_task_ids: true,
-            no_trunc: false,
-            raw: args.no_log_prefix,
-            since: args.since.clone(),
-            tail: args.tail.clone().unwrap_or_else(|| "all".to_owned()),
-            timestamps: args.timestamps,
-            target: service.clone(),
-        };
-        service_logs::run(&cluster.client, &args).await
-    });
-    try_join_all(logs).await.map(drop)
+    let flags = LogFlags {
+        details: false,
+        follow: args.follow,
+        no_resolve: false,
+        no_task_ids: true,
+        no_trunc: false,
+        raw: args.no_log_prefix,
+        since: args.since.clone(),
+        tail: args.tail.clone().unwrap_or_else(|| "all".to_owned()),
+        timestamps: args.timestamps,
+    };
+    service_logs::run_all(&cluster.client, services, &flags).await
 }
 
 fn exec_of(project: &str, index: Option<u64>, mut process: Process) -> Exec {

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::service::{TaskQuery, list as list_services, print_tasks};
-use super::{fail_with, filters};
+use super::{fail_with, filters, service_logs};
 use crate::args::{ListFlags, StackCommand, StackPs};
 use crate::client::{self, Client, segment};
 use crate::flags::Assignment;
@@ -33,6 +33,11 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
         StackCommand::Ls { format } => list(client, format.as_deref()).await,
         StackCommand::Ps(args) => tasks(client, &args).await,
         StackCommand::Services { list, stack } => services_of(client, list, &stack).await,
+        StackCommand::Logs { flags, stack } => {
+            let services = Vec::from_iter(objects(client, "/services", &stack).await?.into_keys());
+            ensure!(!services.is_empty(), "nothing found in stack: {stack}");
+            service_logs::run_all(client, &services, &flags).await
+        }
         StackCommand::Rm { stacks, detach } => {
             let mut failures = Vec::new();
             for stack in &stacks {

@@ -58,6 +58,11 @@ fn look() -> Look {
         )
         .unwrap()),
         tasks: Ok(decode(&format!("[{}]", tasks.join(","))).unwrap()),
+        usage: decode(
+            r#"{"Nodes": [{"ID": "a", "Memory": 1, "MemoryTotal": 4}],
+                "Services": [{"ID": "s", "Cpu": 500000000, "Memory": 2048}]}"#,
+        )
+        .unwrap(),
         flows: Ok(vec![decode(flow).unwrap()]),
     }
 }
@@ -70,11 +75,11 @@ fn cells(table: &Table) -> Vec<String> {
 fn top_highlights_hosts_that_are_not_ready_and_services_with_missing_tasks() {
     let tables = top(&look(), None);
     assert_eq!(tables[0].summary, "2, 1 not ready");
-    let first = "n1|Ready|Active|||2/3|1.5/2|3MiB/1GiB";
+    let first = "n1|Ready|Active|||2/3|1.5/2|3MiB/1GiB|--|25%";
     assert_eq!(cells(&tables[0])[0], first);
     let tones: Vec<Tone> = tables[0].rows.iter().map(|row| row.tone).collect();
     assert_eq!(tones, [Tone::Plain, Tone::Bad]);
-    assert_eq!(cells(&tables[1]), ["web|replicated|2/3|||"]);
+    assert_eq!(cells(&tables[1]), ["web|replicated|2/3||||0.50|2KiB"]);
     assert_eq!(tables[1].rows[0].tone, Tone::Waiting);
 }
 

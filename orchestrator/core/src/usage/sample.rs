@@ -1,0 +1,102 @@
+//! What a node measures. `None` is a figure that its kernel does not provide.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::TaskId;
+use crate::time::Timestamp;
+
+/// Time between two samples of a node.
+pub const PERIOD: Duration = Duration::from_secs(10);
+/// Time after its start in which a task's use says little about what it will need.
+pub const WARM_UP: Duration = Duration::from_secs(30);
+
+/// An amount, and how much of it is used.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fill {
+    /// What is in use.
+    pub used: u64,
+    /// The capacity or limit.
+    pub total: u64,
+}
+
+/// Bytes in both directions, since a task's start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transferred {
+    /// Read or received.
+    pub input: u64,
+    /// Written or sent.
+    pub output: u64,
+}
+
+/// The share of the last 10 s in which some process waited for a resource, in hundredths of a
+/// percent (pressure stall information).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pressure {
+    /// For a CPU.
+    pub cpu: Option<u32>,
+    /// For memory.
+    pub memory: Option<u32>,
+    /// For a disk.
+    pub io: Option<u32>,
+}
+
+/// A node's use of its resources.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSample {
+    /// In billionths of a CPU.
+    pub cpu: Option<Fill>,
+    /// In bytes, without the cache that the kernel can reclaim.
+    pub memory: Option<Fill>,
+    /// In bytes, of the file system with the engine's data.
+    pub disk: Option<Fill>,
+    /// Stalls.
+    pub pressure: Pressure,
+    /// Processes that the OOM killer has ended. A counter, which a restart may reset.
+    pub oom_kills: Option<u64>,
+    /// Its running tasks.
+    pub tasks: BTreeMap<TaskId, TaskSample>,
+}
+
+/// A task's use of resources.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskSample {
+    /// In billionths of a CPU.
+    pub cpu: Option<u64>,
+    /// Its working set, in bytes.
+    pub memory: Option<u64>,
+    /// As in [`Pressure`].
+    pub memory_pressure: Option<u32>,
+    /// Its processes that the OOM killer has ended.
+    pub oom_kills: Option<u64>,
+    /// Disk I/O.
+    pub disk: Option<Transferred>,
+    /// Network I/O.
+    pub network: Option<Transferred>,
+    /// Its processes and threads.
+    pub pids: Option<u64>,
+}
+
+/// A sample as the leader has received it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// When it arrived, by the leader's clock.
+    pub at: Timestamp,
+    /// The sample, with only the node's own tasks.
+    pub sample: NodeSample,
+    /// Bytes of memory that the node used beside its tasks. Negative if the working sets of tasks
+    /// have cache that the node counts as available.
+    pub other_memory: i64,
+}
+
+impl Report {
+    /// Whether it is recent enough to be used: at most two later ones were missed.
+    pub fn is_fresh(&self, now: Timestamp) -> bool {
+        now.since(self.at).max(self.at.since(now)) < PERIOD * 7 / 2
+    }
+}

@@ -1,0 +1,75 @@
+//! Measures this node and its tasks, and sends the samples to the leader.
+//!
+//! The figures come from cgroups and `/proc`. The engine's statistics would cost a stream for each
+//! container, and would stop when the engine hangs.
+
+mod cgroup;
+mod host;
+mod sampler;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use orch_core::dispatch::Assignment;
+use orch_core::objects::node::NodeDescription;
+use orchd_link::ManagerClient;
+use tokio::sync::watch;
+
+use host::Host;
+use sampler::Sampler;
+
+const PROC: &str = "/proc";
+/// Time between two checks whether a sample is due.
+const TICK: Duration = Duration::from_secs(2);
+
+/// Reports samples, and never ends by itself. `data_root` gives the engine's directory.
+pub(crate) async fn report(
+    assigned: watch::Receiver<Option<Arc<Assignment>>>,
+    data_root: impl Fn() -> Option<PathBuf>,
+    client: ManagerClient,
+) {
+    let (mut sampler, mut sample) = (Sampler::new(Path::new(PROC)), None);
+    let mut connections = client.connections();
+    loop {
+        // A new leader needs samples at once: it may have to replace the old one's tasks.
+        let is_new_session = tokio::select! {
+            () = tokio::time::sleep(TICK) => false,
+            Ok(()) = connections.changed() => true,
+        };
+        let (assignment, now) = (
+            assigned.borrow().clone().unwrap_or_default(),
+            Instant::now(),
+        );
+        if sampler.is_due(&assignment.tasks, now) && !(is_new_session && sample.is_some()) {
+            let data_root = data_root();
+            let reading = tokio::task::spawn_blocking(move || {
+                let sample = sampler.sample(&assignment.tasks, data_root.as_deref(), now);
+                (sampler, Some(sample))
+            });
+            let restart = |_| (Sampler::new(Path::new(PROC)), None);
+            (sampler, sample) = reading.await.unwrap_or_else(restart);
+        } else if !is_new_session {
+            continue;
+        }
+        if let Some(sample) = &sample
+            && let Err(error) = client.report_usage(sample).await
+        {
+            tracing::debug!(%error, "cannot report this node's usage");
+        }
+    }
+}
+
+/// Lowers the memory and the CPUs that the engine reports to the limits of the node's cgroup.
+pub(crate) fn within_limits(mut description: NodeDescription) -> NodeDescription {
+    let host = Host::new(Path::new(PROC));
+    if let Some((Some(_), memory)) = host.memory() {
+        description.memory_bytes = description.memory_bytes.min(memory.total);
+    }
+    if let Some((_, cpus)) = host.cpu() {
+        description.nano_cpus = description.nano_cpus.min(cpus);
+    }
+    description
+}
