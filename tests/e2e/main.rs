@@ -59,5 +59,6 @@ mod trust;
 mod tunnel;
 mod unfit;
 mod updates;
+mod usage;
 mod volumes;
 mod watch;

@@ -1,7 +1,8 @@
 //! Tests the managers' web page in headless Chromium, with real clicks. Pictures of the page are
-//! saved in `target/lab/page`.
+//! saved in `page`, below the scenario's directory in `target/lab/isolated`.
 
 mod browser;
+mod daily;
 mod http;
 
 use std::fs;
@@ -60,6 +61,7 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         visit.sees_a_failure()?;
         visit.sees_schedules_and_constraints()?;
         visit.photograph("trouble")?;
+        visit.does_daily_work()?;
         let complaints = visit.browser.complaints()?;
         let quiet = stage::ensure(complaints.is_empty(), format!("{complaints:?}"));
         stage.holds("the browser's console has no error", quiet)?;
@@ -231,7 +233,8 @@ impl Visit<'_> {
         self.shows("that it is old", ".stale", &["This view is stale"])?;
         serve(self.page)?;
         self.hides("that it is old", ".stale")?;
-        self.shows("the cluster with the same login", ".summary", &["pay"])
+        self.shows("the cluster with the same login", ".summary", &["pay"])?;
+        self.shows("the events from before", ".events", &["pay.1", WHY])
     }
 
     fn is_guarded(&self) -> Result<()> {

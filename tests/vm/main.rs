@@ -15,6 +15,7 @@ mod moving;
 #[path = "../e2e/guide/page.rs"]
 mod page;
 mod uplinks;
+mod usage;
 
 use std::time::Instant;
 

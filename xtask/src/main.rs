@@ -117,6 +117,9 @@ enum LabTask {
         /// Keep containers running while Docker Engine restarts
         #[arg(long)]
         live_restore: bool,
+        /// Memory limit of each thin host, in MiB
+        #[arg(long, value_name = "MIB")]
+        memory: Option<u64>,
         /// Release of Docker Engine on the hosts [default: the newest]
         #[arg(long)]
         engine: Option<Engine>,
@@ -234,6 +237,7 @@ fn run_lab(task: LabTask) -> Result<u8> {
             engines_only,
             mtu,
             live_restore,
+            memory,
             engine,
             release,
             environment,
@@ -257,6 +261,8 @@ fn run_lab(task: LabTask) -> Result<u8> {
                 bystanders: 0,
                 mtu,
                 live_restore,
+                memory,
+                disk: None,
                 environment,
                 engines: &[],
             })?;

@@ -45,6 +45,7 @@ fn database_loses_no_write_whatever_fails_during_its_moves() -> Result<()> {
     in_unwatched_lab(
         Options {
             managers: 3,
+            disk: Some(2048),
             ..Options::swarm(5)
         },
         |stage| {

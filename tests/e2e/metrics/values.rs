@@ -52,7 +52,7 @@ const SERVICES: [&str; 4] = [
     "--name job --mode replicated-job --restart-condition none busybox:1.35 false",
 ];
 /// The manager's values when [`SERVICES`] have settled.
-const SETTLED: [(&str, f64); 17] = [
+const SETTLED: [(&str, f64); 19] = [
     ("orchd_service_tasks_wanted service=web", 2.0),
     ("orchd_service_tasks service=web state=running", 2.0),
     ("orchd_service_tasks service=web state=waiting", 0.0),
@@ -62,6 +62,8 @@ const SETTLED: [(&str, f64); 17] = [
     ("orchd_service_tasks service=failing state=running", 0.0),
     ("orchd_service_update_unfinished service=web", 0.0),
     ("orchd_job_failed service=job", 1.0),
+    ("orchd_job_last_success_timestamp_seconds service=job", 0.0),
+    ("orchd_service_restarts_total service=failing", 1.0),
     ("orchd_node_ready node=n2", 1.0),
     ("orchd_node_unfit node=n2", 0.0),
     ("orchd_node_encryption_fault node=n2", 0.0),

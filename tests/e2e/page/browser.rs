@@ -82,11 +82,29 @@ impl Browser {
     /// Clicks with the mouse on the first element that matches a CSS selector. Fails if another
     /// element covers it.
     pub fn click(&self, selector: &str) -> Result<()> {
+        self.act(selector, "click", &json!({}))
+    }
+
+    /// Replaces the text of a field, with the keyboard.
+    pub fn fill(&self, selector: &str, text: &str) -> Result<()> {
+        // Ctrl+A, the release of Ctrl, and Backspace.
+        let keys = format!("\u{e009}a\u{e000}\u{e003}{text}");
+        self.act(selector, "value", &json!({ "text": keys }))
+    }
+
+    /// Saves downloads in this directory.
+    pub fn download_to(&self, directory: &Path) -> Result<()> {
+        let behavior = json!({"behavior": "allow", "downloadPath": directory});
+        self.devtools("Browser.setDownloadBehavior", &behavior)
+            .map(drop)
+    }
+
+    fn act(&self, selector: &str, action: &str, body: &Value) -> Result<()> {
         let wanted = json!({"using": "css selector", "value": selector});
         let found = self.ask("element", &wanted)?;
         let element = found[ELEMENT].as_str().context("no element")?;
-        let path = format!("element/{element}/click");
-        self.ask(&path, &json!({})).map(drop)
+        self.ask(&format!("element/{element}/{action}"), body)
+            .map(drop)
     }
 
     /// The value of an expression of JavaScript in the page.
@@ -130,7 +148,8 @@ impl Browser {
     /// Saves a picture of the whole page as PNG.
     pub fn photograph(&self, file: &Path) -> Result<()> {
         let clip = self.value(
-            "{x: 0, y: 0, scale: 1, width: innerWidth, height: document.body.scrollHeight}",
+            "{x: 0, y: 0, scale: 1, width: innerWidth, height: document.querySelector('dialog') ? \
+             innerHeight : document.body.scrollHeight}",
         )?;
         let whole = json!({"captureBeyondViewport": true, "clip": clip});
         let picture = self.devtools("Page.captureScreenshot", &whole)?;

@@ -11,7 +11,12 @@ const CREATE: &str = "orchctl service create -q --stop-grace-period 5s --restart
 
 #[test]
 fn data_follows_its_task_and_no_task_starts_without_it() -> Result<()> {
-    in_unwatched_lab(Options::swarm(3), |stage| {
+    // On a tmpfs, a move would compare all contents and skip no file.
+    let options = Options {
+        disk: Some(2048),
+        ..Options::swarm(3)
+    };
+    in_unwatched_lab(options, |stage| {
         let operator = &Operator {
             stage,
             manager: stage.host(1)?,

@@ -1,5 +1,6 @@
 //! Measures what metrics and the web page cost a manager: memory and processor time while they are
-//! not used, and the time of a scrape beside many services.
+//! not used, and the time of a scrape beside many services. Also measures the CPU time of sampling
+//! the usage of tasks.
 
 use std::fmt::Write as _;
 use std::thread;
@@ -17,6 +18,8 @@ const METRICS: &str = "127.0.0.1:9325";
 const PAGE: &str = "127.0.0.1:9324";
 /// Number of running tasks while the idle daemon is measured.
 const TASKS: u64 = 10;
+/// Number of additional tasks whose sampling is measured.
+const SAMPLED: u64 = 100;
 /// Number of services beside which scrapes are measured.
 const SERVICES: usize = 1_000;
 const SCRAPES: usize = 50;
@@ -26,8 +29,9 @@ const SETTLING: Duration = Duration::from_secs(10);
 const IDLE: Duration = Duration::from_secs(20);
 
 /// Upper limits for the cost of metrics and the page: an idle manager's additional MB, its
-/// additional percent of one processor, and the milliseconds of a scrape.
-const AIMS: [f64; 3] = [5.0, 0.1, 20.0];
+/// additional percent of one processor, the milliseconds of a scrape, and the percent of one CPU
+/// for [`SAMPLED`] tasks.
+const AIMS: [f64; 4] = [5.0, 0.1, 20.0, 0.3];
 
 /// The memory and processor time that an idle daemon uses.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +56,7 @@ pub fn run(rounds: u32) -> Result<Results> {
         println!("bench: round {round} of {rounds}");
         pairs.push((idle(&swarm, host, false)?, idle(&swarm, host, true)?));
     }
+    let sampling = sampling_cost(&swarm, host, rounds)?;
     for number in 1..SERVICES {
         swarm.create_of(host, &format!("s{number}"), 0, None, &SLEEP)?;
     }
@@ -64,8 +69,9 @@ pub fn run(rounds: u32) -> Result<Results> {
         more(|usage| usage.megabytes).context("there are rounds")?,
         more(|usage| usage.processor).context("there are rounds")?,
         Summary::of(scrapes).context("there are scrapes")?,
+        sampling,
     ];
-    let [memory, processor, scrape] = figures.map(|figure| figure.median);
+    let [memory, processor, scrape, _] = figures.map(|figure| figure.median);
     Ok(Results {
         subject: "monitoring",
         machine: machine.short(),
@@ -97,12 +103,32 @@ fn idle(swarm: &Swarm, host: Host, serves: bool) -> Result<Usage> {
         fetch(host, &format!("http://{PAGE}/"))?;
     }
     thread::sleep(SETTLING);
-    let (began, before) = (Instant::now(), swarm.used(host)?);
-    thread::sleep(IDLE);
     Ok(Usage {
-        processor: (swarm.used(host)? - before) / began.elapsed().as_secs_f64() * 100.0,
+        processor: cpu_percent(swarm, host)?,
         megabytes: swarm.memory(host)?,
     })
+}
+
+/// Returns the daemon's CPU time during [`IDLE`], in percent of one CPU.
+fn cpu_percent(swarm: &Swarm, host: Host) -> Result<f64> {
+    let (began, before) = (Instant::now(), swarm.used(host)?);
+    thread::sleep(IDLE);
+    Ok((swarm.used(host)? - before) / began.elapsed().as_secs_f64() * 100.0)
+}
+
+/// Returns the CPU time that [`SAMPLED`] more tasks add to an idle daemon. That is an upper bound
+/// for sampling, because it includes all other periodic work for a task.
+fn sampling_cost(swarm: &Swarm, host: Host, rounds: u32) -> Result<Summary> {
+    let measure = || -> Result<Vec<f64>> {
+        thread::sleep(SETTLING);
+        (0..rounds).map(|_| cpu_percent(swarm, host)).collect()
+    };
+    let without = Summary::of(measure()?).context("there are rounds")?;
+    swarm.create_of(host, "sampled", SAMPLED, None, &SLEEP)?;
+    swarm.running(host, "sampled", SAMPLED, None)?;
+    let with = measure()?;
+    swarm.remove(host, "sampled")?;
+    Summary::of(with.iter().map(|with| with - without.median)).context("there are rounds")
 }
 
 /// Fetches the metrics. Returns the milliseconds that this took.
@@ -120,20 +146,21 @@ fn fetch(host: Host, url: &str) -> Result<(String, f64)> {
     Ok((body.to_owned(), seconds.parse::<f64>()? * 1e3))
 }
 
-fn markdown(machine: &Machine, figures: [Summary; 3]) -> Result<String> {
+fn markdown(machine: &Machine, figures: [Summary; 4]) -> Result<String> {
     let mut text = format!("# Metrics and the web UI\n\n{}\n", machine.markdown());
     writeln!(
         text,
         "One manager, built for release. For the first two lines it runs {TASKS} tasks, and is \
          started in turns with and without `--metrics-addr` and `--ui-addr`; its allocator \
          returns freed memory at once. The services of the \
-         last line have no tasks. Medians; in brackets the smallest and the largest value.\n\n\
+         third line have no tasks. Medians; in brackets the smallest and the largest value.\n\n\
          | | measured | aim | |\n|---|---|---|---|"
     )?;
     let names = [
         "additional memory when idle (MB)".to_owned(),
         "additional CPU time when idle (% of one CPU)".to_owned(),
         format!("a scrape beside {SERVICES} services (ms)"),
+        format!("additional CPU time with {SAMPLED} more tasks (% of one CPU)"),
     ];
     for ((name, Summary { median, min, max }), aim) in names.iter().zip(figures).zip(AIMS) {
         let verdict = if median <= aim { "reached" } else { "missed" };

@@ -32,6 +32,7 @@ pub const SMOKE: &[&str] = &[
     "story::",
     "trust::docker_cli_rotates",
     "updates::",
+    "usage::",
 ];
 
 /// How often a scenario is run.

@@ -17,6 +17,7 @@ mod images;
 mod layout;
 pub mod links;
 mod lock;
+pub mod memory;
 pub mod place;
 pub mod power;
 pub mod probe;
@@ -77,6 +78,10 @@ pub struct Options {
     pub mtu: u16,
     /// Whether containers keep running while their Docker Engine is stopped.
     pub live_restore: bool,
+    /// The memory limit of each thin host in MiB, for its daemons and containers together.
+    pub memory: Option<u64>,
+    /// Whether the engine of each thin host has an ext4 disk of its own, of this size in MiB.
+    pub disk: Option<u64>,
     /// Optional additions to the hosts, such as a second uplink, a VPN, a firewall or a resolver.
     pub environment: Environment,
     /// The releases of Docker Engine on the hosts, taken in turn. If the list is empty, all hosts
@@ -96,6 +101,8 @@ impl Options {
             bystanders: 0,
             mtu: DEFAULT_MTU,
             live_restore: false,
+            memory: None,
+            disk: None,
             environment: Environment::default(),
             engines: &[],
         }
@@ -208,6 +215,8 @@ impl Lab {
             match options.kind {
                 Kind::Thin => {
                     thin::boot(host, &description)?;
+                    (options.memory).map_or(Ok(()), |limit| memory::limit(host, limit))?;
+                    (options.disk).map_or(Ok(()), |size| thin::add_disk(host, size))?;
                     daemons::start(host, Daemon::Engine)?;
                 }
                 Kind::Full => {
@@ -384,6 +393,9 @@ fn check(options: Options) -> Result<()> {
     }
     if options.kind == Kind::Thin && !options.environment.suits_thin_hosts() {
         bail!("a VPN, a firewall and a resolver need full hosts; use --kind full");
+    }
+    if options.kind == Kind::Full && options.memory.is_some() {
+        bail!("only thin hosts can have a memory limit; use --kind thin");
     }
     if options.mtu < IPV6_LEAST_MTU {
         bail!(

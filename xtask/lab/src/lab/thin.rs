@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 
-use super::first_process;
 use super::host::{Daemon, Host};
 use super::layout::{Description, switch_address};
+use super::{first_process, memory};
 
 /// Shell script that starts a daemon of a host. It writes the daemon's process number to a file,
-/// and the daemon's output to a log.
-const START: &str = r#"echo $$ >"$1"; log="$2"; shift 2; exec "$@" >>"$log" 2>&1 </dev/null"#;
+/// and the daemon's output to a log. It joins the host's cgroup, if there is one.
+const START: &str = r#"echo $$ >"$1"; log="$2"; [ ! -d "$3" ] || echo 0 >"$3/cgroup.procs"
+shift 3; exec "$@" >>"$log" 2>&1 </dev/null"#;
 
 /// Boots a thin host without starting a daemon. The host's network must exist already.
 pub fn boot(host: Host, lab: &Description) -> Result<()> {
@@ -28,6 +29,18 @@ pub fn boot(host: Host, lab: &Description) -> Result<()> {
     first_process::start(host, script, &variables, &host.run().join("ready"))
 }
 
+/// Mounts a new ext4 file system as the engine's directory. The loop device ends with the host.
+pub fn add_disk(host: Host, mebibytes: u64) -> Result<()> {
+    let script = r#"mkdir "$0" && mkfs.ext4 -q -m 0 "$0.img" "$1"M &&
+        mount -o loop,discard "$0.img" "$0""#;
+    let shell = host.cmd("sh")?.args(["-c", script]);
+    shell
+        .arg(host.state().join("engine"))
+        .arg(mebibytes.to_string())
+        .ok()
+        .map(drop)
+}
+
 /// Starts a program in the background as a daemon of the host, and does not wait until it answers.
 /// Fails if this daemon runs already.
 pub fn start(host: Host, daemon: Daemon, program: &str, args: &[String]) -> Result<()> {
@@ -38,6 +51,7 @@ pub fn start(host: Host, daemon: Daemon, program: &str, args: &[String]) -> Resu
         .args(["-f", "sh", "-c", START, "sh"])
         .arg(pid_file(host, daemon))
         .arg(host.log(daemon))
+        .arg(memory::of_daemons(host))
         .arg(program)
         .args(args)
         .env("RUST_BACKTRACE", "1")

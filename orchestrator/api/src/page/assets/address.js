@@ -1,9 +1,13 @@
-// The fragment of the page's address. `#/service/NAME` and `#/service/NAME/TASK` open details.
-// A fragment that does not begin with a slash is the key of a login link.
+// The page's address. Its query has the filters and the open stacks. The fragments
+// `#/service/NAME`, `#/service/NAME/TASK` and `#/node/NAME` open details. A fragment that does not
+// begin with a slash is the key of a login link.
 
 import { useEffect, useState } from "./vendor/preact.js";
 
-/** @typedef {{service: string, task: string | null}} Choice The names whose details are open. */
+/**
+ * The names whose details are open.
+ * @typedef {{kind: "service" | "node", name: string, task: string | null}} Choice
+ */
 
 /** @returns {boolean} */
 export function hasKey() {
@@ -17,7 +21,7 @@ export function hasKey() {
 export function takeKey() {
   if (!hasKey()) return null;
   const key = location.hash.slice(1);
-  history.replaceState(null, "", location.pathname);
+  history.replaceState(null, "", location.pathname + location.search);
   return key;
 }
 
@@ -32,25 +36,68 @@ export function linkTo(service, task) {
   return `#/service/${names.map(encodeURIComponent).join("/")}`;
 }
 
+/**
+ * @param {string} node
+ * @returns {string}
+ */
+export function linkToNode(node) {
+  return `#/node/${encodeURIComponent(node)}`;
+}
+
 /** @returns {void} */
 export function closeDetails() {
-  if (readChoice()) location.hash = "/";
+  if (!readChoice()) return;
+  location.hash = "/";
+  setParameter("search", "");
+}
+
+/**
+ * @param {string} name
+ * @param {string} value An empty one removes the parameter.
+ * @returns {void}
+ */
+function setParameter(name, value) {
+  const address = new URL(location.href);
+  if (value) address.searchParams.set(name, value);
+  else address.searchParams.delete(name);
+  history.replaceState(null, "", address);
+}
+
+/**
+ * A parameter of the address, and a function that changes it.
+ * @param {string} name
+ * @returns {[string, (value: string) => void]}
+ */
+export function useParameter(name) {
+  const read = () => new URLSearchParams(location.search).get(name) ?? "";
+  const [value, setValue] = useState(read);
+  useEffect(() => {
+    const onHistory = () => setValue(read());
+    addEventListener("popstate", onHistory);
+    return () => removeEventListener("popstate", onHistory);
+  }, [name]);
+  /** @type {(value: string) => void} */
+  const change = (value) => {
+    setValue(value);
+    setParameter(name, value);
+  };
+  return [value, change];
 }
 
 /** @returns {Choice | null} */
 function readChoice() {
-  const [start, kind, service, task] = location.hash.split("/");
-  if (start !== "#" || kind !== "service" || !service) return null;
+  const [start, kind, name, task] = location.hash.split("/");
+  if (start !== "#" || (kind !== "service" && kind !== "node") || !name) return null;
   try {
-    return { service: decodeURIComponent(service), task: task ? decodeURIComponent(task) : null };
+    return { kind, name: decodeURIComponent(name), task: task ? decodeURIComponent(task) : null };
   } catch {
-    // A percent sign without a valid code names no service.
+    // A percent sign without a valid code names nothing.
     return null;
   }
 }
 
 /**
- * The service and task that the address names now.
+ * The details that the address names now.
  * @returns {Choice | null}
  */
 export function useChoice() {

@@ -1,10 +1,12 @@
-// The details of one service, in a dialog beside the page: its state, tasks and logs.
+// The details of one service or node, in a dialog beside the page.
 
-import { closeDetails, linkTo } from "./address.js";
-import { runs, whole } from "./format.js";
+import { closeDetails, linkTo, useParameter } from "./address.js";
+import { UNKNOWN, count, duration, runs, size, whole } from "./format.js";
 import { Logs } from "./logs.js";
 import { Rest, State, TaskChip, TrafficLine } from "./parts.js";
+import { Settings, TaskTable, useRecord } from "./record.js";
 import { Stale } from "./summary.js";
+import { Charts } from "./usage.js";
 import { html, useLayoutEffect, useMemo, useRef } from "./vendor/preact.js";
 import { troubleFirst } from "./view.js";
 
@@ -14,12 +16,14 @@ import { troubleFirst } from "./view.js";
 /** @import { Host, Service, View } from "./view.js" */
 
 const MOST_TASKS = 60;
+/** The parts of a service's details, by their value in the address. */
+const TABS = { "": "Logs", tasks: "Tasks", settings: "Settings" };
 
 /**
  * @param {{choice: Choice, connection: Connection}} props
  * @returns {Markup}
  */
-export function Details({ choice, connection }) {
+export function Details({ choice: { kind, name, task }, connection }) {
   const { view, phase } = connection;
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useLayoutEffect(() => {
@@ -28,55 +32,114 @@ export function Details({ choice, connection }) {
     // Closing it gives the keyboard's focus back to the link that has opened it.
     return () => element?.close();
   }, []);
-  const service = useMemo(
-    () => [...view.services.values()].find(({ name }) => name === choice.service),
-    [view.services, choice.service],
-  );
+  const all = kind === "node" ? view.hosts : view.services;
+  const found = useMemo(() => [...all.values()].find((of) => of.name === name), [all, name]);
   /** @type {(event: MouseEvent) => void} */
   const onBackdrop = (event) => {
     if (event.target === dialog.current) closeDetails();
   };
-  /** @type {(service: Service) => Markup} */
-  const body = (service) => html`
-    <div class="about">
-      ${service.why && html`<p class="why ${service.tone}">${service.why}</p>`}
-      ${view.ejected[service.id] && html`<p class="why bad">${view.ejected[service.id]}</p>`}
-      <${Facts} service=${service} view=${view} />
-      <${Tasks} service=${service} hosts=${view.hosts} chosen=${choice.task} />
-    </div>
-    <${Logs} key="${service.id}/${choice.task}" service=${service.id} task=${choice.task} />
-  `;
+  const body =
+    kind === "node"
+      ? html`<${OfNode} key=${found?.id} host=${found} view=${view} />`
+      : html`<${OfService} key="${found?.id}/${task}" service=${found} task=${task} view=${view} />`;
   return html`
     <dialog ref=${dialog} aria-labelledby="chosen" oncancel=${closeDetails}
       onMouseDown=${onBackdrop}>
       ${phase === "broken" && html`<${Stale} connection=${connection} />`}
       <div class="details">
         <header>
-          <h2 id="chosen" class="cut" title=${choice.service}>${choice.service}</h2>
-          ${service && html`<${State} tone=${service.tone} word=${service.state} />`}
+          <h2 id="chosen" class="cut" title=${name}>${name}</h2>
+          ${found && html`<${State} tone=${found.tone} word=${found.state} />`}
           <button class="close" onClick=${closeDetails}>Close</button>
         </header>
-        ${service ? body(service) : html`<p class="empty">The cluster has no such service.</p>`}
+        ${found ? body : html`<p class="empty">The cluster has no such ${kind}.</p>`}
       </div>
     </dialog>
   `;
 }
 
 /**
- * @param {{service: Service, view: View}} props
+ * @param {{service: Service, task: string | null, view: View}} props
  * @returns {Markup}
  */
-function Facts({ service, view }) {
-  const { name, image, mode, stack, ports, running, wanted } = service;
-  /** @type {[string, string | Markup | null][]} */
+function OfService({ service, task, view }) {
+  const { id, name, image, mode, stack, ports, running, wanted, schedule, why, tone } = service;
+  const [record, usage] = [useRecord("service", id), view.usage.get(id)];
+  const [tab, setTab] = useParameter("tab");
+  // A task is chosen for its logs.
+  useLayoutEffect(() => void (task && setTab("")), []);
   const facts = [
     ["Tasks", `${whole(running)} of ${whole(wanted)}, ${mode}`],
-    ["Schedule", service.schedule && runs(service.schedule)],
+    ["Not measured", usage?.UnmeasuredTasks && count(usage.UnmeasuredTasks, "task")],
+    ["Restarts", figure(usage?.Restarts)],
+    ["OOM kills", figure(usage?.OomKills)],
+    ["Peak of a task", size(usage?.PeakMemory)],
+    ["Age", record && duration(Date.now() - record.created)],
+    ["Schedule", schedule && runs(schedule)],
     ["Stack", stack],
     ["Ports", ports.join(", ")],
     ["Traffic", html`<${TrafficLine} name=${name} rates=${view.rates} />`],
     ["Image", image],
   ];
+  const tabs = Object.entries(TABS).map(([value, title]) => html`
+    <button data-tab=${title} aria-pressed=${value === tab} onClick=${() => setTab(value)}>${title}</button>
+  `);
+  const logs = html`
+    <${Tasks} service=${service} hosts=${view.hosts} chosen=${task} />
+    <${Logs} service=${service} task=${task} />
+  `;
+  const Part = tab === "tasks" ? TaskTable : tab === "settings" ? Settings : null;
+  return html`
+    <div class="about">
+      ${why && html`<p class="why ${tone}">${why}</p>`}
+      ${view.ejected[id] && html`<p class="why bad">${view.ejected[id]}</p>`}
+      <${Facts} facts=${facts} />
+      <${Charts} id=${id} view=${view} />
+    </div>
+    <nav class="tabs">${tabs}</nav>
+    ${Part ? html`<div class="part">${record && html`<${Part} record=${record} />`}</div>` : logs}
+  `;
+}
+
+/**
+ * @param {{host: Host, view: View}} props
+ * @returns {Markup}
+ */
+function OfNode({ host, view }) {
+  const [record, usage] = [useRecord("node", host.id), view.usage.get(host.id)];
+  const pressure = usage?.MemoryPressure ?? null;
+  const facts = [
+    ["Role", host.role],
+    ["Availability", host.availability],
+    ["Reserved memory", size(usage?.MemoryReserved)],
+    ["Memory pressure", pressure === null ? UNKNOWN : `${pressure.toFixed(1)}%`],
+    ["OOM kills", figure(usage?.OomKills)],
+    ["Disk", `${size(usage?.Disk)} of ${size(usage?.DiskTotal)}`],
+    ["Joined", record && `${duration(Date.now() - record.created)} ago`],
+  ];
+  return html`
+    <div class="part">
+      ${host.trouble && html`<p class="why bad">${host.trouble}</p>`}
+      <${Facts} facts=${facts} />
+      <${Charts} id=${host.id} view=${view} />
+      ${record && html`<${Settings} record=${record} /><${TaskTable} record=${record} />`}
+    </div>
+  `;
+}
+
+/**
+ * @param {number | null | undefined} number
+ * @returns {string}
+ */
+function figure(number) {
+  return typeof number === "number" ? whole(number) : UNKNOWN;
+}
+
+/**
+ * @param {{facts: [string, unknown][]}} props Those without a value are left out.
+ * @returns {Markup}
+ */
+function Facts({ facts }) {
   const rows = facts
     .filter(([, value]) => value)
     .map(([term, value]) => html`<div key=${term}><dt>${term}</dt><dd>${value}</dd></div>`);

@@ -6,6 +6,10 @@ const FIGURE = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 const UNITS = ["B/s", "kB/s", "MB/s", "GB/s", "TB/s"];
+const BINARY = ["B", "KiB", "MiB", "GiB", "TiB"];
+
+/** Stands for a figure that is not measured. */
+export const UNKNOWN = "–";
 
 /** A number such as "10,000". */
 export const whole = WHOLE.format;
@@ -31,6 +35,28 @@ export function speed(bytes) {
   let [value, unit] = [Math.round(bytes), 0];
   for (; value >= 999.5 && unit < UNITS.length - 1; unit += 1) value /= 1000;
   return `${FIGURE.format(value)} ${UNITS[unit]}`;
+}
+
+/**
+ * An amount of memory such as "1.5 GiB", or a dash if it is unknown.
+ * @param {number | null | undefined} bytes
+ * @returns {string}
+ */
+export function size(bytes) {
+  if (bytes === null || bytes === undefined) return UNKNOWN;
+  let [value, unit] = [bytes, 0];
+  for (; value >= 999.5 && unit < BINARY.length - 1; unit += 1) value /= 1024;
+  return `${FIGURE.format(value)} ${BINARY[unit]}`;
+}
+
+/**
+ * A number of CPUs such as "0.25", or a dash if it is unknown.
+ * @param {number | null | undefined} billionths
+ * @returns {string}
+ */
+export function cpus(billionths) {
+  if (billionths === null || billionths === undefined) return UNKNOWN;
+  return (billionths / 1e9).toFixed(2);
 }
 
 /**
@@ -61,7 +87,8 @@ export function duration(milliseconds) {
   const seconds = Math.max(0, Math.floor(milliseconds / 1000));
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
-  return `${Math.floor(seconds / 3600)} h`;
+  if (seconds < 172_800) return `${Math.floor(seconds / 3600)} h`;
+  return `${Math.floor(seconds / 86_400)} days`;
 }
 
 /**
@@ -69,7 +96,11 @@ export function duration(milliseconds) {
  * @param {import("./view.js").Schedule} schedule
  * @returns {string}
  */
-export function runs({ next, last }) {
-  const past = last ? `last run ${moment(last.time)}, ${last.result}` : "has not run yet";
-  return next === null ? past : `next run ${moment(next)} · ${past}`;
+export function runs({ next, last, success }) {
+  const parts = [
+    next !== null && `next run ${moment(next)}`,
+    last ? `last run ${moment(last.time)}, ${last.result}` : "has not run yet",
+    success !== null && last?.result !== "succeeded" && `last success ${moment(success)}`,
+  ];
+  return parts.filter(Boolean).join(" · ");
 }

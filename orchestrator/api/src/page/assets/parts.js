@@ -2,7 +2,7 @@
 
 import { linkTo } from "./address.js";
 import { short, speed, whole } from "./format.js";
-import { html } from "./vendor/preact.js";
+import { html, useEffect, useRef } from "./vendor/preact.js";
 import { NO_TRAFFIC, SAMPLES } from "./view.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
@@ -111,5 +111,40 @@ export function Rest({ shown, total, noun, hint, onMore }) {
       <span>${whole(shown)} of ${whole(total)} ${noun} are shown. ${hint}</span>
       ${onMore && html`<button onClick=${onMore}>Show more</button>`}
     </p>
+  `;
+}
+
+/**
+ * Whether a text has each word of a filter.
+ * @param {string} filter
+ * @returns {(text: string) => boolean}
+ */
+export function matcher(filter) {
+  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
+  return (text) => words.every((word) => text.toLowerCase().includes(word));
+}
+
+/**
+ * A search field. The key `shortcut` puts the cursor into it.
+ * @param {{label: string, value: string, onChange: (text: string) => void, shortcut?: string}} props
+ * @returns {Markup}
+ */
+export function Search({ label, value, onChange, shortcut }) {
+  const field = useRef(/** @type {HTMLInputElement | null} */ (null));
+  useEffect(() => {
+    /** @type {(event: KeyboardEvent) => void} */
+    const onKey = (event) => {
+      if (event.key !== shortcut || event.target instanceof HTMLInputElement) return;
+      event.preventDefault();
+      field.current?.focus();
+    };
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, [shortcut]);
+  return html`
+    <input ref=${field} type="search" value=${value} aria-label=${label}
+      placeholder="${label.split(" ")[0]}  ${shortcut ?? ""}" aria-keyshortcuts=${shortcut}
+      autocapitalize="off" autocomplete="off" spellcheck=${false}
+      onInput=${() => onChange(field.current?.value ?? "")} />
   `;
 }

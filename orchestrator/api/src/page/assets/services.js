@@ -1,86 +1,145 @@
-// The list of services: trouble first, with a filter, and with a limit on the number of rows.
+// The list of services: a row for each stack, which opens, and for each service outside of one.
 
-import { linkTo } from "./address.js";
-import { runs, whole } from "./format.js";
-import { Rest, State, TrafficLine } from "./parts.js";
-import { html, useEffect, useMemo, useRef, useState } from "./vendor/preact.js";
+import { linkTo, useParameter } from "./address.js";
+import { count, runs, whole } from "./format.js";
+import { Rest, Search, State, TrafficLine, matcher } from "./parts.js";
+import { Figure, sumOf } from "./usage.js";
+import { html, useMemo, useState } from "./vendor/preact.js";
+import { troubleFirst } from "./view.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
-/** @import { Rate, Service, View } from "./view.js" */
+/** @import { Service, Tone, View } from "./view.js" */
+
+/**
+ * A stack, or a service that is in none.
+ * @typedef {{name: string, tone: Tone, isStack: boolean, services: Service[]}} Group
+ */
 
 /** The number of rows at first, and of those that each click adds. */
 const ROWS = 40;
 const MOST_ROWS = 400;
+/** A closed stack still shows this many of its services that have a problem. */
+const TROUBLED = 3;
 
 /**
- * The services that have each word of the filter in their name, stack, image, state or ports.
- * @param {Map<string, Service>} services
+ * The services that have each word of the filter in their name, stack, image, state, ports or nodes.
+ * @param {View} view
  * @param {string} filter
  * @returns {Service[]}
  */
-function matching(services, filter) {
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  if (words.length === 0) return [...services.values()];
-  return [...services.values()].filter(({ name, stack, image, state, ports }) => {
-    // Without its digest, in which every short number would be found.
-    const text = [name, stack, image.split("@")[0], state, ...ports].join(" ").toLowerCase();
-    return words.every((word) => text.includes(word));
+function matching({ services, hosts }, filter) {
+  if (!filter.trim()) return [...services.values()];
+  /** @type {Map<string, Set<string>>} */
+  const nodes = new Map();
+  for (const host of hosts.values()) {
+    for (const { service } of host.tasks) {
+      nodes.set(service, (nodes.get(service) ?? new Set()).add(host.name));
+    }
+  }
+  const matches = matcher(filter);
+  return [...services.values()].filter(({ id, name, stack, image, state, ports }) => {
+    return matches([name, stack, image, state, ...ports, ...(nodes.get(id) ?? [])].join(" "));
   });
 }
 
 /**
- * The field of the filter. The key `/` puts the cursor into it.
- * @param {{onFilter: (text: string) => void}} props
- * @returns {Markup}
+ * @param {Service[]} services With trouble first, so each stack gets the tone of its worst one.
+ * @returns {Group[]}
  */
-function Filter({ onFilter }) {
-  const field = useRef(/** @type {HTMLInputElement | null} */ (null));
-  useEffect(() => {
-    /** @type {(event: KeyboardEvent) => void} */
-    const onKey = (event) => {
-      if (event.key !== "/" || event.target === field.current) return;
-      event.preventDefault();
-      field.current?.focus();
-    };
-    addEventListener("keydown", onKey);
-    return () => removeEventListener("keydown", onKey);
-  }, []);
-  return html`
-    <input ref=${field} type="search" placeholder="Filter  /" aria-label="Filter the services"
-      aria-keyshortcuts="/" autocapitalize="off" autocomplete="off" spellcheck=${false}
-      onInput=${() => onFilter(field.current?.value ?? "")} />
-  `;
+function grouped(services) {
+  /** @type {Map<string, Group>} */
+  const groups = new Map();
+  for (const service of services) {
+    const { id, stack, tone } = service;
+    const key = stack ? `stack ${stack}` : id;
+    const name = stack || service.name;
+    const group = groups.get(key) ?? { name, tone, isStack: Boolean(stack), services: [] };
+    group.services.push(service);
+    groups.set(key, group);
+  }
+  return [...groups.values()].sort(troubleFirst);
+}
+
+/**
+ * The groups and their services, with those first that use the most.
+ * @param {Group[]} groups
+ * @param {View} view
+ * @param {"Cpu" | "Memory"} field
+ * @returns {Group[]}
+ */
+function largestFirst(groups, view, field) {
+  /** @type {(service: Service) => number} */
+  const used = ({ id }) => view.usage.get(id)?.[field] ?? 0;
+  const sorted = groups.map((group) => {
+    const services = [...group.services].sort((a, b) => used(b) - used(a));
+    return { ...group, services, sum: services.reduce((sum, of) => sum + used(of), 0) };
+  });
+  return sorted.sort((a, b) => b.sum - a.sum);
 }
 
 /**
  * @param {{view: View}} props
  * @returns {Markup}
  */
-export function Services({ view: { services, rates, ejected, silent } }) {
-  const [filter, setFilter] = useState("");
+export function Services({ view }) {
+  const [filter, setFilter] = useParameter("filter");
+  const [order, setOrder] = useParameter("sort");
+  const [open, setOpen] = useParameter("open");
   const [limit, setLimit] = useState(ROWS);
-  const found = useMemo(() => matching(services, filter), [services, filter]);
-  const rows = found.slice(0, limit).map((service) => {
-    return html`<${Row} key=${service.id} service=${service} rates=${rates}
-      ejected=${ejected[service.id]} />`;
+  const found = useMemo(() => matching(view, filter), [view.services, view.hosts, filter]);
+  const groups = useMemo(() => {
+    const field = order === "cpu" ? "Cpu" : order === "memory" ? "Memory" : null;
+    return field ? largestFirst(grouped(found), view, field) : grouped(found);
+  }, [found, order, order && view.usage]);
+  const opened = new Set(open.split(",").filter(Boolean));
+  const rows = groups.flatMap((group) => {
+    const { name, isStack, services } = group;
+    /** @type {(service: Service) => Markup} */
+    const row = (service) => html`<${Row} key=${service.id} service=${service} view=${view} />`;
+    if (!isStack) return services.map(row);
+    const isOpen = opened.has(name) || filter.trim() !== "";
+    const others = [...opened].filter((other) => other !== name);
+    const toggle = () => setOpen((opened.has(name) ? others : [...others, name]).join(","));
+    const shown = isOpen ? services : services.filter((of) => of.tone === "bad").slice(0, TROUBLED);
+    const head = html`<${StackRow} key="stack ${name}" stack=${group} view=${view}
+      isOpen=${isOpen} onToggle=${toggle} />`;
+    return [head, ...shown.map(row)];
   });
-  const total = `${filter.trim() && `${whole(found.length)} of `}${whole(services.size)}`;
+  const total = `${filter.trim() && `${whole(found.length)} of `}${whole(view.services.size)}`;
   const empty =
-    services.size > 0
+    view.services.size > 0
       ? "No service matches the filter."
       : html`<span>Add the first one with <code>orchctl service create</code>.</span>`;
   return html`
     <section class="services" aria-labelledby="services">
       <header>
         <h2 id="services">Services <small>${total}</small></h2>
-        <${Filter} onFilter=${setFilter} />
+        <${Order} order=${order} onChange=${setOrder} />
+        <${Search} label="Filter the services" shortcut="/" value=${filter} onChange=${setFilter} />
       </header>
-      <ul class="card">${rows.length > 0 ? rows : html`<li class="empty">${empty}</li>`}</ul>
-      <${Rest} shown=${limit} total=${found.length} noun="services"
-        hint="Unhealthy services are listed first. Use the filter to find others."
+      <ul class="card">
+        ${rows.length > 0 ? rows.slice(0, limit) : html`<li class="empty">${empty}</li>`}
+      </ul>
+      <${Rest} shown=${limit} total=${rows.length} noun="rows" hint="Use the filter to find others."
         onMore=${limit < MOST_ROWS ? () => setLimit(limit + ROWS) : undefined} />
-      ${silent.length > 0 && html`<${Silent} hosts=${silent} />`}
+      ${view.silent.length > 0 && html`<${Silent} hosts=${view.silent} />`}
     </section>
+  `;
+}
+
+/**
+ * @param {{order: string, onChange: (order: string) => void}} props
+ * @returns {Markup}
+ */
+function Order({ order, onChange }) {
+  /** @type {(event: {currentTarget: HTMLSelectElement}) => void} */
+  const choose = (event) => onChange(event.currentTarget.value);
+  return html`
+    <select aria-label="Order of the services" value=${order} onChange=${choose}>
+      <option value="">Problems first</option>
+      <option value="memory">Most memory</option>
+      <option value="cpu">Most CPU</option>
+    </select>
   `;
 }
 
@@ -94,23 +153,63 @@ function Silent({ hosts }) {
 }
 
 /**
- * @param {{service: Service, rates: Map<string, Rate>[], ejected?: string}} props
+ * @param {{stack: Group, view: View, isOpen: boolean, onToggle: () => void}} props
  * @returns {Markup}
  */
-function Row({ service, rates, ejected }) {
-  const { name, image, ports, tone, state, why, schedule, running, wanted } = service;
+function StackRow({ stack: { name, tone, services }, view, isOpen, onToggle }) {
+  const { usage, curve } = useMemo(() => {
+    return sumOf(services.map(({ id }) => id), view);
+  }, [services, view.usage, view.curves]);
+  const alike = services.filter((service) => service.tone === tone);
+  const word = tone === "bad" ? count(alike.length, "problem") : alike[0].state;
+  let [running, wanted] = [0, 0];
+  for (const service of services) [running, wanted] = [running + service.running, wanted + service.wanted];
   return html`
     <li>
-      <a class="service ${tone}" href=${linkTo(name)} data-name=${name}>
+      <button class="service stack ${tone}" data-stack=${name} aria-expanded=${isOpen}
+        onClick=${onToggle}>
         <span class="name">
           <b class="cut" title=${name}>${name}</b>
-          <small class="cut">${[...ports, image.split("@")[0]].join(" · ")}</small>
+          <small class="cut">stack · ${count(services.length, "service")}</small>
+        </span>
+        <${State} tone=${tone} word=${word} />
+        <${Replicas} running=${running} wanted=${wanted} />
+        <${Figure} resource="cpu" usage=${usage} curve=${curve} />
+        <${Figure} resource="memory" usage=${usage} curve=${curve} />
+      </button>
+    </li>
+  `;
+}
+
+/**
+ * @param {{running: number, wanted: number}} props
+ * @returns {Markup}
+ */
+function Replicas({ running, wanted }) {
+  return html`
+    <span class="replicas">${whole(running)}/${whole(wanted)}<span class="unseen"> tasks</span></span>
+  `;
+}
+
+/**
+ * @param {{service: Service, view: View}} props
+ * @returns {Markup}
+ */
+function Row({ service, view }) {
+  const { id, name, stack, image, ports, tone, state, why, schedule, running, wanted } = service;
+  const [usage, curve, ejected] = [view.usage.get(id), view.curves.get(id), view.ejected[id]];
+  return html`
+    <li>
+      <a class="service ${tone} ${stack ? "member" : ""}" href=${linkTo(name)} data-name=${name}>
+        <span class="name">
+          <b class="cut" title=${name}>${name}</b>
+          <small class="cut">${[...ports, image].join(" · ")}</small>
         </span>
         <${State} tone=${tone} word=${state} />
-        <span class="replicas">
-          ${whole(running)}/${whole(wanted)}<span class="unseen"> tasks</span>
-        </span>
-        <${TrafficLine} name=${name} rates=${rates} />
+        <${Replicas} running=${running} wanted=${wanted} />
+        <${Figure} resource="cpu" usage=${usage} curve=${curve} />
+        <${Figure} resource="memory" usage=${usage} curve=${curve} />
+        <${TrafficLine} name=${name} rates=${view.rates} />
         ${schedule && html`<small class="runs">${runs(schedule)}</small>`}
         ${why && html`<span class="why">${why}</span>`}
         ${ejected && html`<span class="why bad">${ejected}</span>`}

@@ -61,6 +61,19 @@ export function backoff(failures) {
 }
 
 /**
+ * Sends a request with the login. A status of an error is thrown.
+ * @param {string} path
+ * @param {AbortSignal} signal
+ * @returns {Promise<Response>}
+ */
+export async function get(path, signal) {
+  const headers = { Authorization: `Bearer ${localStorage.getItem(TOKEN) ?? ""}` };
+  const response = await fetch(path, { headers, signal, cache: "no-store" });
+  if (!response.ok) throw await Refusal.of(response);
+  return response;
+}
+
+/**
  * Yields the values of a stream in batches, as they arrive. The stream is closed when the caller
  * leaves its loop or the signal aborts. Every other end throws an error with a sentence for users.
  * @template T
@@ -74,9 +87,8 @@ export async function* readLines(path, signal) {
   signal.addEventListener("abort", close);
   let silence = setTimeout(close, SILENCE_MS);
   try {
-    const headers = { Authorization: `Bearer ${localStorage.getItem(TOKEN) ?? ""}` };
-    const response = await fetch(path, { headers, signal: request.signal, cache: "no-store" });
-    if (!response.ok || !response.body) throw await Refusal.of(response);
+    const response = await get(path, request.signal);
+    if (!response.body) throw await Refusal.of(response);
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {

@@ -7,6 +7,13 @@ import { useLayoutEffect, useState } from "./vendor/preact.js";
 /** @typedef {Entry & {number: number, at: number}} Line `at` is the time in ms since 1970. */
 
 /**
+ * @typedef {object} Wanted
+ * @property {string} service The service's id.
+ * @property {string | null} task The name of the only task whose lines are wanted.
+ * @property {string} search The text that they must have.
+ */
+
+/**
  * @typedef {object} Tail
  * @property {Line[]} lines The last lines, in the order of their times.
  * @property {number} total The number of all lines that have arrived.
@@ -15,6 +22,8 @@ import { useLayoutEffect, useState } from "./vendor/preact.js";
 
 export const MOST_LINES = 1000;
 const MOST_CHARACTERS = 2000;
+/** A download is held in the browser's memory. In characters. */
+const LARGEST_DOWNLOAD = 200e6;
 /** New lines are drawn at most this often, so that a flood leaves the page usable. */
 const DRAW_MS = 200;
 
@@ -92,24 +101,70 @@ class Collector {
 }
 
 /**
+ * Yields the wanted lines in batches. Ends only if it `isDownload`, after the past lines.
+ * @param {Wanted} wanted
+ * @param {boolean} isDownload
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<Entry[], void, void>}
+ */
+async function* readEntries({ service, task, search }, isDownload, signal) {
+  const query = new URLSearchParams({ search, download: String(isDownload) });
+  for await (const lines of readLines(`logs/${encodeURIComponent(service)}?${query}`, signal)) {
+    const batch = /** @type {(Entry & {error?: string, end?: boolean})[]} */ (lines);
+    yield batch.filter((entry) => "text" in entry && (task === null || entry.task === task));
+    const failure = batch.find((entry) => entry.error);
+    if (failure) throw new Error(failure.error);
+    if (batch.some((entry) => entry.end)) return;
+  }
+}
+
+/**
+ * Saves the past lines as a text file, in the order of their times.
+ * @param {Wanted} wanted
+ * @param {string} name The name of the file.
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export async function download(wanted, name, signal) {
+  /** @type {string[]} */
+  const lines = [];
+  let characters = 0;
+  for await (const batch of readEntries(wanted, true, signal)) {
+    for (const { time, task, host, text } of batch) {
+      lines.push(`${time} ${task}@${host} | ${text}\n`);
+      characters += text.length + 80;
+    }
+    if (characters > LARGEST_DOWNLOAD) {
+      throw new Error('The logs are over 200 MB. Search first, or use "orchctl service logs".');
+    }
+  }
+  if (signal.aborted) return;
+  /** @type {(line: string) => string} */
+  const timeOf = (line) => line.slice(0, line.indexOf(" "));
+  lines.sort((a, b) => Number(timeOf(a) > timeOf(b)) - Number(timeOf(a) < timeOf(b)));
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob(lines, { type: "text/plain" }));
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
+
+/**
  * Reads the logs until the signal aborts, and connects again when the stream breaks.
- * @param {string} service The service's id.
- * @param {string | null} task The name of the only task whose lines are wanted.
+ * @param {Wanted} wanted
  * @param {Collector} collector
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function follow(service, task, collector, signal) {
+async function follow(wanted, collector, signal) {
   /** @type {(entry: Entry) => string} */
   const identity = (entry) => `${entry.task} ${entry.time}`;
   for (let failures = 0; !signal.aborted; failures += 1) {
     // Each stream begins with lines that the stream before it has brought already.
     const known = new Set(collector.lines.map(identity));
     try {
-      for await (const batch of readLines(`logs/${encodeURIComponent(service)}`, signal)) {
-        for (const entry of /** @type {(Entry | {error?: string})[]} */ (batch)) {
-          if ("error" in entry) throw new Error(entry.error);
-          if (!("text" in entry) || (task !== null && entry.task !== task)) continue;
+      for await (const batch of readEntries(wanted, false, signal)) {
+        for (const entry of batch) {
           if (!known.has(identity(entry))) collector.add(entry);
         }
         collector.report(null);
@@ -123,22 +178,21 @@ async function follow(service, task, collector, signal) {
 
 /**
  * The last lines of a service, or of one task. They follow while the tab is visible.
- * @param {string} service The service's id.
- * @param {string | null} task
+ * @param {Wanted} wanted It must not change.
  * @returns {Tail}
  */
-export function useTail(service, task) {
+export function useTail(wanted) {
   const [tail, setTail] = useState(/** @type {Tail} */ ({ lines: [], total: 0, trouble: null }));
   const visible = useVisible();
   useLayoutEffect(() => {
     if (!visible) return undefined;
     const stop = new AbortController();
     const collector = new Collector(tail, setTail);
-    follow(service, task, collector, stop.signal);
+    follow(wanted, collector, stop.signal);
     return () => {
       stop.abort();
       clearTimeout(collector.timer);
     };
-  }, [service, task, visible]);
+  }, [visible]);
   return tail;
 }

@@ -3,11 +3,47 @@
 /** @typedef {"good" | "busy" | "bad" | "idle"} Tone */
 /** @typedef {{tone: Tone, sentence: string, manager: string, warnings: string[]}} Summary */
 /** @typedef {{id: string, name: string, service: string, state: string, tone: Tone}} Task */
-/** @typedef {{id: string, time: number, name: string, text: string, tone: Tone}} ClusterEvent */
 /** @typedef {{connections: number, bytes: number, refused: number}} Rate Amounts per second. */
 /** @typedef {{from: string, to: string, connections: number, refused: number}} Link */
-/** @typedef {{next: number | null, last: {time: number, result: string} | null}} Schedule */
+/** @typedef {{time: number, result: string}} Run */
+/** @typedef {{next: number | null, last: Run | null, success: number | null}} Schedule */
 /** @typedef {{reset?: boolean, set?: Record<string, object>, remove?: string[]}} Change */
+
+/**
+ * The latest of `count` alike events, of which the first was at `since`.
+ * @typedef {object} ClusterEvent
+ * @property {string} id
+ * @property {string} name
+ * @property {string} text
+ * @property {Tone} tone
+ * @property {number} time
+ * @property {number} since
+ * @property {number} count
+ */
+
+/**
+ * A node or a service, as in `/orch/usage`. Unknown figures are null.
+ * @typedef {object} Usage
+ * @property {string} id
+ * @property {number | null} Cpu
+ * @property {number | null} Memory
+ * @property {number | null} OomKills
+ * @property {number | null} [CpuTotal]
+ * @property {number | null} [MemoryTotal]
+ * @property {number} [MemoryReserved]
+ * @property {number | null} [MemoryPressure]
+ * @property {boolean} [IsUnderPressure]
+ * @property {number | null} [Disk]
+ * @property {number | null} [DiskTotal]
+ * @property {number | null} [PeakMemory]
+ * @property {number | null} [Restarts]
+ * @property {number} [UnmeasuredTasks]
+ */
+
+/**
+ * A point for each minute, the newest last: thousandths of a CPU, and KiB.
+ * @typedef {{id: string, cpu: (number | null)[], memory: (number | null)[]}} Curve
+ */
 
 /**
  * @typedef {object} Traffic
@@ -71,6 +107,8 @@
  * @property {Map<string, Service>} services
  * @property {Map<string, Volume>} volumes
  * @property {Map<string, ClusterEvent>} events
+ * @property {Map<string, Usage>} usage By the ID of a node or service, in no order.
+ * @property {Map<string, Curve>} curves The same.
  * @property {Map<string, Rate>[]} rates The last samples by name of service, the newest last.
  * @property {Link[]} links
  * @property {number | null} seconds The time that the links cover; null until it is measured.
@@ -91,6 +129,8 @@ export const EMPTY = {
   services: new Map(),
   volumes: new Map(),
   events: new Map(),
+  usage: new Map(),
+  curves: new Map(),
   rates: [],
   links: [],
   seconds: null,
@@ -120,7 +160,7 @@ export function troubleFirst(a, b) {
  * @param {Map<string, T>} old
  * @param {Change} change
  * @param {string} prefix
- * @param {(a: T, b: T) => number} order
+ * @param {(a: T, b: T) => number} [order]
  * @returns {Map<string, T>}
  */
 function merge(old, { set = {}, remove = [] }, prefix, order) {
@@ -132,7 +172,7 @@ function merge(old, { set = {}, remove = [] }, prefix, order) {
     if (key in set) merged.set(id, /** @type {T} */ ({ ...set[key], id }));
     else merged.delete(id);
   }
-  return new Map([...merged].sort((a, b) => order(a[1], b[1])));
+  return order ? new Map([...merged].sort((a, b) => order(a[1], b[1]))) : merged;
 }
 
 /**
@@ -152,6 +192,8 @@ export function apply(view, change) {
     services: merge(old.services, change, "service/", troubleFirst),
     volumes: merge(old.volumes, change, "volume/", troubleFirst),
     events: merge(old.events, change, "event/", (a, b) => Number(b.id) - Number(a.id)),
+    usage: merge(old.usage, change, "usage/"),
+    curves: merge(old.curves, change, "curve/"),
     rates: sample ? [...old.rates, sample].slice(-SAMPLES) : old.rates,
     links: traffic?.links ?? old.links,
     seconds: traffic?.seconds ?? old.seconds,

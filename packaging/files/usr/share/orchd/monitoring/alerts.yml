@@ -183,6 +183,59 @@ groups:
             New tasks will wait. Run `orchctl network inspect {{ $labels.network }}` on a manager to
             see its subnets, and move services to a larger network.
 
+  - name: orchd-memory
+    rules:
+      - alert: OrchdNodeMemoryFull
+        expr: |
+          min by (job, node, node_id) (
+            last_over_time(orchd_node_memory_used_bytes[2m]) / last_over_time(orchd_node_memory_bytes[2m])
+          ) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of its memory.
+          description: >-
+            Run `orchctl node usage` and `orchctl stats` on a manager to see what fills it.
+
+      - alert: OrchdNodeDiskFull
+        expr: |
+          min by (job, node, node_id) (
+            last_over_time(orchd_node_disk_used_bytes[2m]) / last_over_time(orchd_node_disk_bytes[2m])
+          ) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of the engine's disk.
+          description: >-
+            Run `docker system df` on that node to see what fills it.
+
+      - alert: OrchdRepeatedOomKills
+        expr: |
+          max by (job, service) (max_over_time(orchd_service_oom_kills_total[1h]))
+          - min by (job, service) (min_over_time(orchd_service_oom_kills_total[1h])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: Service {{ $labels.service }} ran out of memory {{ $value }} times in an hour.
+          description: >-
+            Run `orchctl why {{ $labels.service }}` on a manager to compare its peak with its limit.
+
+      - alert: OrchdNodeOomKills
+        expr: max by (job, node, node_id) (increase(orchd_node_oom_kills_total[1h])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: The kernel of node {{ $labels.node }} keeps killing processes for lack of memory.
+          description: >-
+            Run `journalctl -k --grep oom` on that node to see which ones.
+
+      - alert: OrchdNoRoomForFailover
+        expr: min by (job) (last_over_time(orchd_failover_shortfall_bytes[2m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Without the largest node, {{ $value | humanize1024 }}B of memory would be missing.
+          description: >-
+            Run `orchctl plan lose NODE` on a manager, and add a node or memory.
+
   - name: orchd-hosts
     rules:
       - alert: OrchdEngineDown
