@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 28] = [
+const PAGES: [&str; 29] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -47,6 +47,7 @@ const PAGES: [&str; 28] = [
     "volume-backups.md",
     "databases.md",
     "proxies.md",
+    "floating-ips.md",
     "memory.md",
     "draining-hosts.md",
     "troubleshooting-services.md",

@@ -22,6 +22,7 @@ mod engine_restart;
 mod engines;
 mod external_authority;
 mod files;
+mod floating;
 mod group;
 mod guide;
 mod harness;

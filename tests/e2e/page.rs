@@ -56,6 +56,12 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         visit.sees_hosts_and_traffic()?;
         let facts = ["on n1", "policy move", "used by web", "no backup"];
         visit.shows("a volume", ".volume[data-name=uploads]", &facts)?;
+        let facts = ["active", "announced by route", "on n1, n2"];
+        visit.shows(
+            "a floating IP",
+            ".address[data-name='203.0.113.50']",
+            &facts,
+        )?;
         visit.follows_logs()?;
         visit.photograph("good")?;
         visit.sees_a_failure()?;
@@ -88,6 +94,7 @@ fn create_services(stage: &Stage, n1: Host) -> Result<()> {
         stage::ensure(nodes.matches("Ready").count() == 2, nodes)
     })?;
     stage.orchctl(n1, "network create --driver overlay net")?;
+    stage.orchctl(n1, "address create --announce route 203.0.113.50")?;
     let server = "exec httpd -f -h /etc";
     let volume = "--mount src=uploads,dst=/data --label orch.volumes=move";
     create(

@@ -132,6 +132,7 @@ fn node(number: u32) -> Node {
         },
         manager: None,
         taken_ports: Default::default(),
+        floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
         outage: None,

@@ -7,6 +7,7 @@
 
 use crate::address::{Address, Vni};
 use crate::bytes::{Be16, Be32};
+use crate::floating::Tag;
 
 /// Entries of `FLOWS`, two per conversation, unless the loader is configured otherwise.
 pub const FLOW_ENTRIES: u32 = 262_144;
@@ -167,7 +168,7 @@ pub struct Flow {
     /// Host of [`Delivery::Tunnel`] and of [`Origin::Ingress`], and for replies with direct return
     /// the ingress host. Else unspecified.
     pub node: Address,
-    /// Device of [`Delivery::Uplink`], else 0.
+    /// Device of [`Delivery::Uplink`]. For [`Origin::Published`], the [`Self::tag`]. Else 0.
     pub ifindex: u32,
     /// Second of `CLOCK_MONOTONIC` in which the conversation was last recorded as active; one
     /// second less if only its other direction was. Written about once a second when the
@@ -185,7 +186,8 @@ pub struct Flow {
     pub service: u32,
     /// Second of `CLOCK_MONOTONIC` in which the conversation began.
     pub opened: u32,
-    /// The last generation of the frontend's set in which the backend was found.
+    /// The last generation of the frontend's set in which the backend was found. Flows without a
+    /// backend have their [`Self::tag`] here.
     pub generation: u32,
     /// Packets of this direction.
     pub packets: u64,
@@ -221,6 +223,38 @@ impl Flow {
     /// For replies of a balanced connection: it began with a SYN, and the response passes this
     /// node.
     pub const SAW_SYN: u8 = 32;
+    /// The client is outside the cluster, and has addressed a floating IP.
+    pub const FLOATING: u8 = 64;
+
+    /// What the client has addressed, with [`Self::FLOATING`]. It has no field of its own, because
+    /// the size of a flow decides the memory of the tables.
+    #[inline(always)]
+    pub const fn tag(&self) -> Tag {
+        match self.flags & Self::FLOATING {
+            0 => Tag::NONE,
+            _ if self.origin == Origin::Published as u8 => Tag(self.ifindex),
+            _ => Tag(self.generation),
+        }
+    }
+
+    /// Sets [`Self::tag`], unless it is [`Tag::NONE`]. The origin must be set before.
+    #[inline(always)]
+    pub const fn set_tag(&mut self, tag: Tag) {
+        if !tag.is_some() {
+            return;
+        }
+        self.flags |= Self::FLOATING;
+        match self.origin == Origin::Published as u8 {
+            true => self.ifindex = tag.0,
+            false => self.generation = tag.0,
+        }
+    }
+
+    /// For the replies to an outside client: whether the client enters the cluster at this node.
+    #[inline(always)]
+    pub const fn enters_here(&self) -> bool {
+        self.delivery == Delivery::Uplink as u8 && self.flags & Self::DIRECT_RETURN == 0
+    }
 
     /// Whether one side or both have ended the connection.
     #[inline(always)]

@@ -6,7 +6,9 @@
 //! | Map | Type | Key → value | Written by, when |
 //! |---|---|---|---|
 //! | `CONFIG` | array of 1 | 0 → [`Config`] | loader: at start, when devices or addresses change |
-//! | `LOCAL_ADDRESSES` | hash | [`EndpointKey`] (VNI 0) → `u32` 1, and [`FrontendKey::HAS_OWN_PORTS`], [`EndpointKey::IS_TEMPORARY`] | loader: the host's own addresses |
+//! | `LOCAL_ADDRESSES` | hash | [`EndpointKey`] (VNI 0) → `u32` 1, and [`FrontendKey::HAS_OWN_PORTS`], [`EndpointKey::IS_TEMPORARY`], [`Floating::local`] | loader: the host's own addresses, and floating IPs |
+//! | `FLOATING` | hash | `u32` number → [`Floating`] | loader: `DesiredNetwork::floating` |
+//! | `FENCED` | array | number → `u32` epoch | programs: the epoch in `FLOATING` when a claim with a higher one arrived |
 //! | `UPLINKS` | hash | `u32` ifindex → [`Uplink`] | loader: the host's address on each device that leads outside |
 //! | `BRIDGES` | hash | `u32` ifindex → `u32` 1 | loader: bridges of the engine's own networks |
 //! | `PEERS` | hash | [`Address`] → `u32` [`PEER`] or [`PEER_LOST`] | loader: `DesiredNetwork::peers` |
@@ -88,6 +90,7 @@ pub mod dns;
 pub mod drops;
 pub mod encryption;
 pub mod event;
+pub mod floating;
 pub mod flow;
 pub mod headers;
 pub mod names;
@@ -105,6 +108,7 @@ pub use config::Config;
 pub use drops::DropReason;
 pub use encryption::{EncryptedPath, InnerHost, Lane};
 pub use event::{Decision, FlowEvent};
+pub use floating::{Floating, Tag};
 pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phase};
 pub use names::{NameAddresses, NameKey, WireName};
 pub use service::{
@@ -133,6 +137,7 @@ mod tests {
         assert_eq!(size_of::<EncryptedPath>(), 3 * 4);
         assert_eq!(size_of::<InnerHost>(), 16 + 4);
         assert_eq!(size_of::<Network>(), 4);
+        assert_eq!(size_of::<Floating>(), 16 + 3 * 4 + 6 + 2);
         assert_eq!(size_of::<SubnetKey>(), 4 + 16);
         assert_eq!(size_of::<Subnet>(), 4 + 16 + 16);
         assert_eq!(size_of::<EndpointKey>(), 4 + 16);

@@ -3,10 +3,10 @@
 
 use crate::{
     Address, Affinity, AffinityKey, Attachment, Backend, BackendKey, Be32, Config, EncryptedPath,
-    Endpoint, EndpointKey, EntranceKey, Flow, FlowEvent, FlowKey, FragmentKey, FragmentPorts,
-    Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses, NameKey,
-    Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters, Sharing,
-    SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName,
+    Endpoint, EndpointKey, EntranceKey, Floating, Flow, FlowEvent, FlowKey, FragmentKey,
+    FragmentPorts, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
+    NameKey, Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters,
+    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName,
 };
 
 macro_rules! plain_data {
@@ -33,6 +33,7 @@ plain_data!(
     Endpoint,
     EndpointKey,
     EntranceKey,
+    Floating,
     Flow,
     FlowEvent,
     FlowKey,

@@ -13,8 +13,8 @@ use percent_encoding::percent_decode_str;
 use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
 use crate::handlers::{
-    artifacts, backup, encryption, events, files, images, logs, net, networks, nodes, plan,
-    rebalance, schedules, services, stack_volumes, swarm, system, tasks, usage, volumes,
+    addresses, artifacts, backup, encryption, events, files, images, logs, net, networks, nodes,
+    plan, rebalance, schedules, services, stack_volumes, swarm, system, tasks, usage, volumes,
 };
 use crate::server::freshness;
 use crate::wire::version;
@@ -126,6 +126,7 @@ fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/connect", post(networks::connect))
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
+        .merge(addresses::routes())
         .merge(volumes::routes())
         .merge(files::routes(FileKind::Secret))
         .merge(files::routes(FileKind::Config))

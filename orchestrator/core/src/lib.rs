@@ -16,6 +16,7 @@ pub mod elements;
 pub mod fitness;
 #[cfg(test)]
 mod fixture;
+pub mod floating;
 #[cfg(test)]
 mod happenings;
 pub mod health;

@@ -54,11 +54,13 @@ pub enum Fault {
     DeleteSourceEarly,
     /// A node starts a task on whatever volume has the name.
     IgnoreMarker,
+    /// A floating IP stays with a node that is lost.
+    KeepLostHolder,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -83,6 +85,7 @@ impl Fault {
         Self::StartDuringFinalPass,
         Self::DeleteSourceEarly,
         Self::IgnoreMarker,
+        Self::KeepLostHolder,
     ];
 }
 

@@ -23,7 +23,7 @@ use crate::scope::{Scope, Unit};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
 use crate::usage::Usage;
-use crate::{allocate, artifacts, level, orchestrate, outage, schedule, storage, trust};
+use crate::{allocate, artifacts, floating, level, orchestrate, outage, schedule, storage, trust};
 use shortage::Shortages;
 
 /// Time between two complete passes. They only check the others, so they can be rare.
@@ -101,6 +101,7 @@ impl Pass {
         orchestrate::reap(&mut tx, scope);
         if *scope == Scope::All {
             artifacts::replicate(&mut tx);
+            floating::run(&mut tx);
         }
         trust::run(&mut tx);
         level::raise(&mut tx);
@@ -262,6 +263,7 @@ fn concerns_all(before: &State, state: &State) -> bool {
         || before.cluster() != state.cluster()
         || nodes.next().is_some()
         || has_other_networks
+        || state.changed_floating_ips(before).next().is_some()
         || storage::has_changed(before, state)
 }
 

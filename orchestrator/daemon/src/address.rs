@@ -36,7 +36,8 @@ pub(super) fn interfaces() -> Result<Interfaces, LifecycleError> {
         };
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
         let v6 = address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip()));
-        if let Some(ip) = v4.or(v6) {
+        // orchd joins the multicast group of a floating IP by adding it as an address.
+        if let Some(ip) = v4.or(v6).filter(|ip| !ip.is_multicast()) {
             interfaces.entry(entry.interface_name).or_default().push(ip);
         }
     }

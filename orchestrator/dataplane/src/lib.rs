@@ -14,16 +14,19 @@
 //! | `devices`, `netlink` | the host's devices, addresses and ports, and their purposes; messages to and from the kernel |
 //! | [`wireguard`] | the devices that encrypt packets between hosts, and their keys |
 //! | `diagnose` | what a host lacks, what the maps hold, what happened to packets, and what would happen to one |
-//! | `lost`, `sockets` | ends connections whose other end was on a host that is lost |
+//! | `floating` | announces floating IPs, and hands their connections to a new holder |
+//! | `lost`, `sockets`, `challenge` | ends connections whose other end was on a host that is lost |
 //! | `datagrams` | leads UDP sockets to ports that were published after they had connected |
 //! | `attachment`, `sandbox` | a container's endpoint, and its network namespace |
 
 mod attachment;
+mod challenge;
 mod config;
 mod datagrams;
 mod devices;
 mod diagnose;
 mod error;
+mod floating;
 mod lost;
 mod maps;
 mod netlink;

@@ -3,6 +3,7 @@
 mod barriers;
 mod encryption;
 mod endpoints;
+mod floating;
 mod host;
 mod lost;
 mod name_server;
@@ -14,8 +15,10 @@ mod trial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::objects::floating::AddressReports;
 use orch_ebpf_common::Config as HostConfig;
 use tokio::sync::watch;
 
@@ -27,6 +30,7 @@ use crate::devices::outside::{self, Outside};
 use crate::devices::{self, SparePair};
 use crate::diagnose::inspect::Inspection;
 use crate::diagnose::probe::{ASKER, Prober};
+use crate::floating::{FloatingIps, handover};
 use crate::maps::Maps;
 use crate::maps::diff::repairs;
 use crate::maps::pins::Pins;
@@ -102,6 +106,12 @@ pub struct DataPlane {
     names: watch::Sender<Names>,
     /// The ranges with a barrier, for the owner that saves them for the next boot.
     barriers: watch::Sender<Barriers>,
+    floating: FloatingIps,
+    /// When the floating IPs need attention.
+    floating_due: Option<Instant>,
+    /// The latest handover of connections, which the next one ends.
+    handover: Option<handover::Running>,
+    address_reports: watch::Sender<AddressReports>,
     /// Whether the programs send events of single connections.
     sends_events: bool,
     /// Whether this daemon's programs handle the packets, and not those of an earlier one.
@@ -147,6 +157,10 @@ impl DataPlane {
             routers: held.routers(&attachments),
             attachments,
             sized_for: Sizes::new(plain_mtu, &held),
+            floating: FloatingIps::new(held.floating.clone()),
+            floating_due: None,
+            handover: None,
+            address_reports: watch::Sender::default(),
             cookies: Cookies::default(),
             namespaces,
             arriving: BTreeSet::new(),
@@ -170,16 +184,21 @@ impl DataPlane {
             sends_events: false,
             in_charge: false,
         };
+        plane.set_up().await?;
+        Ok(plane)
+    }
+
+    async fn set_up(&mut self) -> Result<(), Error> {
         // If an earlier daemon's maps could not be taken over, its programs continue with them
         // until the first `apply` has filled the new ones.
-        let took_over_maps = plane.held != Tables::default() && plane.pins.other_maps()?.is_empty();
-        let wait = !took_over_maps && !plane.pins.all_link_names()?.is_empty();
-        plane.configure()?;
-        plane.sync()?;
+        let took_over_maps = self.held != Tables::default() && self.pins.other_maps()?.is_empty();
+        let wait = !took_over_maps && !self.pins.all_link_names()?.is_empty();
+        self.configure()?;
+        self.sync()?;
         if !wait {
-            plane.take_charge().await?;
+            self.take_charge().await?;
         }
-        Ok(plane)
+        Ok(())
     }
 
     /// Brings the maps to exactly `desired` and this host's attachments, by changing the
@@ -216,6 +235,12 @@ impl DataPlane {
         self.changes.next().await;
     }
 
+    /// Whether an uplink's carrier or addresses may have changed since the last call. Clients
+    /// notice every moment until the next [`Self::refresh`].
+    pub fn take_uplink_change(&self) -> bool {
+        self.changes.take_uplink_change()
+    }
+
     /// Reads the host's devices, addresses and routes again, follows their changes, and restores
     /// what another program has changed of orchd's. Returns what was restored, as text.
     ///
@@ -231,7 +256,10 @@ impl DataPlane {
     async fn follow_host(&mut self) -> Result<Vec<String>, Error> {
         let outside = outside::look(&self.netlink, self.node).await?;
         let mut has_changed = outside != self.outside;
+        self.changes
+            .watch_uplinks(outside.uplinks.keys().copied().collect());
         self.outside = outside;
+        has_changed |= self.follow_floating();
         let (at, desired) = ((self.node, self.vxlan_port), self.desired.as_ref());
         let before = Some(&self.host);
         let restoring = HostState::restore(&self.netlink, at, &self.outside, desired, before);

@@ -13,6 +13,7 @@ use orch_core::ids::NetworkId;
 use orch_core::level::Level;
 use orch_core::network::Family;
 use orch_core::objects::encryption::EncryptionReport;
+use orch_core::objects::floating::AddressReports;
 use orch_core::objects::node::{NodeDescription, TakenPort, TlsInfo};
 use orch_core::objects::{HostRanges, HostVolumes, Task};
 use orch_proto::ca_client::CaClient;
@@ -21,9 +22,9 @@ use orch_proto::managers_client::ManagersClient;
 use orch_proto::{
     AcknowledgeRequest, AttachRequest, CallBackRequest, DetachRequest, EnrollRequest,
     EnrollResponse, HeartbeatRequest, LeaveRequest, LogLine, LogRequest, NameAttachmentRequest,
-    RenewCertificateRequest, ReportEncryptionRequest, ReportHostRequest, ReportPortsRequest,
-    ReportRangesRequest, ReportTasksRequest, ReportTlsRequest, SyncAttachmentsRequest,
-    WatchLogRequestsRequest,
+    RenewCertificateRequest, ReportAddressesRequest, ReportEncryptionRequest, ReportHostRequest,
+    ReportPortsRequest, ReportRangesRequest, ReportTasksRequest, ReportTlsRequest,
+    SyncAttachmentsRequest, WatchLogRequestsRequest,
 };
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
 use orchd_trust::pki::tls;
@@ -217,6 +218,19 @@ impl ManagerClient {
         self.call(request, |mut c, r| async move { c.report_ranges(r).await })
             .await
             .map(drop)
+    }
+
+    /// Reports whether this node can hold each floating IP, and does.
+    pub async fn report_addresses(&self, reports: &AddressReports) -> Result<(), RpcError> {
+        let request = ReportAddressesRequest {
+            reports: wire::encode(reports)?,
+        };
+        self.call(
+            request,
+            |mut c, r| async move { c.report_addresses(r).await },
+        )
+        .await
+        .map(drop)
     }
 
     /// Reports this host's encrypted tunnel; `None` if it has none.

@@ -106,6 +106,13 @@ pub struct Options {
     /// node
     #[arg(long)]
     pub allow_privileges: bool,
+    /// Program that moves a floating IP to this node, run as `PATH acquire ADDRESS` for addresses
+    /// with `--announce hook`
+    #[arg(long, value_name = "PATH")]
+    pub address_hook: Option<PathBuf>,
+    /// Time after which --address-hook is killed and counts as failed
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
+    pub address_hook_timeout: Duration,
     /// Log level: error, warn, info, debug, trace, or directives such as `orchd=debug`
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
@@ -229,6 +236,12 @@ fn parse_tick(text: &str) -> Result<Duration, String> {
     parse_duration(text)
         .filter(|tick| range.contains(tick))
         .ok_or_else(|| format!("expected a duration from 10ms to 5s, such as 50ms, got \"{text}\""))
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text)
+        .filter(|timeout| !timeout.is_zero())
+        .ok_or_else(|| format!("expected a duration such as 30s, got \"{text}\""))
 }
 
 /// `ADDRESS:PORT` of `tcp://ADDRESS[:PORT]`.

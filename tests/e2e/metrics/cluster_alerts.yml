@@ -440,3 +440,18 @@ tests:
               description: >-
                 No alert fires for them. Watch them with `orchctl service ls`, `orchctl node ls` or
                 `orchctl net services`.
+
+  - name: floating IP without a holder
+    interval: 1m
+    input_series:
+      - series: 'orchd_floating_ip_available{job="orchd", instance="n1", address="192.0.2.50"}'
+        values: 1 0 1 1 0x10
+    alert_rule_test:
+      - {alertname: OrchdFloatingIpUnavailable, eval_time: 5m, exp_alerts: []}
+      - alertname: OrchdFloatingIpUnavailable
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: orchd, address: 192.0.2.50, severity: critical}
+            exp_annotations:
+              summary: No node announces the floating IP 192.0.2.50.
+              description: Run `orchctl address ls` on a manager to see why.

@@ -158,6 +158,7 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     ))?;
     operator.owner("db")?;
     operator.run("orchctl volume backup db")?;
+    operator.run("orchctl address create --announce route 203.0.113.50")?;
     let tracked = [
         "orchd_volume_info node=n2 policy=wait",
         "orchd_volume_available",

@@ -23,7 +23,7 @@ use super::drains::slot_of;
 use super::host::Host;
 use super::ledger::Ledger;
 use super::manager::Manager;
-use super::{Violation, data, ensure, placement, release, user};
+use super::{Violation, data, ensure, floating, placement, release, user};
 
 /// A service's tasks by slot, without those that are to be removed.
 type Slots<'a> = BTreeMap<SlotId, Vec<&'a Task>>;
@@ -71,6 +71,7 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
             "an operation does not end: {operation:#?}"
         )));
     }
+    floating::each_has_one_holder(state, hosts)?;
     engines_run_what_the_store_says(state, hosts)
 }
 

@@ -11,6 +11,7 @@ use orch_core::fitness::{FitnessReport, HostFault, report_fitness};
 use orch_core::ids::{ClusterId, NodeId};
 use orch_core::level::Level;
 use orch_core::objects::cluster::{JoinTokens, RootCa};
+use orch_core::objects::floating::AddressReports;
 use orch_core::objects::node::{Availability, NodeDescription, Role};
 use orch_core::objects::operation::VolumeReport;
 use orch_core::objects::{ClusterSpec, GenericResource, GenericResources};
@@ -41,6 +42,8 @@ pub(super) enum Intent {
     Report(NodeId, Vec<TaskReport>),
     /// A node reports on its volumes.
     Storage(NodeId, Vec<VolumeReport>),
+    /// A node reports on the floating IPs.
+    Addresses(NodeId, AddressReports),
     /// A node reports whether its engine is broken.
     Fitness(NodeId, bool),
     Attach {
@@ -131,6 +134,7 @@ impl Intent {
                 orch_core::storage::report(tx, node, reports.clone());
                 Ok(())
             }
+            Self::Addresses(node, reports) => control::report_addresses(tx, node, reports.clone()),
             Self::Fitness(node, is_broken) => {
                 let fault = is_broken.then(|| HostFault {
                     cause: "engine down".to_owned(),

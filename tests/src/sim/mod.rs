@@ -17,6 +17,7 @@ mod disk;
 mod drains;
 mod effect;
 mod finally;
+mod floating;
 mod host;
 mod intent;
 mod invariants;

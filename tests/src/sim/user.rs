@@ -30,13 +30,14 @@ use orch_core::objects::{Labels, NetworkSpec, Node, ServiceSpec};
 use orch_core::store::{State, Tx};
 
 use super::dice::Dice;
+use super::floating;
 
 /// Makes a random request. Many of these requests are invalid, so that the leader must refuse them.
 pub(super) fn act(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
     if let Some(result) = options::rebalance(tx, dice).or_else(|| options::promote(tx, dice)) {
         return result;
     }
-    if let Some(result) = volumes::act(tx, group, dice) {
+    if let Some(result) = volumes::act(tx, group, dice).or_else(|| floating::act(tx, group, dice)) {
         return result;
     }
     match (dice.number(0..=99), any_service(tx, dice)) {

@@ -103,6 +103,12 @@ const VOLUMES: &[Need] = &[
     program("setfacl", &["acl"]),
 ];
 
+/// Needed by tests: the programs that move addresses and announce routes.
+const FLOATING: &[Need] = &[
+    program("keepalived", &["keepalived"]),
+    program("bird", &["bird2"]),
+];
+
 /// Debian's rustc, with a `core` library for the BPF target.
 const BPF_COMPILER: Need = file(
     "/usr/lib/rustlib/bpfel-unknown-none/lib",
@@ -199,6 +205,7 @@ pub fn run() -> Result<()> {
             .chain(SSH)
             .chain(PROJECTS)
             .chain(VOLUMES)
+            .chain(FLOATING)
             .chain(COMPILERS),
     )?;
     compose::bring()?;

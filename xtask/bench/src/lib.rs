@@ -9,6 +9,7 @@ mod balance;
 mod cluster;
 mod compose;
 mod curves;
+mod failover;
 mod fixed_tunnel;
 mod growth;
 mod in_process;
@@ -78,6 +79,8 @@ pub enum Subject {
     Compose,
     /// The move of a volume, compared with rsync by hand
     Volumes,
+    /// The failover of a floating IP, compared with keepalived
+    Failover,
 }
 
 /// Options of `cargo xtask bench`.
@@ -147,6 +150,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Compose => {
             prepare(workspace::build_released)?;
             compose::run(options.pairs)
+        }
+        Subject::Failover => {
+            prepare(workspace::build)?;
+            failover::run(options.pairs)
         }
         Subject::Volumes => {
             prepare(workspace::build_released)?;

@@ -9,6 +9,7 @@ pub const SMOKE: &[&str] = &[
     "draining::start_first_drain",
     "encryption::encrypted_network_leaks",
     "files::files_of_secrets",
+    "floating::connections_survive",
     "guide::guide_pages_work",
     "hosts::tasks_of_a_host_that_is_cut_off",
     "insight::orchctl_why",

@@ -11,7 +11,7 @@
 //! of the second conversation. The same holds for a process of the task's own host that uses one
 //! port for the task's address and for a published port of another host.
 
-use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Vni};
+use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Tag, Vni};
 
 use crate::conntrack::flow;
 use crate::kernel::clock;
@@ -28,7 +28,7 @@ use crate::state::shared::{Shared, field};
 /// and returns the decision [`OPEN`]; the flows are written to the table later.
 #[inline(never)]
 pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
-    let (published, ifindex) = direct_return(packet, &mut scratch.way);
+    let (published, ifindex) = direct_return(packet, &mut scratch.way, node);
     let key = &scratch.key;
     scratch.forward = Flow {
         source: key.source,
@@ -40,6 +40,10 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
         origin: Origin::Ingress as u8,
         ..Flow::default()
     };
+    // A branch is tied to its ingress host, so it cannot follow a floating IP.
+    if key.branch == Be16::ZERO {
+        scratch.forward.set_tag(arrived_tag());
+    }
     scratch.reply_path = ReplyPath {
         node: *node,
         ifindex,
@@ -54,12 +58,17 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
     OPEN
 }
 
+#[inline(always)]
+fn arrived_tag() -> Tag {
+    room().map_or(Tag::NONE, |room| room.arrival.tag)
+}
+
 /// For direct return: the published port that the client addressed, and the device that leads to
 /// the client. Both are zero if the replies must go back through the ingress host. This is always
 /// so if the client is a host of the cluster, because that host may not accept replies that come
-/// from another host.
+/// from another host. Sets `way.source` to the address that the client used.
 #[inline(always)]
-fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
+fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) {
     const NONE: (Be16, u32) = (Be16::ZERO, 0);
     let port = room().map_or(Be16::ZERO, |room| room.arrival.published);
     if port == Be16::ZERO {
@@ -73,10 +82,17 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
     if maps::peer(&client).is_some() || maps::local_address(&local).is_some() {
         return NONE;
     }
-    match egress::find_way(packet, &client, way) {
-        true => (port, way.ifindex),
-        false => NONE,
+    if !egress::find_way(packet, &client, way) {
+        return NONE;
     }
+    way.source = match arrived_tag() {
+        Tag::NONE => *node,
+        tag => match maps::floating(&tag.number()) {
+            Some(floating) => floating.address,
+            None => return NONE,
+        },
+    };
+    (port, way.ifindex)
 }
 
 /// Handles a packet that came through the ingress host `node`, although `held`, the flow with the
@@ -93,6 +109,8 @@ fn direct_return(packet: &Packet, way: &mut Way) -> (Be16, u32) {
 /// connection that has a flow with that branch. `held` keeps its host if that host or `node` is
 /// this one, because replies to a client of this host do not take the tunnel.
 ///
+/// If the packet and `held` both have a tag, that alone says whether they are one conversation.
+///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]
 pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, node: &Address) {
@@ -101,11 +119,13 @@ pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, nod
         return;
     }
     let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
-    if within && flow::find(&scratch.key).is_some() {
+    let (flow, tag) = (&scratch.forward, arrived_tag());
+    let is_same = tag.is_some() && tag == flow.tag();
+    if !is_same && within && flow::find(&scratch.key).is_some() {
         return;
     }
-    let flow = &scratch.forward;
-    let moves = within && !flow.is_closing();
+    let is_other = tag.is_some() && flow.tag().is_some();
+    let moves = is_same || (within && !flow.is_closing() && !is_other);
     if !(moves || flow.is_stale(scratch.key.protocol, clock::now())) {
         return;
     }
@@ -113,7 +133,8 @@ pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, nod
     flow::set_other_key(scratch);
     if let Some(reply) = flow::find(&scratch.reply_key) {
         field!(reply.node).set(*node);
-        if field!(reply.flags).get() & Flow::DIRECT_RETURN != 0 {
+        if field!(reply.flags).get() & (Flow::DIRECT_RETURN | Flow::FLOATING) == Flow::DIRECT_RETURN
+        {
             field!(reply.source).set(*node);
         }
     }

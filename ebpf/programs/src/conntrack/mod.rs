@@ -2,6 +2,7 @@
 
 pub mod asked_address;
 pub mod find_socket;
+pub mod floating;
 pub mod flow;
 pub mod follow;
 pub mod fragment;

@@ -4,7 +4,9 @@
 use aya_ebpf::bindings::{__sk_buff, BPF_ANY, BPF_NOEXIST};
 use orch_ebpf_common::headers::{Part, TCP};
 use orch_ebpf_common::share::port_of_client;
-use orch_ebpf_common::{Be16, Config, Decision, Delivery, DropReason, Flow, FlowKey, Origin};
+use orch_ebpf_common::{
+    Be16, Config, Decision, Delivery, DropReason, Flow, FlowKey, Origin, Phase,
+};
 
 use crate::conntrack::flow;
 use crate::conntrack::{find_socket, recent, share};
@@ -79,6 +81,32 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if !share::take(scratch, now) {
         return Err(DropReason::FlowTableFull);
     }
+    scratch.is_mid_stream = packet.is_stateful() && !packet.opens();
+    prepare_flows(scratch, now);
+    targets::mark(packet, scratch);
+    claim_source_port(packet, scratch)?;
+    if scratch.forward.source_port != scratch.key.source_port {
+        // Another node could not translate the port back.
+        scratch.forward.flags &= !Flow::FLOATING;
+    }
+    scratch.forward.packets = 1;
+    scratch.forward.bytes = packet.frame_len().into();
+    maps::count_packet(scratch.forward.service, scratch.forward.bytes);
+    write_forward(scratch)?;
+    recent::note_begin(&scratch.key);
+    recent::note_begin(&scratch.reply_key);
+    targets::begin(packet, scratch);
+    maps::count_conversation();
+    if let Some(counters) = maps::service_counters(scratch.forward.service) {
+        counters.flows += 1;
+    }
+    event::emit(packet, scratch, Decision::Opened, scratch.forward.service);
+    Ok(FORWARD)
+}
+
+/// Sets the times of `scratch.forward`, and derives `scratch.reply` from it.
+#[inline(always)]
+fn prepare_flows(scratch: &mut Scratch, now: u32) {
     let forward = &mut scratch.forward;
     forward.last_seen = now;
     forward.opened = now;
@@ -86,7 +114,11 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let straight = path.published != Be16::ZERO;
     let key = &scratch.key;
     scratch.reply = Flow {
-        source: if straight { path.node } else { key.destination },
+        source: if straight {
+            scratch.way.source
+        } else {
+            key.destination
+        },
         destination: key.source,
         source_port: if straight {
             path.published
@@ -102,31 +134,38 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         ifindex: path.ifindex,
         flags: flag(straight, Flow::DIRECT_RETURN) | flag(key.branch != Be16::ZERO, Flow::BRANCH),
         service: forward.service,
+        phase: forward.phase,
         ..Flow::default()
     };
-    targets::mark(packet, scratch);
-    claim_source_port(packet, scratch)?;
-    scratch.forward.packets = 1;
-    scratch.forward.bytes = packet.frame_len().into();
-    maps::count_packet(scratch.forward.service, scratch.forward.bytes);
-    if OPENING
-        .insert(&scratch.key, &scratch.forward, BPF_ANY.into())
-        .is_err()
-    {
-        return Err(DropReason::FlowTableFull);
+    scratch.reply.set_tag(forward.tag());
+}
+
+/// Whether the new flows continue a connection that was proven on another path.
+#[inline(always)]
+const fn is_proven(scratch: &Scratch) -> bool {
+    scratch.reply.phase != Phase::Opening as u8
+}
+
+#[inline(always)]
+fn write_forward(scratch: &mut Scratch) -> Result<(), DropReason> {
+    let (any, full) = (BPF_ANY.into(), |_| DropReason::FlowTableFull);
+    if is_proven(scratch) {
+        scratch.forward.phase = scratch.reply.phase;
+        _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, any);
+        return FLOWS
+            .insert(&scratch.key, &scratch.forward, any)
+            .map_err(full);
     }
-    recent::note_begin(&scratch.key);
-    recent::note_begin(&scratch.reply_key);
+    OPENING
+        .insert(&scratch.key, &scratch.forward, any)
+        .map_err(full)?;
     // An earlier conversation may have left a flow with the same key in the table `FLOWS`. It is
-    // removed, because look-ups search that table first and would find the old flow.
-    _ = FLOWS.remove(&scratch.key);
-    targets::begin(packet, scratch);
-    maps::count_conversation();
-    if let Some(counters) = maps::service_counters(scratch.forward.service) {
-        counters.flows += 1;
+    // removed, because look-ups search that table first and would find the old flow. A guess found
+    // none there, and must not remove the flow that another CPU has just learned.
+    if !(scratch.is_mid_stream && scratch.forward.origin == Origin::Published as u8) {
+        _ = FLOWS.remove(&scratch.key);
     }
-    event::emit(packet, scratch, Decision::Opened, scratch.forward.service);
-    Ok(FORWARD)
+    Ok(())
 }
 
 #[inline(always)]
@@ -274,6 +313,10 @@ fn claim(scratch: &mut Scratch, are_short: bool) -> bool {
         if !gives_way(held.as_ptr(), scratch, scratch.key.protocol, are_short) {
             return false;
         }
+        if is_proven(scratch) {
+            // It is replaced in one step later, because the task may be sending.
+            return true;
+        }
         if FLOWS.remove(&scratch.reply_key).is_ok() {
             // An old flow with the key of the replies was just removed from the table `FLOWS`. The
             // table `OPENING` may still have a copy of it. So the new flow for the replies is
@@ -302,9 +345,10 @@ fn write_reply(scratch: &Scratch, flags: u32) -> bool {
 }
 
 /// Whether the flow `scratch.reply` may replace the existing flow `held`. It may if `held` belongs
-/// to the same conversation or has expired. If free ports are scarce (`are_short`), it also may if
-/// `held` belongs to a closed connection or an answered DNS query, and has been idle for more than
-/// [`Flow::OVER_IDLE_SECONDS`]. Overwrites `scratch.held` with a copy of `held`.
+/// to the same conversation, perhaps through another ingress node, or has expired. If free ports
+/// are scarce (`are_short`), it also may if `held` belongs to a closed connection or an answered
+/// DNS query, and has been idle for more than [`Flow::OVER_IDLE_SECONDS`]. Overwrites
+/// `scratch.held` with a copy of `held`. A connection that has moved keeps its phase.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn gives_way(
@@ -329,5 +373,36 @@ extern "C" fn gives_way(
         && held.vni == reply.vni
         && held.node == reply.node;
     let now = reply.last_seen;
-    is_same || held.is_stale(protocol, now) || (are_short && held.is_over(protocol, now))
+    if is_same || held.is_stale(protocol, now) || (are_short && held.is_over(protocol, now)) {
+        return true;
+    }
+    if !has_moved(held, reply, scratch.is_mid_stream) {
+        return false;
+    }
+    if scratch.is_mid_stream {
+        scratch.reply.phase = held.phase;
+        scratch.reply.flags |= held.flags & Flow::ENDED;
+    }
+    true
+}
+
+/// Whether two flows for replies are of one conversation with an outside client, which now enters
+/// the cluster at another node. Without a tag, only a packet from the middle of an open connection
+/// shows that. Any other begins a second conversation.
+#[inline(always)]
+fn has_moved(held: &Flow, reply: &Flow, is_mid_stream: bool) -> bool {
+    const TUNNEL: u8 = Delivery::Tunnel as u8;
+    const UPLINK: u8 = Delivery::Uplink as u8;
+    let is_to_outside = |flow: &Flow| {
+        flow.origin == flow::REPLY
+            && matches!(flow.delivery, TUNNEL | UPLINK)
+            && flow.flags & Flow::BRANCH == 0
+    };
+    is_to_outside(held)
+        && is_to_outside(reply)
+        && !(held.enters_here() && reply.enters_here())
+        && held.destination.is(&reply.destination)
+        && held.destination_port == reply.destination_port
+        && held.tag() == reply.tag()
+        && (held.tag().is_some() || (is_mid_stream && !held.is_closing()))
 }

@@ -5,7 +5,9 @@
 //! A process of the host may reach the tasks of a network, although the host's address is not in
 //! that network. So each such conversation has a flow, by which the replies find the host.
 
-use orch_ebpf_common::{Address, DropReason, EndpointKey, FrontendKey, Subnet, Vni};
+use orch_ebpf_common::{
+    Address, DropReason, EndpointKey, Floating, FrontendKey, SocketKey, Subnet, Vni,
+};
 
 use crate::conntrack::{follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
@@ -38,6 +40,7 @@ pub fn ingress(skb: Skb) -> Outcome {
             return settle::settle(&packet, outcome);
         }
     }
+    note_asked(&packet, scratch);
     let subnet = maps::subnet(Vni::HOST, packet.ip.destination);
     let vni = subnet.map_or(Vni::HOST, |subnet| subnet.vni);
     fragment::follow_first(&mut packet, vni);
@@ -52,6 +55,45 @@ pub fn ingress(skb: Skb) -> Outcome {
     settle::settle(&packet, outcome)
 }
 
+/// Sets `scratch.asked` to the address that a socket hook has replaced by the mesh address. Not
+/// inlined, to save stack.
+#[inline(never)]
+fn note_asked(packet: &Packet, scratch: &mut Scratch) {
+    let key = SocketKey {
+        cookie: packet.skb.socket_cookie(),
+        port: packet.destination_port,
+        reserved: [0; 6],
+    };
+    scratch.asked = match maps::original_destination(&key) {
+        Some(original) => original.address,
+        None => Address::UNSPECIFIED,
+    };
+}
+
+/// Decides on a packet that the host routes here because it is for a floating IP; `None` for other
+/// packets.
+#[inline(always)]
+fn to_floating_ip(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
+    let local = local_flags(&packet.ip.destination);
+    if Floating::number(local) == 0 {
+        return None;
+    }
+    let (ip, port) = (&packet.ip, packet.destination_port);
+    let key = &mut scratch.frontend;
+    if frontend::at_address(key, &ip.destination, local, ip.protocol, port).is_none() {
+        return Some(service::unpublished(packet, scratch));
+    }
+    scratch.reply_path = ReplyPath::HOST;
+    Some(Ok(PUBLISHED))
+}
+
+/// The value of `LOCAL_ADDRESSES`, or 0. Not inlined, to save stack.
+#[inline(never)]
+fn local_flags(address: &Address) -> u32 {
+    let (vni, address) = (Vni::HOST, *address);
+    maps::local_address(&EndpointKey { vni, address }).map_or(0, |flags| *flags)
+}
+
 /// Decides what happens to a packet of the host that has no flow, and whose destination is in none
 /// of the overlay networks. A packet to the mesh address gets the decision [`PUBLISHED`], or is
 /// refused if its port is not published. A probe is sent on by [`probe`], or gets "host
@@ -59,6 +101,9 @@ pub fn ingress(skb: Skb) -> Outcome {
 #[inline(always)]
 fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if let Some(outcome) = probe::ask(packet) {
+        return outcome;
+    }
+    if let Some(outcome) = to_floating_ip(packet, scratch) {
         return outcome;
     }
     let (ip, config) = (&packet.ip, packet.config);
@@ -69,10 +114,11 @@ fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         };
     }
     let (protocol, port) = (ip.protocol, packet.destination_port);
-    match frontend::at_mesh(config, &mut scratch.frontend, ip.is_v4, protocol, port) {
+    let asked = (&scratch.asked, ip.is_v4);
+    match frontend::at_mesh(config, &mut scratch.frontend, asked, protocol, port) {
         // The host also forwards packets of containers and of other machines to the mesh address.
         Some(_)
-            if frontend::is_on_loopback(&scratch.frontend)
+            if frontend::is_loopback(&scratch.frontend.address)
                 && !(is_local(packet) && packet.skb.has_socket()) =>
         {
             service::refuse(packet, scratch, 0)
@@ -128,12 +174,8 @@ fn enter_network(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Out
 /// Whether the packet's source is an address of this host. The host also forwards packets of
 /// containers and other machines, which must not enter an overlay network. The result is `false`
 /// for these packets, unless the host has replaced their source by its own address.
-#[inline(never)]
+#[inline(always)]
 fn is_local(packet: &Packet) -> bool {
-    let source = packet.ip.source;
-    let local = EndpointKey {
-        vni: Vni::HOST,
-        address: source,
-    };
-    source == Address::host_link(packet.ip.is_v4) || maps::local_address(&local).is_some()
+    let source = &packet.ip.source;
+    source.is(&Address::host_link(packet.ip.is_v4)) || local_flags(source) != 0
 }

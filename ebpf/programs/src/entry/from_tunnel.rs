@@ -5,10 +5,10 @@
 use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::{Address, DropReason, EndpointKey, Vni};
 
-use crate::conntrack::{follow, fragment, ingress};
+use crate::conntrack::{floating, follow, fragment, ingress};
 use crate::kernel::skb::Skb;
 use crate::parse::packet::{Headers, Packet};
-use crate::route::decision::{Outcome, verdict};
+use crate::route::decision::{FORWARD, Outcome, verdict};
 use crate::route::{cut, deliver, settle};
 use crate::state::maps;
 use crate::state::scratch::{Arrival, Scratch, room, scratch};
@@ -60,6 +60,7 @@ extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {
         vni,
         node,
         published: skb.published_port(),
+        tag: skb.tag(0),
     };
     true
 }
@@ -78,6 +79,7 @@ pub fn receive(packet: &mut Packet) -> Outcome {
     packet.note_key(&mut scratch.key, vni);
     let outcome = match follow::follow_from(packet, scratch, node, None) {
         Some(outcome) => outcome,
+        None if floating::learn(packet, scratch) => Ok(FORWARD),
         None => Ok(decide(packet, scratch, node)),
     };
     settle::settle(packet, outcome)

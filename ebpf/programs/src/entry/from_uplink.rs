@@ -1,21 +1,22 @@
 //! Handles packets from outside, and from containers in Docker's own networks. Three kinds of them
 //! are handled here: packets to published ports, packets to the tunnel's port, and replies to
-//! tasks.
+//! tasks. So is everything that is for a floating IP.
 //!
 //! All other packets pass to the host's network stack unchanged. Packets that misuse the tunnel's
 //! port are dropped.
 
-use orch_ebpf_common::headers::{ETHERTYPE_IPV4, Ipv4Header, Ipv6Header};
-use orch_ebpf_common::{Address, DropReason, EndpointKey, Vni};
+use orch_ebpf_common::headers::{ETHERTYPE_ARP, ETHERTYPE_IPV4, Ipv4Header, Ipv6Header};
+use orch_ebpf_common::{Address, DropReason, EndpointKey, Floating, FrontendKey, Vni};
 
 use crate::conntrack::recent::Way;
 use crate::conntrack::{find_socket, flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::frontend;
+use crate::lb::{frontend, service};
 use crate::parse::packet::{Headers, Kind, Packet};
+use crate::respond::holder;
 use crate::route::decision::{Outcome, PASS, PUBLISHED};
 use crate::route::exit::ReplyPath;
-use crate::route::settle;
+use crate::route::{new_address, settle};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, scratch};
 use crate::tunnel::{narrow_path, tunnel_port, unwrap};
@@ -51,6 +52,9 @@ fn is_for_host(skb: Skb) -> bool {
 /// Handles one frame from an uplink, or from the bridge of one of Docker's own networks.
 #[inline(always)]
 pub fn ingress(skb: Skb) -> Outcome {
+    if skb.ether_type() == ETHERTYPE_ARP && !skb.is_of_vlan() {
+        return Ok(holder::answer_arp(skb));
+    }
     if !skb.is_ip() {
         return Ok(PASS);
     }
@@ -72,6 +76,14 @@ pub fn ingress(skb: Skb) -> Outcome {
     }
     if packet.kind == Kind::Udp && packet.destination_port.get() == config.encryption_port {
         // WireGuard gets the packets for its port, even if a service publishes that port.
+        return Ok(PASS);
+    }
+    if packet.kind == Kind::Neighbour {
+        return Ok(holder::answer_solicitation(&packet));
+    }
+    if skb.is_to_other() && holder::is_destination_of(&packet) {
+        // A switch floods the frames for a holder that has lost its link. If every node served
+        // them, their guesses would reset the connections.
         return Ok(PASS);
     }
     let way = recent::way(&packet, Vni::HOST);
@@ -98,9 +110,12 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
         vni: Vni::HOST,
         address: packet.ip.destination,
     };
-    let Some(local) = maps::local_address(&local) else {
-        return Ok(PASS);
+    let local = match maps::local_address(&local) {
+        Some(local) => *local,
+        None if new_address::is_destination_of(packet, scratch) => FrontendKey::HAS_OWN_PORTS,
+        None => return Ok(PASS),
     };
+    scratch.floating = Floating::number(local);
     if packet.kind == Kind::IcmpError && packet.ip.is_v4 && narrow_path::note(packet.skb.as_raw()) {
         return Ok(PASS);
     }
@@ -109,9 +124,10 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
     let is_published = packet.has_ports() && {
         let (ip, port) = (&packet.ip, packet.destination_port);
         let key = &mut scratch.frontend;
-        frontend::at_address(key, &ip.destination, *local, ip.protocol, port).is_some()
+        frontend::at_address(key, &ip.destination, local, ip.protocol, port).is_some()
     };
     let may_have_flow = is_published
+        || scratch.floating != 0
         || packet.kind == Kind::IcmpError
         || packet.config.may_stand_for_task(port)
         || maps::has_lent_ports();
@@ -130,6 +146,7 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
             scratch.reply_path = reply_path(packet.skb.ifindex());
             Ok(PUBLISHED)
         }
+        None if scratch.floating != 0 => service::unpublished(packet, scratch),
         None => return Ok(PASS),
     };
     settle::settle(packet, outcome)
@@ -154,7 +171,9 @@ fn reply_path(ifindex: u32) -> ReplyPath {
 fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
     let is_within = packet.kind == Kind::Tcp && !packet.opens();
     let serves = maps::frontend(&scratch.frontend).is_some_and(|frontend| frontend.count > 0);
-    (is_within || !serves) && find_socket::of_host(packet.skb, &scratch.key, &mut scratch.socket)
+    (is_within || !serves)
+        && scratch.floating == 0
+        && find_socket::of_host(packet.skb, &scratch.key, &mut scratch.socket)
 }
 
 /// Whether a packet from outside that matches a flow for replies to a task is really for a process

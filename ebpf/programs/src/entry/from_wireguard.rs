@@ -111,6 +111,7 @@ fn try_read_carried(packet: &mut Packet) -> Outcome {
         vni: header.vni().ok_or(DropReason::Malformed)?,
         node: *node,
         published: header.published_port(),
+        tag: packet.skb.tag(VXLAN + VxlanHeader::LEN),
     };
     let is_marked = congestion::is_experienced(packet.ip.class);
     take_off_headers(packet.skb)?;

@@ -21,10 +21,6 @@ use orch_ebpf_common::{
 use crate::lb::frontend;
 use crate::state::maps;
 
-const LOOPBACK_NET: u32 = 127;
-const LOOPBACK_V6: Address =
-    Address::from_words([Be32::ZERO, Be32::ZERO, Be32::ZERO, Be32::new(1)]);
-
 /// A system call of a process that gives an address to a socket, or asks for one, such as `connect`
 /// or `getpeername`.
 pub struct Socket(*mut bpf_sock_addr);
@@ -179,11 +175,9 @@ impl Socket {
         // program that listens on the host, or the kernel refuses it. A UDP socket is redirected
         // anyway, because the process may still use it when the service has backends again.
         (frontend.count > 0 || protocol != TCP)
-            // Sockets are redirected to one fixed address per IP family, the mesh address. If
-            // services publish the same port on different addresses of the host, only one of them
-            // can be reached there. Sockets for the other services keep their destination and are
-            // left to the kernel, so that none of them reaches the wrong service.
-            && frontend::at_mesh(config, &mut at_mesh, is_v4, protocol, port).is_some()
+            // Sockets are redirected to one fixed address per IP family, the mesh address. One that
+            // would reach the wrong service there keeps its destination.
+            && frontend::at_mesh(config, &mut at_mesh, (address, is_v4), protocol, port).is_some()
             && key == at_mesh
     }
 
@@ -281,10 +275,7 @@ fn is_tunnel_of_host(address: Address) -> bool {
 /// loopback address, `0.0.0.0` or `::`.
 #[inline(always)]
 fn is_local(address: Address) -> bool {
-    if address.is_v4() && address.v4().get() >> 24 == LOOPBACK_NET {
-        return true;
-    }
-    address == LOOPBACK_V6
+    frontend::is_loopback(&address)
         || address == Address::ANY_V4
         || address == Address::UNSPECIFIED
         || maps::local_address(&EndpointKey {

@@ -17,7 +17,7 @@ use orch_ebpf_common::headers::{
     IcmpHeader, Ipv4Header, Ipv6Header, NeighbourMessage, SctpHeader, TcpHeader, TunnelHeaders,
     UdpHeader, VxlanHeader,
 };
-use orch_ebpf_common::{Address, Be16, Be32, DropReason, MacAddress};
+use orch_ebpf_common::{Address, Be16, Be32, DropReason, MacAddress, Tag};
 
 use crate::kernel::numbers::opaque;
 use crate::kernel::unaligned;
@@ -142,6 +142,14 @@ impl Skb {
         unsafe { (*self.0).vlan_present != 0 && (*self.0).vlan_tci & VLAN != 0 }
     }
 
+    /// Whether the frame was sent to the link-layer address of another device.
+    #[inline(always)]
+    pub fn is_to_other(self) -> bool {
+        const OTHERHOST: u32 = 3;
+        // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
+        unsafe { (*self.0).pkt_type == OTHERHOST }
+    }
+
     /// Whether the frame was sent to a broadcast or multicast link-layer address.
     #[inline(always)]
     pub fn is_to_many(self) -> bool {
@@ -180,8 +188,21 @@ impl Skb {
     /// other end is on this host.
     #[inline(always)]
     pub fn has_socket(self) -> bool {
+        self.socket_cookie() != 0
+    }
+
+    /// The tag in the Ethernet header that begins at `offset`.
+    #[inline(always)]
+    pub fn tag(self, offset: usize) -> Tag {
+        let source = self.load_anywhere(offset + size_of::<MacAddress>());
+        source.map_or(Tag::NONE, Tag::of_mac)
+    }
+
+    /// The cookie of the packet's socket; 0 if it has none.
+    #[inline(always)]
+    pub fn socket_cookie(self) -> u64 {
         // SAFETY: `self.0` is the kernel's pointer to the packet, valid until the program ends.
-        unsafe { bpf_get_socket_cookie(self.0.cast()) != 0 }
+        unsafe { bpf_get_socket_cookie(self.0.cast()) }
     }
 
     /// Reads a value that begins `offset` bytes after the start of the frame. Fails with

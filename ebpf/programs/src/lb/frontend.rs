@@ -36,16 +36,22 @@ pub fn at_address(
 
 /// Finds the frontend of a published port for a process of this host. Such processes reach all
 /// published ports at the same address, the mesh address. So a port may have several frontends
-/// here. One for the loopback address comes first, then one for the host's address, then one for
-/// all addresses.
+/// here. One for the address that the process has `asked` for comes first. Then come those for the
+/// loopback address, for the host's address, and for all addresses.
 #[inline(always)]
 pub fn at_mesh(
     config: &Config,
     key: &mut FrontendKey,
-    is_v4: bool,
+    (asked, is_v4): (&Address, bool),
     protocol: u8,
     port: Be16,
 ) -> Option<&'static Frontend> {
+    if !asked.is(&Address::UNSPECIFIED) {
+        *key = FrontendKey::published_at(*asked, protocol, port);
+        if let Some(frontend) = maps::frontend(key) {
+            return Some(frontend);
+        }
+    }
     let loopback = if is_v4 { LOOPBACK_V4 } else { LOOPBACK_V6 };
     *key = FrontendKey::published_at(loopback, protocol, port);
     if let Some(frontend) = maps::frontend(key) {
@@ -59,10 +65,11 @@ pub fn at_mesh(
     at_address(key, &host, FrontendKey::HAS_OWN_PORTS, protocol, port)
 }
 
-/// Whether a port is published on a loopback address, and so only for the host's own processes.
+/// Whether an address is a loopback address. Its ports are only for the host's own processes.
 #[inline(always)]
-pub fn is_on_loopback(key: &FrontendKey) -> bool {
-    key.address.is(&LOOPBACK_V4) || key.address.is(&LOOPBACK_V6)
+pub fn is_loopback(address: &Address) -> bool {
+    (address.is_v4() && address.v4().get() >> 24 == LOOPBACK_V4.v4().get() >> 24)
+        || address.is(&LOOPBACK_V6)
 }
 
 /// Whether the backend of the flow `scratch.forward` is still in the set of backends of its
@@ -88,9 +95,13 @@ pub fn still_serves(config: &Config, scratch: &mut Scratch, entry: Shared<Flow>)
             member.frontend = FrontendKey::published(is_v4, protocol, port);
             maps::frontend(&member.frontend)
         }
-        PUBLISHED if key.destination == Address::mesh(is_v4) => {
-            at_mesh(config, &mut member.frontend, is_v4, protocol, port)
-        }
+        PUBLISHED if key.destination == Address::mesh(is_v4) => at_mesh(
+            config,
+            &mut member.frontend,
+            (&scratch.asked, is_v4),
+            protocol,
+            port,
+        ),
         PUBLISHED => {
             member.frontend = FrontendKey::published_at(key.destination, protocol, port);
             maps::frontend(&member.frontend)
@@ -100,7 +111,8 @@ pub fn still_serves(config: &Config, scratch: &mut Scratch, entry: Shared<Flow>)
     let Some(frontend) = frontend else {
         return false;
     };
-    if frontend.generation == flow.generation {
+    // An unconnected socket has one flow for all of its destinations with this port.
+    if frontend.generation == flow.generation && frontend.service == flow.service {
         return true;
     }
     member.backend = Backend {

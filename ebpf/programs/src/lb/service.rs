@@ -2,14 +2,16 @@
 
 use orch_ebpf_common::{
     Address, Decision, Delivery, DropReason, Endpoint, EndpointKey, Flow, Frontend, FrontendKey,
-    Origin,
+    Origin, Phase, Tag,
 };
 
+use crate::conntrack::floating;
 use crate::lb::backend;
 use crate::parse::packet::{Kind, Packet};
 use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
 use crate::route::{deliver, egress};
 use crate::state::scratch::Scratch;
+use crate::state::shared::{Shared, field};
 use crate::state::{event, maps};
 
 /// The first port of Linux's default ephemeral range. A socket that does not ask for a particular
@@ -113,10 +115,20 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         count_refused(frontend.service);
         return Err(DropReason::SourceDenied);
     }
-    if !backend::choose(packet, scratch, frontend)? {
+    let is_mid_stream = packet.is_stateful() && !packet.opens();
+    let is_outside = scratch.reply_path.delivery == Delivery::Uplink as u8 && !is_hidden;
+    let is_known = is_mid_stream && keep_backend(scratch);
+    if !is_known && !backend::choose(packet, scratch, frontend)? {
+        // The connection may be one of a draining task.
+        if is_mid_stream && is_outside && floating::is_learning(scratch.floating) {
+            return Ok(aya_ebpf::bindings::TC_ACT_SHOT);
+        }
         return refuse(packet, scratch, frontend.service);
     }
     forward(scratch, frontend, Origin::Published);
+    if is_known {
+        scratch.forward.phase = scratch.held.phase.max(Phase::Established as u8);
+    }
     let is_v4 = packet.ip.is_v4;
     // If the client and the backend have addresses of different families, the backend cannot see
     // the client's address. So an address of this host replaces it.
@@ -129,15 +141,45 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     if scratch.frontend.address != Address::any(is_v4) {
         scratch.forward.flags |= Flow::ONE_ADDRESS;
     }
-    let asked = scratch.key.destination;
+    if crosses || !is_outside {
+        return Ok(OPEN);
+    }
+    if scratch.floating != 0 {
+        let tag = Tag::new(scratch.floating, scratch.key.destination_port);
+        scratch.forward.set_tag(tag);
+    }
     if frontend.flags & Frontend::DIRECT_RETURN != 0
-        && scratch.reply_path.delivery == Delivery::Uplink as u8
-        && asked == packet.config.node
-        && !(crosses || is_hidden)
+        && (scratch.floating != 0 || scratch.key.destination.is(&packet.config.node))
     {
         scratch.forward.flags |= Flow::DIRECT_RETURN;
     }
     Ok(OPEN)
+}
+
+/// Sets `scratch.backend` and `scratch.held.phase` from the packet's established flow, if it has
+/// one. Such a packet needs a new decision when its replies have gone through another ingress node
+/// meanwhile, but it must reach the same task.
+#[inline(never)]
+fn keep_backend(scratch: &mut Scratch) -> bool {
+    let Some(flow) = Shared::of_table(&maps::FLOWS, &scratch.key) else {
+        return false;
+    };
+    scratch.backend.vni = field!(flow.vni).get();
+    scratch.backend.address = field!(flow.destination).get();
+    scratch.backend.port = field!(flow.destination_port).get();
+    scratch.held.phase = field!(flow.phase).get();
+    field!(flow.origin).get() == Origin::Published as u8
+}
+
+/// Decides on a packet to a floating IP that is not for a published port. The kernel does not have
+/// that address, so it can neither answer nor refuse.
+#[inline(always)]
+pub fn unpublished(packet: &Packet, scratch: &Scratch) -> Outcome {
+    if packet.kind == Kind::EchoRequest {
+        return Ok(ECHOED);
+    }
+    can_be_served(packet)?;
+    refuse(packet, scratch, 0)
 }
 
 /// Returns the decision [`REFUSED`]; the answer to the sender is made later. Also reports the

@@ -441,9 +441,15 @@ impl Packet {
         if self.is_of_task() {
             return reflect_to_task(self.skb);
         }
-        swap_addresses(self.skb)?;
-        Ok(self.skb.to_device(self.skb.ifindex()))
+        reflect_to_device(self.skb)
     }
+}
+
+/// Like [`reflect_to_task`] for any other device.
+#[inline(always)]
+pub fn reflect_to_device(skb: Skb) -> Result<i32, DropReason> {
+    swap_addresses(skb)?;
+    Ok(skb.to_device(skb.ifindex()))
 }
 
 /// Swaps the link-layer addresses, and returns the tc verdict that sends the frame back to the task

@@ -2,6 +2,7 @@
 
 pub mod arp;
 pub mod dns;
+pub mod holder;
 pub mod icmp;
 pub mod ndp;
 pub mod refusals;

@@ -33,23 +33,41 @@ fn try_answer(packet: &Packet, attachment: &Attachment) -> Outcome {
     if header.kind == NeighbourMessage::ADVERTISEMENT && ip.source == attachment.v6 {
         return Ok(TC_ACT_SHOT);
     }
+    let target = solicited(packet).ok_or(UNANSWERED)?;
+    if target == attachment.v6 {
+        return Err(UNANSWERED);
+    }
+    let subnet = maps::subnet(attachment.vni, target).ok_or(UNANSWERED)?;
+    advertise(
+        packet,
+        (target, MacAddress::GATEWAY),
+        target == subnet.gateway,
+    )?;
+    reflect_to_task(packet.skb)
+}
+
+/// The target of a valid neighbor solicitation; `None` for other messages.
+#[inline(always)]
+pub fn solicited(packet: &Packet) -> Option<Address> {
+    let ip = &packet.ip;
+    let header: IcmpHeader = packet.transport().ok()?;
     if header.kind != NeighbourMessage::SOLICITATION
         || header.code != 0
         || ip.hops != Ipv6Header::FROM_LINK
         || ip.end < ip.l4 + NeighbourMessage::OPTION
     {
-        return Err(UNANSWERED);
+        return None;
     }
-    let target: Address = packet.skb.load_anywhere(ip.l4 + IcmpHeader::LEN)?;
-    if target == attachment.v6 {
-        return Err(UNANSWERED);
-    }
-    let subnet = maps::subnet(attachment.vni, target).ok_or(UNANSWERED)?;
-    advertise(packet, target, target == subnet.gateway)
+    packet.skb.load_anywhere(ip.l4 + IcmpHeader::LEN).ok()
 }
 
+/// Turns a solicitation into the advertisement that `target` is at `mac`. The caller reflects it.
 #[inline(always)]
-fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
+pub fn advertise(
+    packet: &Packet,
+    (target, mac): (Address, MacAddress),
+    is_router: bool,
+) -> Result<(), DropReason> {
     // A sender that has no address yet gets the answer at the multicast address `ALL_NODES` (RFC
     // 4861 section 7.2.4).
     let is_probe = packet.ip.source == Address::UNSPECIFIED;
@@ -58,8 +76,7 @@ fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
     } else {
         packet.ip.source
     };
-    let gateway = MacAddress::GATEWAY;
-    let mut message = NeighbourMessage::advertisement(target, gateway, is_router, !is_probe);
+    let mut message = NeighbourMessage::advertisement(target, mac, is_router, !is_probe);
     let len = NeighbourMessage::LEN as u16;
     let pseudo = checksum::pseudo_header(&target, &to, ICMP_V6, len);
     message.checksum = checksum::finish(message.sum() + pseudo);
@@ -73,7 +90,6 @@ fn advertise(packet: &Packet, target: Address, is_router: bool) -> Outcome {
     packet.skb.store_anywhere(L4, &message)?;
     // The answer is sent back with the two link-layer addresses of the solicitation's frame
     // swapped. The frame's destination may be a multicast address, which must not become a source.
-    // So the gateway's link-layer address replaces it before the swap.
-    packet.skb.store_anywhere(0, &gateway)?;
-    reflect_to_task(packet.skb)
+    // So `mac` replaces it before the swap.
+    packet.skb.store_anywhere(0, &mac)
 }

@@ -1,12 +1,12 @@
 //! Delivers packets: to a task, to another host, to the host's own stack, or to the outside.
 
-use aya_ebpf::bindings::__sk_buff;
+use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
 use orch_ebpf_common::headers::VxlanHeader;
 use orch_ebpf_common::{
     Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Flow, MacAddress, Vni,
 };
 
-use crate::conntrack::recent;
+use crate::conntrack::{floating, recent};
 use crate::parse::packet::{Headers, Packet};
 use crate::rewrite::nat::rewrite;
 use crate::rewrite::{family, mss};
@@ -76,6 +76,9 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     if lost::has_client_of(flow) {
         return Ok(REFUSED);
     }
+    if packet.aborts() && floating::answers_guess(flow) {
+        return Ok(TC_ACT_SHOT);
+    }
     let endpoint = match known {
         Some(endpoint) if flow.delivery == ENDPOINT => Some(endpoint),
         None if flow.delivery == ENDPOINT => {
@@ -110,6 +113,9 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     }
     mss::clamp(packet, flow, is_remote);
     rewritten(packet, flow)?;
+    if flow.flags & Flow::FLOATING != 0 {
+        floating::tag_packet(flow);
+    }
     let delivery = reread(&flow.delivery);
     match endpoint {
         Some(endpoint) => {
@@ -271,7 +277,9 @@ pub fn encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> i32
 
 #[inline(always)]
 fn try_encapsulate(packet: &Packet, vni: Vni, node: &Address, port: Be16) -> Outcome {
-    packet.skb.store_macs(MacAddress::GATEWAY)?;
+    packet
+        .skb
+        .store(0, &[MacAddress::GATEWAY, room()?.tag.mac()])?;
     let (skb, config) = (packet.skb, packet.config);
     let may_be_cut = !mtu::fits(packet);
     let sent = skb.to_tunnel(config.vxlan_ifindex, vni, (&config.node, node), may_be_cut)?;

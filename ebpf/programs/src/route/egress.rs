@@ -3,15 +3,15 @@
 
 use aya_ebpf::bindings::{
     __sk_buff, BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_FWD_DISABLED,
-    BPF_FIB_LKUP_RET_NO_SRC_ADDR, BPF_FIB_LKUP_RET_SUCCESS, BPF_FIB_LOOKUP_SRC,
-    bpf_fib_lookup as FibLookup,
+    BPF_FIB_LKUP_RET_NO_SRC_ADDR, BPF_FIB_LKUP_RET_NOT_FWDED, BPF_FIB_LKUP_RET_SUCCESS,
+    BPF_FIB_LOOKUP_SRC,
 };
 use orch_ebpf_common::{
-    Address, Be32, Config, Delivery, DropReason, EndpointKey, Flow, Network, Origin, Vni,
+    Address, Be32, Config, Delivery, DropReason, EndpointKey, Floating, Flow, Network, Origin, Vni,
 };
 
 use crate::kernel::skb::{AF_INET, Skb};
-use crate::lb::frontend;
+use crate::lb::{frontend, service};
 use crate::parse::packet::{Kind, Packet};
 use crate::route::decision::{NO_ROUTE, OPEN, Outcome, PUBLISHED, verdict};
 use crate::route::exit::{ReplyPath, Way};
@@ -88,6 +88,7 @@ fn try_leave(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             scratch.reply_path = ReplyPath::TASK;
             Ok(PUBLISHED)
         }
+        None if Floating::number(*local) != 0 => service::unpublished(packet, scratch),
         None => to_host(packet, scratch, destination),
     }
 }
@@ -200,7 +201,7 @@ extern "C" fn look_up_way(
         return false;
     };
     let is_v4 = destination.is_v4();
-    let (ifindex, named) = route(skb, config, destination, protocol as u8, &mut way.lookup);
+    let (ifindex, named) = route(skb, config, destination, protocol as u8, way);
     way.ifindex = ifindex;
     way.source = source_on(config, is_v4, ifindex, named);
     ifindex != 0
@@ -216,12 +217,13 @@ fn route(
     config: &Config,
     destination: &Address,
     protocol: u8,
-    lookup: &mut FibLookup,
+    way: &mut Way,
 ) -> (u32, Address) {
     const FOUND: i64 = BPF_FIB_LKUP_RET_SUCCESS as i64;
     const FOUND_TOO_BIG: i64 = BPF_FIB_LKUP_RET_FRAG_NEEDED as i64;
     const FOUND_WITHOUT_SOURCE: i64 = BPF_FIB_LKUP_RET_NO_SRC_ADDR as i64;
     const FORWARDING_DISABLED: i64 = BPF_FIB_LKUP_RET_FWD_DISABLED as i64;
+    let lookup = &mut way.lookup;
     let (is_v4, host) = (destination.is_v4(), config.host_ifindex);
     // The route is looked up without a source address, as for a socket that has none yet.
     // SAFETY: the structure has only integers, for which all zeros is a valid value.
@@ -243,6 +245,7 @@ fn route(
         // it is repeated without the flag.
         found = skb.look_up_route(lookup, 0);
     }
+    way.is_unrouted = found == i64::from(BPF_FIB_LKUP_RET_NOT_FWDED);
     match found {
         FOUND | FOUND_TOO_BIG | FOUND_WITHOUT_SOURCE if lookup.ifindex != host => {
             // SAFETY: the fields of this union are integers, and all its bytes are initialised. So

@@ -9,7 +9,7 @@ use orch_ebpf_common::{Address, Be16, Delivery};
 pub struct ReplyPath {
     /// The other host that sent the client's packets to this host through the tunnel. With
     /// [`Delivery::Tunnel`], the replies go back to that host. With direct return, the replies go
-    /// straight to the client, and have the address of that host as their source.
+    /// straight to the client, and have [`Way::source`] as their source.
     pub node: Address,
     /// With [`Delivery::Uplink`], the number of the device by which the replies leave. Otherwise 0.
     pub ifindex: u32,
@@ -72,6 +72,9 @@ pub struct Way {
     pub source: Address,
     /// The number of the device by which the packets leave, or 0 if there is no route.
     pub ifindex: u32,
+    /// Whether the destination is an address of this host, or no route covers it. The kernel does
+    /// not tell these apart.
+    pub is_unrouted: bool,
     /// Arguments for looking up a route. They are kept here, and not on the stack, because they
     /// would take up much of it.
     pub lookup: FibLookup,

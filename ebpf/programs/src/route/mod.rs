@@ -6,4 +6,5 @@ pub mod deliver;
 pub mod egress;
 pub mod exit;
 pub mod mtu;
+pub mod new_address;
 pub mod settle;

@@ -6,6 +6,7 @@ use aya_ebpf::macros::map;
 use aya_ebpf::maps::ring_buf::RingBufEntry;
 use aya_ebpf::maps::{Array, HashMap, LpmTrie, LruHashMap, PerCpuArray, RingBuf, lpm_trie};
 use orch_ebpf_common::balance::TARGET_ENTRIES;
+use orch_ebpf_common::floating::{FLOATING_ENTRIES, Floating};
 use orch_ebpf_common::flow::{FLOW_ENTRIES, FRAGMENT_ENTRIES, OPENING_ENTRIES};
 use orch_ebpf_common::service::{AFFINITY_ENTRIES, SERVICE_COUNTERS};
 use orch_ebpf_common::share::PLACES;
@@ -29,6 +30,10 @@ const RING_BYTES: u32 = 256 * 1024;
 static CONFIG: Array<Config> = Array::pinned(1, 0);
 #[map]
 static LOCAL_ADDRESSES: HashMap<EndpointKey, u32> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
+#[map]
+static FLOATING: HashMap<u32, Floating> = HashMap::pinned(FLOATING_ENTRIES, BPF_F_NO_PREALLOC);
+#[map]
+static FENCED: Array<u32> = Array::pinned(FLOATING_ENTRIES, 0);
 #[map]
 static UPLINKS: HashMap<u32, Uplink> = HashMap::pinned(SOME, BPF_F_NO_PREALLOC);
 #[map]
@@ -133,8 +138,10 @@ macro_rules! lookups {
 }
 
 lookups! {
-    /// Has a value if the address belongs to this host.
+    /// Has a value if the address belongs to this host, or is a floating IP.
     local_address(LOCAL_ADDRESSES: EndpointKey) -> u32;
+    /// The floating IP with this number.
+    floating(FLOATING: u32) -> Floating;
     /// Has a value if the device with this index leads to the outside. The value is the device's
     /// IPv4 and IPv6 address. Tasks' packets that leave by the device get one of these as their
     /// source if the kernel's route look-up chooses no address of the host. They also do if it
@@ -187,6 +194,12 @@ lookups! {
     /// The address of the gateway that answers a container's DNS queries. The key is the cookie of
     /// the container's network namespace.
     resolver(RESOLVERS: u64) -> Address;
+}
+
+/// The epoch of a floating IP in which this node has learned of a later holder.
+#[inline(always)]
+pub fn fenced(number: u32) -> Option<Shared<u32>> {
+    Shared::of_array(&FENCED, number)
 }
 
 /// The backend that a client had last at a frontend, for session affinity.

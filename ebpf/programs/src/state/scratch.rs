@@ -8,7 +8,7 @@ use aya_ebpf::maps::PerCpuArray;
 use orch_ebpf_common::headers::{IcmpHeader, TunnelHeaders};
 use orch_ebpf_common::{
     Address, Affinity, AffinityKey, Backend, BackendKey, Be16, DropReason, EncryptedPath, Flow,
-    FlowKey, Frontend, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Vni,
+    FlowKey, Frontend, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Tag, Vni,
 };
 
 use crate::parse::quoted::{ErrorV4, ErrorV6, QUOTED_MAX};
@@ -39,6 +39,12 @@ pub struct Scratch {
     /// published port. The backend of a published port sees it as the source, unless their IP
     /// versions differ.
     pub client: Address,
+    /// For a packet from an uplink: the number of the floating IP to which it goes, or 0.
+    pub floating: u32,
+    /// Whether the packet that opens a conversation is from the middle of a connection.
+    pub is_mid_stream: bool,
+    /// For a packet to the mesh address: the address that its process gave, if that is known.
+    pub asked: Address,
     /// The index of the client's address in the maps `OPENED` and `HELD`, which count the
     /// conversations of each client, see [`crate::conntrack::share`].
     pub owner: u32,
@@ -213,6 +219,8 @@ pub struct Room {
     pub lookup: FibLookup,
     /// The tunnel headers that are about to be added to a packet.
     pub tunnel: TunnelHeaders,
+    /// The tag of a packet that is about to enter a tunnel.
+    pub tag: Tag,
     /// The path by which a packet is about to enter the encrypted tunnel.
     pub path: EncryptedPath,
     /// For a packet that came out of the VXLAN device or the splitter: the content of its removed
@@ -239,6 +247,8 @@ pub struct Arrival {
     pub node: Address,
     /// The published port that the client addressed, for direct return; otherwise zero.
     pub published: Be16,
+    /// The floating IP and port that the client addressed.
+    pub tag: Tag,
 }
 
 #[map]
@@ -258,13 +268,16 @@ pub fn room() -> Result<&'static mut Room, DropReason> {
 #[map]
 static SCRATCH: PerCpuArray<Scratch> = PerCpuArray::with_max_entries(1, 0);
 
-/// Marks the flow key in this CPU's [`Scratch`] as not set, because it belongs to the previous
+/// Marks the flow key and the tag in this CPU's memory as not set: they belong to the previous
 /// packet. Every program that handles packets calls this at its start.
 #[inline(always)]
 pub fn clear() {
     if let Ok(scratch) = scratch() {
         scratch.key.protocol = 0;
         scratch.choice.is_retry = false;
+    }
+    if let Ok(room) = room() {
+        room.tag = Tag::NONE;
     }
 }
 

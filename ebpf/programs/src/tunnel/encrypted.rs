@@ -133,7 +133,7 @@ extern "C" fn send_by_path(
 #[inline(always)]
 fn try_send(packet: &Packet) -> Outcome {
     let (skb, room) = (packet.skb, room()?);
-    wrap::begin_headers(packet, &mut room.tunnel);
+    wrap::begin_headers(packet, &mut room.tunnel, room.tag);
     if !(wrap::can_take_headers(packet) && skb.make_room_for_tunnel(TunnelHeaders::LEN)) {
         if skb.gso_size() != 0 {
             // The splitter copies this merged packet's MAC addresses to each part. So the VXLAN

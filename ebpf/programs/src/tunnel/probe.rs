@@ -12,10 +12,12 @@
 
 use aya_ebpf::bindings::TC_ACT_SHOT;
 use orch_ebpf_common::encryption::IN_USE_PORT;
+use orch_ebpf_common::floating::CLAIM_PORT;
 use orch_ebpf_common::headers::{Part, VxlanHeader};
 use orch_ebpf_common::{Address, Be16, DropReason, MacAddress, Vni};
 
 use crate::parse::packet::{Kind, L3, Packet};
+use crate::respond::holder;
 use crate::rewrite::nat::store_addresses;
 use crate::route::decision::Outcome;
 use crate::route::deliver;
@@ -93,6 +95,10 @@ pub fn receive(packet: &Packet, node: &Address) -> Outcome {
     }
     if packet.destination_port != ECHO {
         return Err(DropReason::UnknownNetwork);
+    }
+    if packet.source_port.get() == CLAIM_PORT {
+        holder::note_claim(skb, ip.l4);
+        return Ok(TC_ACT_SHOT);
     }
     // Swapping the addresses and swapping the ports does not change any checksum.
     store_addresses(skb, L3, ip.is_v4, &ip.destination, &ip.source)?;

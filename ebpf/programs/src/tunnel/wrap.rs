@@ -11,7 +11,7 @@ use aya_ebpf::maps::PerCpuArray;
 use orch_ebpf_common::headers::{
     EthernetHeader, Ipv4Header, TunnelHeaders, UDP, UdpHeader, VxlanHeader,
 };
-use orch_ebpf_common::{Address, Be16, Be32, Config, DropReason, MacAddress};
+use orch_ebpf_common::{Address, Be16, Be32, Config, DropReason, MacAddress, Tag};
 
 use crate::kernel::clock::tick;
 use crate::kernel::skb::{AF_INET, Skb, TUNNEL_TTL, to_neighbour};
@@ -193,8 +193,9 @@ extern "C" fn put_on(
 
 #[inline(always)]
 fn try_put_on(packet: &Packet, node: &Address) -> Result<bool, DropReason> {
-    let headers = &mut room()?.tunnel;
-    begin_headers(packet, headers);
+    let room = room()?;
+    let headers = &mut room.tunnel;
+    begin_headers(packet, headers, room.tag);
     if !packet.skb.make_room_for_tunnel(TunnelHeaders::LEN) {
         return Ok(false);
     }
@@ -205,11 +206,11 @@ fn try_put_on(packet: &Packet, node: &Address) -> Result<bool, DropReason> {
 /// Fills in the inner Ethernet header and the UDP ports of `headers`. Call this before room for the
 /// headers is made in the packet, because these values follow from the unchanged packet.
 #[inline(always)]
-pub fn begin_headers(packet: &Packet, headers: &mut TunnelHeaders) {
+pub fn begin_headers(packet: &Packet, headers: &mut TunnelHeaders, tag: Tag) {
     let (skb, config) = (packet.skb, packet.config);
     headers.carried = EthernetHeader {
         destination: MacAddress::GATEWAY,
-        source: MacAddress::GATEWAY,
+        source: tag.mac(),
         ether_type: Be16::new(skb.ether_type()),
     };
     headers.udp = UdpHeader {

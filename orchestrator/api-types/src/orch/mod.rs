@@ -3,6 +3,7 @@
 //! Scripts read this JSON, so released fields keep their names, their order and their `null`s. A
 //! new field goes last and needs a default, because orchctl also talks to older daemons.
 
+mod address;
 mod artifact;
 mod cluster;
 mod net;
@@ -13,6 +14,7 @@ mod tests;
 mod usage;
 mod volume;
 
+pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,

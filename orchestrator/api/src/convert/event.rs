@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::{FileKind, Meta, Node, Service, Task};
+use orch_core::objects::{FileKind, FloatingIp, Meta, Node, Service, Task};
 use orch_core::store::{Changed, State};
 use orch_core::time::Timestamp;
 use serde_json::{Value, json};
 
-use super::words;
+use super::{address, words};
 use crate::wire::filters::Filters;
 
 /// A change of an object of the cluster.
@@ -91,16 +91,20 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<ClusterEvent> {
             about,
         ));
     }
+    for change in new.changed_floating_ips(old) {
+        let about = |change: &Changed<'_, FloatingIp>| floating_ip([old, new], change);
+        events.extend(event("address", &change, |o| (o.address, &o.meta), about));
+    }
     // The state has no time of an object's removal.
     let gone = events.iter_mut().filter(|event| event.action == "remove");
     gone.for_each(|event| event.at = now);
     events
 }
 
-fn event<'a, T>(
+fn event<'a, T, I: ToString>(
     kind: &'static str,
     change: &Changed<'a, T>,
-    what: impl Fn(&'a T) -> (&'a str, &'a Meta),
+    what: impl Fn(&'a T) -> (I, &'a Meta),
     about: impl Fn(&Changed<'a, T>) -> Option<Attributes>,
 ) -> Option<ClusterEvent> {
     let (id, meta) = what(change.any()?);
@@ -112,7 +116,7 @@ fn event<'a, T>(
     Some(ClusterEvent {
         kind,
         action,
-        id: id.to_owned(),
+        id: id.to_string(),
         at: meta.updated_at,
         attributes: about(change)?.0,
     })
@@ -132,6 +136,19 @@ fn node(change: &Changed<'_, Node>) -> Option<Attributes> {
         .changed("availability", availability(old), availability(new))
         .changed("role", role(old), role(new));
     (attributes.0.len() > 1 || old.spec != new.spec).then_some(attributes)
+}
+
+fn floating_ip(
+    [before, after]: [&State; 2],
+    change: &Changed<'_, FloatingIp>,
+) -> Option<Attributes> {
+    let named = Attributes::named(&change.any()?.address.to_string());
+    let (Some(old), Some(new)) = (change.old, change.new) else {
+        return Some(named);
+    };
+    let holders = |state, ip| address::holders(state, ip).join(",");
+    let attributes = named.changed("holder", holders(before, old), holders(after, new));
+    (attributes.0.len() > 1).then_some(attributes)
 }
 
 fn service(change: &Changed<'_, Service>) -> Option<Attributes> {

@@ -7,6 +7,7 @@
 //! Nothing here reads the store or the network; names of networks are resolved by the caller
 //! ([`task_spec::resolve_networks`]).
 
+pub mod address;
 #[cfg(test)]
 mod any_spec;
 pub mod cluster;

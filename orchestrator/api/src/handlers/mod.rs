@@ -1,5 +1,6 @@
 //! Handlers of the cluster's routes, one file for each resource.
 
+pub mod addresses;
 pub mod artifacts;
 pub mod backup;
 pub mod encryption;

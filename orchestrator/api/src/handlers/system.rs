@@ -126,6 +126,7 @@ pub async fn doctor(
     checks.extend(preflight::membership(&api.daemon.membership()));
     if let Ok(manager) = api.manager() {
         checks.extend(preflight::unfit_nodes(&manager.state()));
+        checks.extend(super::addresses::checks(&manager.state()));
     }
     if let Some(plane) = api.daemon.plane() {
         let prober = plane.look(|plane| Ok(plane.prober())).await?;

@@ -1,6 +1,7 @@
 //! `GET /metrics` at `--metrics-addr`. Values are read when they are asked for, so nothing runs
 //! between two scrapes.
 
+mod addresses;
 mod cluster;
 mod host;
 mod requests;

@@ -44,6 +44,7 @@ pub const ASSETS: &[Asset] = &[
     asset!("events.js", SCRIPT),
     asset!("format.js", SCRIPT),
     asset!("hosts.js", SCRIPT),
+    asset!("inventory.js", SCRIPT),
     asset!("layout.js", SCRIPT),
     asset!("logs.js", SCRIPT),
     asset!("main.js", SCRIPT),
@@ -57,7 +58,6 @@ pub const ASSETS: &[Asset] = &[
     asset!("tail.js", SCRIPT),
     asset!("usage.js", SCRIPT),
     asset!("view.js", SCRIPT),
-    asset!("volumes.js", SCRIPT),
     asset!("vendor/preact.js", SCRIPT),
 ];
 

@@ -1,4 +1,5 @@
-//! What the page shows of the cluster's state: one sentence, the hosts, services and volumes.
+//! What the page shows of the cluster's state: one sentence, the hosts, services, volumes and
+//! floating IPs.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ use serde_json::{Value, json};
 
 use super::millis;
 use crate::convert::words::{self, AVAILABILITIES, NODE_STATES, PROTOCOLS, ROLES};
+
+use crate::convert::address;
 
 /// Tasks of a host that are shown.
 const TASKS: usize = 200;
@@ -44,6 +47,12 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
             .map(|(host, why)| format!("Node {host}: {why}")),
     );
     warnings.extend(encryption_warnings(state).into_iter().take(WARNINGS));
+    let addresses = Vec::from_iter(state.floating_ips().map(|ip| address::render(state, ip)));
+    let troubled = addresses
+        .iter()
+        .filter(|ip| !ip.problem.is_empty())
+        .take(WARNINGS);
+    warnings.extend(troubled.map(|ip| format!("Floating IP {}: {}", ip.address, ip.problem)));
     let (sentence, tone) = sentence(state, &services);
     let tone = if leader.is_none() { "bad" } else { tone };
     let summary =
@@ -58,8 +67,27 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
         .into_iter()
         .chain(hosts)
         .chain(services)
+        .chain(addresses.into_iter().map(floating_ip))
         .chain(super::volumes::parts(state));
     parts.map(|(key, part)| (key, part.to_string())).collect()
+}
+
+fn floating_ip(ip: orch_api_types::orch::Address) -> (String, Value) {
+    let tone = match ip.state.as_str() {
+        _ if !ip.problem.is_empty() => "bad",
+        "active" => "good",
+        _ => "busy",
+    };
+    let part = json!({
+        "name": ip.address,
+        "state": ip.state,
+        "tone": tone,
+        "why": ip.problem,
+        "announce": ip.announce,
+        "holders": ip.holders,
+        "services": ip.services,
+    });
+    (format!("address/{}", ip.address), part)
 }
 
 /// The word and the tone of a condition, and what a sentence says about it.

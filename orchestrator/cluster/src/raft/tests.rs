@@ -86,6 +86,7 @@ fn node(n: u128) -> Change {
         },
         manager: None,
         taken_ports: Default::default(),
+        floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
         outage: None,

@@ -51,6 +51,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/SyncAttachments", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportPorts", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportRanges", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportAddresses", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportEncryption", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportVolumes", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportArtifacts", ANY_MEMBER),

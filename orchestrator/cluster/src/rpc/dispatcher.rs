@@ -20,14 +20,15 @@ use orch_proto::{
     AcknowledgeRequest, AcknowledgeResponse, AttachRequest, AttachResponse, ClaimRequest,
     ClaimResponse, DetachRequest, DetachResponse, HeartbeatRequest, HeartbeatResponse,
     LeaveRequest, LeaveResponse, LogLine, LogRequest, NameAttachmentRequest,
-    NameAttachmentResponse, ReportArtifactsRequest, ReportArtifactsResponse,
-    ReportEncryptionRequest, ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse,
-    ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
-    ReportRangesRequest, ReportRangesResponse, ReportStorageRequest, ReportStorageResponse,
-    ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
-    ReportUsageRequest, ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse,
-    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
-    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    NameAttachmentResponse, ReportAddressesRequest, ReportAddressesResponse,
+    ReportArtifactsRequest, ReportArtifactsResponse, ReportEncryptionRequest,
+    ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse, ReportHostRequest,
+    ReportHostResponse, ReportPortsRequest, ReportPortsResponse, ReportRangesRequest,
+    ReportRangesResponse, ReportStorageRequest, ReportStorageResponse, ReportTasksRequest,
+    ReportTasksResponse, ReportTlsRequest, ReportTlsResponse, ReportUsageRequest,
+    ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse, SendLogResponse,
+    SessionMessage, SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse,
+    WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -332,6 +333,19 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             .await
             .map_err(write_refused)?;
         Ok(Response::new(ReportEncryptionResponse {}))
+    }
+
+    async fn report_addresses(
+        &self,
+        request: Request<ReportAddressesRequest>,
+    ) -> Result<Response<ReportAddressesResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let reports = wire::decode_request("address report", &request.into_inner().reports)?;
+        self.manager
+            .write(move |tx| control::report_addresses(tx, &node, reports))
+            .await
+            .map_err(write_refused)?;
+        Ok(Response::new(ReportAddressesResponse {}))
     }
 
     async fn report_ranges(

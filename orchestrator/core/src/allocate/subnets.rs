@@ -82,10 +82,11 @@ pub fn choose_ranges(state: &State, spec: &mut NetworkSpec) -> Result<(), Contro
     Ok(())
 }
 
-/// The ranges of all networks.
+/// The ranges of all networks, and the floating IPs.
 fn in_use(state: &State) -> impl Iterator<Item = IpNet> {
     let subnets = state.networks().flat_map(|network| &network.subnets);
-    subnets.map(|subnet| subnet.range)
+    let floating = state.floating_ips().map(|ip| IpNet::from(ip.address));
+    subnets.map(|subnet| subnet.range).chain(floating)
 }
 
 /// The families that a network must have.

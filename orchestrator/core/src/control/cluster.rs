@@ -123,6 +123,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
             address: init.manager_address,
         }),
         taken_ports: BTreeSet::new(),
+        floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
         outage: None,

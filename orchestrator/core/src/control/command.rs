@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::{AddressCommand, VolumeCommand, features, floating, storage};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -11,7 +12,6 @@ use super::{
     revert_volumes, rollback_service, run_service, start_service, switch_encryption,
     update_cluster, update_node, update_service,
 };
-use super::{VolumeCommand, features, storage};
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
 use crate::objects::{
@@ -59,6 +59,8 @@ pub enum Command {
     },
     /// A change of a tracked volume.
     Volume(VolumeCommand),
+    /// A change of a floating IP.
+    Address(AddressCommand),
     /// [`remove_service`]
     RemoveService(ServiceId),
     /// [`create_network`]
@@ -170,6 +172,7 @@ pub fn run(
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
         Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
+        Command::Address(command) => floating::run(tx, command),
         Command::RemoveService(id) => remove_service(tx, &id),
         Command::RemoveNetwork(id) => remove_network(tx, &id),
         Command::SwitchEncryption { id, step } => switch_encryption(tx, &id, step),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::network::encrypts_by_default;
-use super::{Command, ControlError, encryption};
+use super::{AddressCommand, Command, ControlError, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
@@ -117,6 +117,13 @@ const FEATURES: &[Feature] = &[
     fourth("starting ended replicas", |_, command| {
         matches!(command, Command::StartService(_))
     }),
+    // An older node sends the replies of a moved connection to the previous holder.
+    Feature {
+        concerns_all_nodes: true,
+        ..fourth("a floating IP", |_, command| {
+            matches!(command, Command::Address(AddressCommand::Create { .. }))
+        })
+    },
     fourth(GROUP, |_, command| has_label(command, GROUP)),
     fourth(FAILOVER, |_, command| has_label(command, FAILOVER)),
     fourth(GPUS, |_, command| has_container_label(command, GPUS)),
@@ -226,6 +233,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }
         | Command::Volume(_)
+        | Command::Address(_)
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)

@@ -16,6 +16,7 @@ mod encryption;
 mod features;
 mod file;
 mod find;
+mod floating;
 mod image;
 mod manager;
 mod network;
@@ -43,6 +44,7 @@ pub use encryption::{
 };
 pub use file::{create_file, label_file, remove_file, replace_file};
 pub use find::{find_file, find_network, find_node, find_service, find_task};
+pub use floating::{AddressCommand, report_addresses};
 pub use image::{Manifest, TagLookup};
 pub use manager::{
     Successor, dismiss, enroll, force_new_cluster, leave, relocate, restore, wanted_members,

@@ -59,6 +59,7 @@ pub fn admit_node(
         },
         manager: None,
         taken_ports: BTreeSet::new(),
+        floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
         outage: None,

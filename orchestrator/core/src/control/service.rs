@@ -3,6 +3,7 @@
 use super::ControlError;
 use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
+use super::floating::check_floating_ports;
 use super::image::keep_digest;
 use super::storage::{check_volume_options, volume_warnings};
 use crate::allocate;
@@ -45,6 +46,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     check_artifacts(tx, &spec)?;
     check_volume_options(tx, None, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
+    check_floating_ports(tx, &spec)?;
     if tx.service_by_name(&spec.name).is_some() {
         return Err(ControlError::AlreadyExists {
             kind: "service".into(),
@@ -102,6 +104,7 @@ pub fn update_service(
     check_artifacts(tx, &spec)?;
     check_volume_options(tx, Some(&service.spec), &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
+    check_floating_ports(tx, &spec)?;
     keep_digest(tx, &service, &mut spec);
     let previous = service.spec.clone();
     // An update in progress continues if its tasks stay as they are, when the service is scaled for
@@ -166,6 +169,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     check_networks(tx, &previous)?;
     check_files(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;
+    check_floating_ports(tx, &previous)?;
     let current = service.spec.clone();
     let mut service = with_spec(tx, service, *previous);
     service.previous_spec = Some(Box::new(current));

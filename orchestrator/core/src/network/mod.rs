@@ -27,6 +27,7 @@ pub use names::{Known, reverse_name};
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
 use crate::objects::encryption::{Encryption, HostKeys};
+pub use crate::objects::floating::Announce;
 pub use crate::objects::net::{Family, Frontend, Protocol, Sources, Subnet, Vni};
 pub use crate::objects::options::balancing::{Algorithm, Locality};
 
@@ -56,6 +57,20 @@ pub struct EncryptingHost {
     pub keys: HostKeys,
     /// Whether it cannot encrypt at the moment. Connections to it are refused meanwhile.
     pub has_fault: bool,
+}
+
+/// A floating IP as a data plane sees it. The fields are those of
+/// [`FloatingIp`](crate::objects::FloatingIp), with underlay addresses for the nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "see `FloatingIp`")]
+pub struct Floating {
+    pub number: u8,
+    pub announce: Announce,
+    pub holders: BTreeSet<IpAddr>,
+    pub previous: Option<IpAddr>,
+    pub epoch: u32,
+    pub is_announced: bool,
+    pub is_verified: bool,
 }
 
 /// The backends of a frontend, and how clients reach them.
@@ -164,6 +179,9 @@ pub struct DesiredNetwork {
     /// The values of the node labels that pools prefer, by label and underlay address.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub zones: OrdMap<String, BTreeMap<IpAddr, String>>,
+    /// The floating IPs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub floating: BTreeMap<IpAddr, Floating>,
 }
 
 impl DesiredNetwork {
@@ -171,6 +189,11 @@ impl DesiredNetwork {
     pub fn is_encrypted(&self, vni: Vni) -> bool {
         let network = self.networks.get(&vni);
         network.is_some_and(|network| network.encryption == Encryption::Encrypted)
+    }
+
+    /// The floating IP with this address, if nodes serve it.
+    pub fn served(&self, address: IpAddr) -> Option<&Floating> {
+        self.floating.get(&address).filter(|ip| ip.is_verified)
     }
 
     /// Whether going back to the state `before` would send a network in plain text, or accept a key
@@ -217,6 +240,7 @@ impl DesiredNetwork {
 
 impl Whole for OverlayNetwork {}
 impl Whole for EncryptingHost {}
+impl Whole for Floating {}
 impl Whole for Sources {}
 impl Whole for Option<Algorithm> {}
 impl Whole for Option<Locality> {}
@@ -241,6 +265,7 @@ differences! {
         uses_encryption: bool,
         encrypting: BTreeMap<IpAddr, EncryptingHost>,
         zones: OrdMap<String, BTreeMap<IpAddr, String>>,
+        floating: BTreeMap<IpAddr, Floating>,
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Fingerprint;
 use super::encryption::NodeEncryption;
+use super::floating::AddressReports;
 use super::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
 use crate::ids::NodeId;
 use crate::objects::Level;
@@ -47,6 +48,9 @@ pub struct Node {
     /// Whether no other node answers it through the tunnel.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolated: bool,
+    /// Whether it can hold each floating IP, and does.
+    #[serde(default, skip_serializing_if = "AddressReports::is_empty")]
+    pub floating: AddressReports,
 }
 
 /// The time in which a node does not answer.

@@ -7,6 +7,7 @@
 //! - `same_settings` (optional): whether two versions agree in everything that users set. A user's
 //!   update then does not conflict with what the cluster has written in between.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -17,8 +18,8 @@ use super::tables::{Changed, changed, stored_kinds};
 use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, ClaimKey, Cluster, Meta, Network, Node, Operation, Service, ServiceStats, StoredFile,
-    Task, Volume, VolumeClaim,
+    Artifact, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation, Service, ServiceStats,
+    StoredFile, Task, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -109,6 +110,14 @@ stored_kinds! {
         table: stats,
         get: stats_of,
         changed: changed_stats,
+    }
+    /// A floating IP.
+    FloatingIp(FloatingIp) {
+        key: address as IpAddr,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: floating_ips,
+        get: floating_ip,
+        changed: changed_floating_ips,
     }
 }
 

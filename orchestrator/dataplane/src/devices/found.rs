@@ -7,7 +7,9 @@ use ipnet::IpNet;
 
 use super::{HOST_LINK, HOST_LINK_PEER, TUNNEL};
 use crate::Error;
-use crate::netlink::{BARRIER_TABLES, Device, DeviceAddress, DeviceKind, Netlink, Route, Table};
+use crate::netlink::{
+    BARRIER_TABLES, Device, DeviceAddress, DeviceKind, Group, Netlink, Route, Table,
+};
 
 /// The devices of the host's part.
 #[derive(Debug, Clone)]
@@ -113,6 +115,19 @@ impl Found {
         BARRIER_TABLES
             .iter()
             .all(|table| self.barriers.contains(&(*table, range)))
+    }
+
+    /// The ranges that orchd offers to routing daemons.
+    pub(super) fn announced(&self) -> impl Iterator<Item = IpNet> {
+        let is_own = |route: &&Route| route.table == Table::ANNOUNCED && route.device == HOST_LINK;
+        self.policy_routes
+            .iter()
+            .filter(is_own)
+            .map(|route| route.range)
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = Group> {
+        self.addresses.iter().filter_map(Group::of)
     }
 
     pub(super) fn has_address(&self, address: IpAddr) -> bool {

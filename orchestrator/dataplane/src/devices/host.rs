@@ -19,7 +19,7 @@ use super::sysctl::{self, Sysctl};
 use super::{HOST_LINK, HOST_LINK_PEER, IPV6_MTU_MIN, TUNNEL};
 use crate::Error;
 use crate::devices::outside::Outside;
-use crate::netlink::{Netlink, Table};
+use crate::netlink::{Group, Netlink, Table};
 
 /// Large, because the tasks' devices limit packets, not the tunnel device.
 const TUNNEL_MTU: u32 = 65485;
@@ -54,6 +54,19 @@ pub(crate) struct HostPart<'a> {
     pub networks: Option<&'a BTreeSet<IpNet>>,
     /// The ranges that need a barrier; `None` until they are known.
     pub barriers: Option<&'a BTreeSet<IpNet>>,
+    /// What the floating IPs need; `None` until they are known.
+    pub floating: Option<&'a FloatingPart>,
+}
+
+/// What the floating IPs need of the kernel.
+#[derive(Debug, Default)]
+pub(crate) struct FloatingPart {
+    /// The addresses that the host's own processes reach by the host link.
+    pub served: Vec<IpAddr>,
+    /// Those that a routing daemon is to announce.
+    pub announced: Vec<IpAddr>,
+    /// The groups in which their neighbor solicitations arrive.
+    pub groups: BTreeSet<Group>,
 }
 
 /// One thing that the kernel must have.
@@ -83,6 +96,14 @@ pub(crate) enum Item {
     Barrier(IpNet),
     /// A range no longer has that route.
     NoBarrier(IpNet),
+    /// Like `Route`, in the table for routing daemons.
+    Announced(IpNet, IpAddr),
+    /// A range is no longer in that table.
+    NotAnnounced(IpNet),
+    /// A membership in a multicast group.
+    Group(Group),
+    /// A membership has ended.
+    NoGroup(Group),
 }
 
 impl fmt::Display for Item {
@@ -107,6 +128,10 @@ impl fmt::Display for Item {
             Self::NoOverride(range) => write!(f, "no route {range} dev {HOST_LINK} table local"),
             Self::Barrier(range) => write!(f, "route unreachable {range}"),
             Self::NoBarrier(range) => write!(f, "no route unreachable {range}"),
+            Self::Announced(range, _) => write!(f, "route {range} table {}", Table::ANNOUNCED.0),
+            Self::NotAnnounced(range) => write!(f, "no route {range} table {}", Table::ANNOUNCED.0),
+            Self::Group(group) => write!(f, "multicast group {}", group.address),
+            Self::NoGroup(group) => write!(f, "no multicast group {}", group.address),
         }
     }
 }
@@ -152,6 +177,11 @@ impl HostPart<'_> {
         let routes = routes.into_iter();
         items.extend(routes.map(|(range, source)| Item::Route(range, source)));
         items.extend(self.overrides(found, &routing));
+        items.extend(
+            self.floating
+                .into_iter()
+                .flat_map(|part| part.items(found, &routing)),
+        );
         // A barrier without its override would refuse packets that have a route in the main table.
         // But a host link that is made again loses its routes, so then the barriers come first.
         match found.has_host_link() {
@@ -162,7 +192,9 @@ impl HostPart<'_> {
 
     fn overrides(&self, found: &Found, routing: &Routing) -> Vec<Item> {
         let networks = self.networks.into_iter().flatten().copied();
-        let wanted = routing.overrides(networks, self.barriers.unwrap_or(&BTreeSet::new()));
+        let mut wanted = routing.overrides(networks, self.barriers.unwrap_or(&BTreeSet::new()));
+        let served = self.floating.into_iter().flat_map(|part| &part.served);
+        wanted.extend(served.filter_map(|address| routing.floating(*address)));
         let is_surplus = |range: &IpNet| self.networks.is_some() && !wanted.contains_key(range);
         let surplus = found.overrides.keys().copied().filter(is_surplus);
         let items = wanted
@@ -186,6 +218,25 @@ impl HostPart<'_> {
     }
 }
 
+impl FloatingPart {
+    fn items(&self, found: &Found, routing: &Routing) -> Vec<Item> {
+        let routes = self
+            .announced
+            .iter()
+            .filter_map(|address| routing.floating(*address));
+        let surplus = found
+            .announced()
+            .filter(|range| !self.announced.contains(&range.addr()));
+        let left = found.groups().filter(|group| !self.groups.contains(group));
+        let routes = routes.map(|(range, source)| Item::Announced(range, source));
+        routes
+            .chain(surplus.map(Item::NotAnnounced))
+            .chain(self.groups.iter().copied().map(Item::Group))
+            .chain(left.map(Item::NoGroup))
+            .collect()
+    }
+}
+
 /// The packet size of tasks that an earlier daemon has set, which the host link still has.
 pub(crate) async fn task_mtu_before(netlink: &Netlink) -> Result<Option<u32>, Error> {
     let link = netlink.device(HOST_LINK).await?;
@@ -204,7 +255,13 @@ impl Item {
             Self::Route(range, source) => found.has_route(*range, *source),
             Self::Override(range, source) => found.overrides.get(range) == Some(&Some(*source)),
             Self::Barrier(range) => found.has_barrier(*range),
-            Self::NoRoute(_) | Self::NoOverride(_) | Self::NoBarrier(_) => false,
+            Self::Announced(range, _) => found.announced().any(|known| known == *range),
+            Self::Group(group) => found.groups().any(|known| known == *group),
+            Self::NoRoute(_)
+            | Self::NoOverride(_)
+            | Self::NoBarrier(_)
+            | Self::NotAnnounced(_)
+            | Self::NoGroup(_) => false,
         })
     }
 
@@ -242,6 +299,14 @@ impl Item {
             Self::NoOverride(range) => netlink.unroute(Table::LOCAL, *range, link()?).await,
             Self::Barrier(range) => netlink.add_barrier(*range).await,
             Self::NoBarrier(range) => netlink.remove_barrier(*range).await,
+            Self::Announced(range, source) => {
+                netlink
+                    .route(Table::ANNOUNCED, *range, link()?, *source)
+                    .await
+            }
+            Self::NotAnnounced(range) => netlink.unroute(Table::ANNOUNCED, *range, link()?).await,
+            Self::Group(group) => netlink.join(*group).await,
+            Self::NoGroup(group) => netlink.leave(*group).await,
         }
     }
 }
@@ -357,6 +422,7 @@ mod tests {
             outside,
             networks: networks.as_ref(),
             barriers: None,
+            floating: None,
         };
         let (mut there, mut gone) = (Vec::new(), Vec::new());
         for item in part.items(found) {

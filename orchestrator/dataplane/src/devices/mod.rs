@@ -36,10 +36,12 @@ use orch_ebpf_common::Lane;
 
 use crate::Error;
 use crate::attachment;
-use crate::netlink::{Device, DeviceKind, Netlink};
+use crate::netlink::{Device, DeviceKind, Group, Netlink};
 
 pub(crate) use found::{Found, HostDevices};
-pub(crate) use host::{HostPart, Item, Restored, add_tunnel, restore, task_mtu_before};
+pub(crate) use host::{
+    FloatingPart, HostPart, Item, Restored, add_tunnel, restore, task_mtu_before,
+};
 pub(crate) use pairs::{SparePair, add_spare, attachments, dedicate};
 pub(crate) use paths::{Paths, RangePrefix};
 pub(crate) use resize::{Resize, endpoint_mtu};
@@ -77,11 +79,14 @@ pub(crate) fn is_made_by_orchd(device: &Device) -> bool {
     }
 }
 
-/// Removes every device and barrier that orchd made in this namespace.
+/// Removes every device, barrier and multicast membership that orchd made in this namespace.
 pub(crate) async fn remove_all(netlink: &Netlink) -> Result<(), Error> {
     let devices = netlink.devices().await?;
     for device in devices.iter().filter(|device| is_made_by_orchd(device)) {
         netlink.delete(device.index).await?;
+    }
+    for group in netlink.addresses().await?.iter().filter_map(Group::of) {
+        netlink.leave(group).await?;
     }
     let (_, barriers) = netlink.routes(&[]).await?;
     for (_, range) in barriers {
@@ -99,6 +104,7 @@ pub(crate) mod tests {
             index,
             name: name.into(),
             up: true,
+            carrier: true,
             loopback: name == "lo",
             ethernet: true,
             mtu: 1500,

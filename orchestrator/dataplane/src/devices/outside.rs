@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
+use ipnet::IpNet;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::BindToDevice;
 
@@ -34,6 +35,8 @@ pub(crate) struct Outside {
     pub addresses: BTreeSet<IpAddr>,
     /// Those of them that are temporary (RFC 8981).
     pub temporary: BTreeSet<IpAddr>,
+    /// The subnets of the uplinks, each with the index of its uplink.
+    pub subnets: BTreeSet<(IpNet, u32)>,
     /// By the index of an uplink: the source addresses of tasks' packets that leave there, IPv4
     /// first, then IPv6.
     pub sources_by_uplink: BTreeMap<u32, [Option<IpAddr>; 2]>,
@@ -47,6 +50,22 @@ pub(crate) struct Outside {
     pub source_v4: Option<IpAddr>,
     /// The host's IPv6 address as the outside sees it.
     pub source_v6: Option<IpAddr>,
+}
+
+impl Outside {
+    /// The Ethernet uplink in whose subnet an address lies. One with a carrier comes first.
+    pub fn link_to(&self, address: IpAddr) -> Option<&Device> {
+        let is_inside = |subnet: &IpNet| {
+            let is_reserved =
+                address == subnet.network() || (address.is_ipv4() && address == subnet.broadcast());
+            subnet.contains(&address) && !is_reserved
+        };
+        let subnets = self.subnets.iter().filter(|(subnet, _)| is_inside(subnet));
+        let devices = subnets.filter_map(|(_, index)| self.uplinks.get(index));
+        devices
+            .filter(|device| device.ethernet)
+            .min_by_key(|device| !device.carrier)
+    }
 }
 
 /// Reads the current devices and addresses of this host, whose underlay address is `node`.
@@ -166,7 +185,9 @@ fn find_outside(devices: Vec<Device>, addresses: &[DeviceAddress]) -> Outside {
         // Routers have addresses of their own on the loopback device.
         let known = of_device().filter(|found| {
             let address = found.address;
-            !address.is_loopback() && (!is_of_link(address) || address.is_ipv4())
+            !address.is_loopback()
+                && !address.is_multicast()
+                && (!is_of_link(address) || address.is_ipv4())
         });
         for known in known {
             outside.addresses.insert(known.address);
@@ -186,6 +207,11 @@ fn find_outside(devices: Vec<Device>, addresses: &[DeviceAddress]) -> Outside {
         } else if is_docker_bridge(&device.name) {
             &mut outside.bridges
         } else {
+            let subnet = |of: &DeviceAddress| IpNet::new(of.address, of.prefix_len).ok();
+            let subnets = of_device().filter(|of| is_reachable(of)).filter_map(subnet);
+            outside
+                .subnets
+                .extend(subnets.map(|subnet| (subnet.trunc(), device.index)));
             &mut outside.uplinks
         };
         devices.insert(device.index, device);
@@ -225,6 +251,7 @@ mod tests {
         DeviceAddress {
             device,
             address: address.parse().unwrap(),
+            prefix_len: 24,
             global: true,
             tentative: false,
             transient: false,

@@ -181,6 +181,7 @@ mod tests {
         vec![DeviceAddress {
             device,
             address: NODE.parse().unwrap(),
+            prefix_len: 24,
             global: true,
             tentative: false,
             transient: false,

@@ -59,9 +59,18 @@ impl Routing {
 
     /// The source address of the route to a range; `None` if the range gets no route.
     pub fn source(&self, range: &IpNet) -> Option<IpAddr> {
-        let mut own = self.own.iter();
-        let (own, source) = own.find(|(own, _)| is_same_family(own, range))?;
+        let (own, source) = self.own_like(range)?;
         (own == range || !is_taken(range, &self.others)).then_some(*source)
+    }
+
+    /// The route to a floating IP, which the host reaches by the host link whatever else it routes.
+    pub fn floating(&self, address: IpAddr) -> Option<(IpNet, IpAddr)> {
+        let range = IpNet::from(address);
+        Some((range, self.own_like(&range)?.1))
+    }
+
+    fn own_like(&self, range: &IpNet) -> Option<&(IpNet, IpAddr)> {
+        self.own.iter().find(|(own, _)| is_same_family(own, range))
     }
 
     /// The ranges of these networks that need a barrier: those that are encrypted or about to be.

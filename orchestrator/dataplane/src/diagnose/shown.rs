@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, Config, EncryptedPath, Endpoint, EndpointKey,
-    EntranceKey, Frontend, FrontendKey, Group, InnerHost, Maglev, MaglevKey, MemberKey,
+    EntranceKey, Floating, Frontend, FrontendKey, Group, InnerHost, Maglev, MaglevKey, MemberKey,
     NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey,
     Uplink, Vni, WireName,
 };
@@ -96,6 +96,16 @@ impl Shown for RangePrefix {
         let (bits, address) = self;
         let whole = Address::prefix_len(address.is_v4(), 0);
         format!("{}/{}", ip(*address), bits.saturating_sub(whole))
+    }
+}
+
+impl Shown for Floating {
+    fn shown(&self) -> String {
+        let known = format!("{} epoch {}", ip(self.address), self.epoch);
+        match self.ifindex {
+            0 => known,
+            device => format!("{known} answered on device {device}"),
+        }
     }
 }
 

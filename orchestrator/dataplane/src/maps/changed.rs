@@ -52,6 +52,7 @@ impl ChangedEntries {
             packet_bytes,
             uses_encryption,
             zones,
+            floating,
             // The caller follows these by itself.
             encrypting: _,
             // The maps do not have these.
@@ -62,8 +63,13 @@ impl ChangedEntries {
         if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {
             return None;
         }
-        if (awaited_hosts, awaited, zones)
-            != (&before.awaited_hosts, &before.awaited, &before.zones)
+        if (awaited_hosts, awaited, zones, floating)
+            != (
+                &before.awaited_hosts,
+                &before.awaited,
+                &before.zones,
+                &before.floating,
+            )
         {
             return None;
         }
@@ -174,6 +180,7 @@ pub(crate) fn host_operations(
     }
     let wanted = Wanted::of_entries(&entries, host.lost, numbers).with_host(desired, host);
     let mut concerned = Tables {
+        floating: held.floating.clone(),
         local_addresses: held.local_addresses.clone(),
         uplinks: held.uplinks.clone(),
         bridges: held.bridges.clone(),

@@ -68,6 +68,7 @@ fn places(held: &Tables, wanted: &Tables) -> Steps {
         };
     }
     compare! {
+        floating => Floating,
         local_addresses => LocalAddress,
         uplinks => Uplink,
         bridges => Bridge,

@@ -23,9 +23,9 @@ use aya::util::nr_cpus;
 use aya::{Ebpf, Pod};
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, Config, DropReason, EncryptedPath, Endpoint,
-    EndpointKey, EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey,
-    NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, ServiceCounters, SourceKey,
-    Subnet, SubnetKey, Uplink, Vni, WireName,
+    EndpointKey, EntranceKey, Floating, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey,
+    MemberKey, NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, ServiceCounters,
+    SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
 };
 
 use crate::Error;
@@ -127,6 +127,7 @@ macro_rules! define_maps {
         /// The maps that the loader fills or reads.
         pub(crate) struct Maps {
             config: Array<MapData, Config>,
+            fenced: Array<MapData, u32>,
             drops: PerCpuArray<MapData, u64>,
             services: PerCpuArray<MapData, ServiceCounters>,
             $($field: kernel_map!($kind, $key, $value),)*
@@ -138,6 +139,8 @@ macro_rules! define_maps {
                 Ok(Self {
                     config: Array::try_from(take(ebpf, "CONFIG")?)
                         .map_err(Error::map("open", "CONFIG"))?,
+                    fenced: Array::try_from(take(ebpf, "FENCED")?)
+                        .map_err(Error::map("open", "FENCED"))?,
                     drops: PerCpuArray::try_from(take(ebpf, "DROPS")?)
                         .map_err(Error::map("open", "DROPS"))?,
                     services: PerCpuArray::try_from(take(ebpf, "SERVICES")?)
@@ -179,6 +182,11 @@ impl Maps {
     /// This host's configuration, as the programs have it.
     pub fn config(&self) -> Result<Config, Error> {
         self.config.get(&0, 0).map_err(Error::map("read", "CONFIG"))
+    }
+
+    /// The epoch of a floating IP in which the programs have learned of a later holder.
+    pub fn fenced(&self, number: u8) -> Option<u32> {
+        self.fenced.get(&number.into(), 0).ok()
     }
 
     /// How many packets were dropped since the maps were made, per reason.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, EncryptedPath, Endpoint, EndpointKey,
-    EntranceKey, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
-    NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
-    WireName,
+    EntranceKey, Floating, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey,
+    NameAddresses, NameKey, Network, Sandbox, SandboxAddressKey, SourceKey, Subnet, SubnetKey,
+    Uplink, Vni, WireName,
 };
 
 use crate::devices::RangePrefix;
@@ -53,6 +53,7 @@ pub(crate) type SourcePrefix = (u32, SourceKey);
 macro_rules! with_maps {
     ($then:path) => {
         $then! {
+            floating, Floating, "FLOATING", HashMap, u32 => Floating;
             local_addresses, LocalAddress, "LOCAL_ADDRESSES", HashMap, EndpointKey => u32;
             uplinks, Uplink, "UPLINKS", HashMap, u32 => Uplink;
             bridges, Bridge, "BRIDGES", HashMap, u32 => u32;

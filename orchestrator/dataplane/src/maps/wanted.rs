@@ -10,9 +10,9 @@ use ipnet::IpNet;
 use orch_core::network::{self, DesiredNetwork, Pool};
 use orch_core::objects::encryption::Encryption;
 use orch_ebpf_common::{
-    Address, Attachment, Endpoint, EndpointKey, FrontendKey, MacAddress, NameAddresses, NameKey,
-    Network, PEER, PEER_LOST, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink, Vni,
-    WireName,
+    Address, Attachment, Endpoint, EndpointKey, Floating, FrontendKey, MacAddress, NameAddresses,
+    NameKey, Network, PEER, PEER_LOST, SandboxAddressKey, SourceKey, Subnet, SubnetKey, Uplink,
+    Vni, WireName,
 };
 
 use crate::attachment;
@@ -39,6 +39,8 @@ pub(crate) struct Host<'a> {
     pub attachments: &'a BTreeMap<u32, attachment::Attachment>,
     /// Ids of those endpoints whose containers may forward packets.
     pub routers: &'a BTreeSet<String>,
+    /// The floating IPs that it serves, by their numbers.
+    pub floating: &'a BTreeMap<u32, Floating>,
     /// The other hosts that are lost.
     pub lost: &'a BTreeSet<IpAddr>,
     /// The cookies of its containers' network namespaces.
@@ -86,6 +88,7 @@ impl Wanted {
     pub fn with_host(self, desired: &DesiredNetwork, host: &Host<'_>) -> Self {
         let is_lost = |peer| host.lost.contains(peer) && !desired.awaited_hosts.contains(peer);
         let mut tables = Tables {
+            floating: host.floating.clone(),
             local_addresses: local_addresses(desired, host),
             uplinks: uplinks(host.outside),
             bridges: host
@@ -155,7 +158,7 @@ pub(crate) fn with_own_ports(desired: &DesiredNetwork, host: &Outside) -> BTreeS
         .collect()
 }
 
-/// The host's addresses, and whether a port is published on one of them alone.
+/// The host's addresses and the floating IPs, and whether one may have ports of its own.
 fn local_addresses(desired: &DesiredNetwork, host: &Host<'_>) -> BTreeMap<EndpointKey, u32> {
     let with_own_ports = with_own_ports(desired, host.outside);
     let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -167,8 +170,13 @@ fn local_addresses(desired: &DesiredNetwork, host: &Host<'_>) -> BTreeMap<Endpoi
             )
     };
     let addresses = host.outside.addresses.iter();
+    let floating = host.floating.iter().map(|(number, ip)| {
+        let value = 1 | FrontendKey::HAS_OWN_PORTS | Floating::local(*number);
+        (endpoint_key(Vni::HOST, ip.address.into()), value)
+    });
     addresses
         .map(|address| (endpoint_key(Vni::HOST, *address), value(address)))
+        .chain(floating)
         .collect()
 }
 

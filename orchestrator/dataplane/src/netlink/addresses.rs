@@ -48,7 +48,7 @@ fn parse(message: RouteNetlinkMessage) -> Option<(IpAddr, HostAddress)> {
     let RouteNetlinkMessage::NewAddress(message) = message else {
         return None;
     };
-    let found = messages::device_address(&message)?;
+    let found = messages::device_address(&message).filter(|found| !found.address.is_multicast())?;
     let subnet = IpNet::new(found.address, message.header.prefix_len).ok()?;
     let kind = if found.transient {
         AddressKind::Transient

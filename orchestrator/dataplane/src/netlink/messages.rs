@@ -32,6 +32,7 @@ impl From<&LinkMessage> for Device {
             index: message.header.index,
             name: String::new(),
             up: message.header.flags.contains(LinkFlags::Up),
+            carrier: is_connected(message),
             loopback: message.header.flags.contains(LinkFlags::Loopback),
             ethernet: message.header.link_layer_type == LinkLayerType::Ether,
             mtu: 0,
@@ -123,6 +124,7 @@ pub(super) fn device_address(message: &AddressMessage) -> Option<DeviceAddress> 
     Some(DeviceAddress {
         device: message.header.index,
         address,
+        prefix_len: message.header.prefix_len,
         global: message.header.scope == AddressScope::Universe,
         tentative: has(AddressHeaderFlags::Tentative) || has(AddressHeaderFlags::Dadfailed),
         transient: address.is_ipv6() && goes,

@@ -8,6 +8,7 @@ mod barriers;
 mod changes;
 mod filters;
 mod generic;
+mod groups;
 mod ipsec;
 mod messages;
 pub(crate) mod question;
@@ -35,6 +36,7 @@ pub use addresses::{AddressKind, HostAddress, host_addresses};
 pub(crate) use barriers::BARRIER_TABLES;
 pub use changes::Changes;
 pub(crate) use generic::ask_family;
+pub(crate) use groups::Group;
 pub(crate) use ipsec::has_policies;
 pub(crate) use resolver_rules::remove_resolver_rules;
 pub(crate) use routes::{Route, Table, Way};
@@ -47,6 +49,8 @@ pub(crate) struct Device {
     pub name: String,
     /// Whether it is set up.
     pub up: bool,
+    /// Whether it can send to the other end of its link.
+    pub carrier: bool,
     /// Whether it is the loopback device.
     pub loopback: bool,
     /// Whether its packets have an Ethernet header.
@@ -94,6 +98,8 @@ pub(crate) struct DeviceAddress {
     /// Index of the device.
     pub device: u32,
     pub address: IpAddr,
+    /// The prefix length of its subnet.
+    pub prefix_len: u8,
     /// Whether it is valid everywhere, not only on the link or the host.
     pub global: bool,
     /// Whether it cannot be used yet, or no longer: another host may have it (RFC 4862).

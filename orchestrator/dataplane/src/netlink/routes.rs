@@ -28,6 +28,9 @@ impl Table {
     pub const MAIN: Self = Self(254);
     /// The table that the kernel's first routing rule selects.
     pub const LOCAL: Self = Self(255);
+    /// The table from which routing daemons read floating IPs. No rule selects it. The number is
+    /// BGP's port, and below 253, as FRR requires.
+    pub const ANNOUNCED: Self = Self(179);
 
     pub(super) fn of(message: &RouteMessage) -> Self {
         // The header has room for numbers up to 255 only.

@@ -14,6 +14,7 @@ use crate::devices::outside::Outside;
 use crate::devices::{
     self, Found, HostDevices, HostPart, Item, Paths, Restored, Routing, Underlay,
 };
+use crate::floating::host_part;
 use crate::maps::changed::ChangedEntries;
 use crate::maps::migrate;
 use crate::netlink::{Device, Netlink, Table, has_policies};
@@ -67,12 +68,14 @@ impl HostState {
         let networks = desired.map(ranges);
         let routing = Routing::new(found.all_routes(), outside);
         let barriers = desired.map(|desired| routing.barriers(desired.networks.values()));
+        let floating = desired.map(|desired| host_part(desired, node, outside));
         let part = HostPart {
             vxlan_port,
             task_mtu: underlay.task_mtu(node, packet_bytes),
             outside,
             networks: networks.as_ref(),
             barriers: barriers.as_ref(),
+            floating: floating.as_ref(),
         };
         let items = part.items(&found);
         let restored = devices::restore(netlink, &mut found, &items).await?;

@@ -97,6 +97,7 @@ impl DataPlane {
             encrypted: &self.encryption.entries,
             attachments: &self.attachments,
             routers: &self.routers,
+            floating: &self.floating.entries,
             lost: &self.lost,
             cookies: &self.cookies,
             namespaces: &self.namespaces,

@@ -3,3 +3,4 @@
 pub(crate) mod build_options;
 pub(crate) mod kernel;
 pub(crate) mod mounts;
+pub(crate) mod packets;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use orch_core::ids::NetworkId;
 use orch_core::network::{
-    Backend, DesiredNetwork, EncryptingHost, Family, Frontend, OverlayNetwork, Pool, Protocol,
-    Subnet, Vni,
+    Backend, DesiredNetwork, EncryptingHost, Family, Floating, Frontend, OverlayNetwork, Pool,
+    Protocol, Subnet, Vni,
 };
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::ENCRYPTION_PORT;
@@ -251,6 +251,20 @@ impl<'a> Cluster<'a> {
     /// Removes all other hosts, for the host on which it is applied.
     pub fn alone(&mut self) -> &mut Self {
         self.desired.peers.clear();
+        self
+    }
+
+    /// Gives a floating IP with ARP to a host, in a new epoch.
+    pub fn float(&mut self, address: IpAddr, holder: &Host, previous: Option<&Host>) -> &mut Self {
+        let number = self.desired.floating.len() as u8 + 1;
+        let new = Floating {
+            number,
+            is_verified: true,
+            ..Floating::default()
+        };
+        let ip = self.desired.floating.entry(address).or_insert(new);
+        ip.epoch += 1;
+        (ip.holders, ip.previous) = ([holder.address].into(), previous.map(|host| host.address));
         self
     }
 

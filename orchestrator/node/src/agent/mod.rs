@@ -17,6 +17,7 @@ mod engine_rules;
 mod executor;
 mod files;
 mod fitness;
+mod floating;
 mod intake;
 mod job;
 mod logs;
@@ -147,6 +148,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         &client,
         &assigned,
     );
+    let users = (plane.clone(), client.clone(), link.assignments.clone());
+    background.spawn(floating::keep(users, node_address, Arc::clone(&options)));
     background.spawn(intake::take_in(link.assignments, kept, desired, assignment));
     node.watch_engine(&mut background);
     background.spawn(dns::serve(plane.clone(), ledger.clone(), shutdown.clone()));

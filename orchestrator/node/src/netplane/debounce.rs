@@ -42,6 +42,12 @@ impl Debounce {
         self.due.get_or_insert(earliest.max(now + SETTLE));
     }
 
+    /// Something has changed that cannot wait for a long pause.
+    pub fn hurry(&mut self, now: Instant) {
+        let soonest = self.last.map_or(now, |(last, _)| now.max(last + SETTLE));
+        self.due = Some(self.due.map_or(soonest, |due| due.min(soonest)));
+    }
+
     /// The check that was due begins.
     pub fn start(&mut self, now: Instant) {
         self.due = None;
@@ -82,6 +88,16 @@ mod tests {
         assert_eq!(looks.due(), Some(now + SETTLE));
         looks.start(now + SETTLE);
         assert_eq!(looks.due(), None);
+    }
+
+    #[test]
+    fn change_of_an_uplink_does_not_wait_for_the_pause() {
+        let (now, mut looks) = (Instant::now(), Debounce::new());
+        (0..10).for_each(|_| looks.start(now));
+        looks.notice(now);
+        assert_eq!(looks.due(), Some(now + PAUSE_MAX));
+        looks.hurry(now);
+        assert_eq!(looks.due(), Some(now + SETTLE));
     }
 
     #[test]

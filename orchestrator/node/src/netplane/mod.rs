@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::objects::floating::AddressReports;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
     Attachment, Barriers, Config, DataPlane, Ejection, EncryptedTunnel, Error, FlowEvent,
@@ -99,6 +100,7 @@ pub struct NetPlane {
     attachments: watch::Receiver<Vec<Attachment>>,
     tunnel: watch::Receiver<Arc<EncryptedTunnel>>,
     barriers: watch::Receiver<Barriers>,
+    address_reports: watch::Receiver<AddressReports>,
     flows: Arc<FlowTables>,
     trials: Arc<Semaphore>,
 }
@@ -119,7 +121,7 @@ impl NetPlane {
         let (done, applied) = watch::channel(None);
         let (attached, attachments) = watch::channel(Vec::new());
         let (shown, tunnel) = watch::channel(Arc::default());
-        let barriers = plane.barriers();
+        let (barriers, address_reports) = (plane.barriers(), plane.address_reports());
         let flows = Arc::new(plane.flow_tables()?);
         let upkeep = upkeep::run(plane.flow_shares(rand::random())?, plane.targets());
         let owner = Owner {
@@ -153,6 +155,7 @@ impl NetPlane {
             attachments,
             tunnel,
             barriers,
+            address_reports,
             flows,
             trials: Arc::new(Semaphore::new(1)),
         })
@@ -177,6 +180,11 @@ impl NetPlane {
     /// The ranges that have a barrier; notified when they change.
     pub fn barriers(&self) -> watch::Receiver<Barriers> {
         self.barriers.clone()
+    }
+
+    /// Whether this node can hold each floating IP, and does; notified when that changes.
+    pub fn address_reports(&self) -> watch::Receiver<AddressReports> {
+        self.address_reports.clone()
     }
 
     /// Gives the encrypted tunnel other keys.

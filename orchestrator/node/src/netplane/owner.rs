@@ -40,6 +40,9 @@ impl Owner {
                 Ok(()) = self.wanted.changed() => self.apply().await,
                 () = self.plane.changed() => {
                     self.looks.notice(Instant::now());
+                    if self.plane.take_uplink_change() {
+                        self.looks.hurry(Instant::now());
+                    }
                     if let Err(error) = self.plane.welcome().await {
                         self.settled::<()>(Err(error));
                     }
@@ -47,6 +50,11 @@ impl Owner {
                 () = until(self.looks.due()) => {
                     self.looks.start(Instant::now());
                     self.refresh().await;
+                }
+                () = until(self.plane.floating_due().map(Instant::from_std)) => {
+                    if let Err(error) = self.plane.keep_floating() {
+                        self.settled::<()>(Err(error));
+                    }
                 }
                 _ = repair.tick() => self.repair().await,
                 _ = inspection.tick() => inspection.reset_after(inspection::heal(&mut self.plane)),

@@ -5,6 +5,7 @@
     reason = "the comments are help texts"
 )]
 
+mod address;
 mod compose;
 mod connection;
 mod context;
@@ -35,6 +36,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
+pub use address::AddressCommand;
 pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeLogs, ComposeRun, ComposeUp, Process,
     ProjectFlags, Pull,
@@ -109,6 +111,9 @@ pub enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
+    /// Manage floating IPs
+    #[command(subcommand)]
+    Address(AddressCommand),
     /// List, move, back up and restore the volumes of all nodes
     #[command(subcommand)]
     Volume(VolumeCommand),

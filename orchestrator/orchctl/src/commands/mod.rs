@@ -1,5 +1,6 @@
 //! The verbs: ask the client, render, print. One file per noun.
 
+mod address;
 mod adopt;
 mod attach;
 mod backup;
@@ -55,6 +56,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Node(command) => node::run(&client()?, command).await,
         Command::Service(command) => service::run(&client()?, command).await,
         Command::Network(command) => network::run(&client()?, command).await,
+        Command::Address(command) => address::run(&client()?, command).await,
         Command::Volume(command) => volume::run(&client()?, command).await,
         Command::Stack(command) => stack::run(&client()?, command).await,
         Command::Compose(args) => compose::run(endpoint(), args).await,

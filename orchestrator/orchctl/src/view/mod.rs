@@ -1,5 +1,6 @@
 //! Turns models into the text that docker prints. Pure: the current time is a parameter.
 
+mod address;
 mod artifact;
 mod context;
 mod doctor;
@@ -30,6 +31,7 @@ mod waiting;
 
 use orch_api_types::{failure, image};
 
+pub use address::{ADDRESSES, address_rows};
 pub use artifact::{IMAGES, image_rows};
 pub use context::{CONTEXTS, context_rows};
 pub use doctor::doctor;

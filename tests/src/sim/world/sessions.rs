@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Event, ForManager, World};
+use crate::sim::floating;
 use crate::sim::intent::Intent;
 
 impl World<'_> {
@@ -90,6 +91,17 @@ impl World<'_> {
                 .is_some_and(|node| node.unfit.is_some() != is_broken)
             {
                 let report = Intent::Fitness(host.id.clone(), is_broken);
+                self.for_manager(leader, life, Duration::ZERO, ForManager::Write(report));
+            }
+            let host = &self.hosts[index];
+            let reports = floating::reports(host);
+            if self
+                .ledger
+                .state
+                .node(&host.id)
+                .is_some_and(|node| node.floating != reports)
+            {
+                let report = Intent::Addresses(host.id.clone(), reports);
                 self.for_manager(leader, life, Duration::ZERO, ForManager::Write(report));
             }
             self.beat_later(index, session);

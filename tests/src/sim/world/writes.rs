@@ -235,6 +235,7 @@ impl World<'_> {
             | Intent::Promote(_)
             | Intent::Report(..)
             | Intent::Storage(..)
+            | Intent::Addresses(..)
             | Intent::Fitness(..)
             | Intent::Detach(..)
             | Intent::ActivateAll

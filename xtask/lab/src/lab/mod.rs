@@ -10,6 +10,7 @@ mod cluster;
 mod daemons;
 pub mod environment;
 mod first_process;
+pub mod floating;
 mod full;
 pub mod host;
 pub mod http;

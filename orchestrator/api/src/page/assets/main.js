@@ -6,12 +6,12 @@ import { useConnection } from "./connection.js";
 import { Details } from "./details.js";
 import { Events } from "./events.js";
 import { Hosts } from "./hosts.js";
+import { Addresses, Volumes } from "./inventory.js";
 import { ServiceMap } from "./map.js";
 import { Services } from "./services.js";
 import { Bar, Door, Stale, Summary } from "./summary.js";
 import { useTab } from "./tab.js";
 import { html, render } from "./vendor/preact.js";
-import { Volumes } from "./volumes.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
 
@@ -33,6 +33,7 @@ function Page() {
         <${Services} view=${view} />
         <${Events} events=${view.events} />
         <${ServiceMap} view=${view} />
+        <${Addresses} addresses=${view.addresses} />
         <${Volumes} volumes=${view.volumes} />
       </main>
     </div>

@@ -96,9 +96,10 @@ export function Figure({ resource, usage, curve }) {
   const { title, used, least, show } = RESOURCES[resource];
   const values = history(resource, usage, curve);
   const top = Math.max(least, ...values.map((value) => value ?? 0));
+  const hasUnit = resource === "cpu" && typeof usage?.[used] === "number";
   return html`
     <span class="used ${resource}" title=${title}>
-      <span>${show(usage?.[used])}${resource === "cpu" && html`<small> CPU</small>`}</span>
+      <span>${show(usage?.[used])}${hasUnit && html`<small> CPU</small>`}</span>
       <${Line} values=${values} top=${top} />
     </span>
   `;

@@ -84,6 +84,19 @@
  */
 
 /**
+ * A floating IP.
+ * @typedef {object} Address
+ * @property {string} id
+ * @property {string} name
+ * @property {string} state
+ * @property {Tone} tone
+ * @property {string} why
+ * @property {string} announce
+ * @property {string[]} holders
+ * @property {string[]} services Those with a port on this address alone.
+ */
+
+/**
  * @typedef {object} Volume
  * @property {string} id
  * @property {string} name
@@ -105,6 +118,7 @@
  * @property {Summary | null} summary
  * @property {Map<string, Host>} hosts
  * @property {Map<string, Service>} services
+ * @property {Map<string, Address>} addresses
  * @property {Map<string, Volume>} volumes
  * @property {Map<string, ClusterEvent>} events
  * @property {Map<string, Usage>} usage By the ID of a node or service, in no order.
@@ -127,6 +141,7 @@ export const EMPTY = {
   summary: null,
   hosts: new Map(),
   services: new Map(),
+  addresses: new Map(),
   volumes: new Map(),
   events: new Map(),
   usage: new Map(),
@@ -190,6 +205,7 @@ export function apply(view, change) {
     summary: summary ?? old.summary,
     hosts: merge(old.hosts, change, "host/", troubleFirst),
     services: merge(old.services, change, "service/", troubleFirst),
+    addresses: merge(old.addresses, change, "address/", troubleFirst),
     volumes: merge(old.volumes, change, "volume/", troubleFirst),
     events: merge(old.events, change, "event/", (a, b) => Number(b.id) - Number(a.id)),
     usage: merge(old.usage, change, "usage/"),

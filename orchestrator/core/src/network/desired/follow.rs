@@ -78,7 +78,8 @@ impl CommonNetwork {
     /// The next value; `None` if nothing that matters has changed.
     fn changed(&mut self, before: &State, state: &State) -> Option<DesiredNetwork> {
         let mut units = BTreeSet::new();
-        let has_other_nodes = add_nodes(&mut units, before, state);
+        let has_other_nodes = add_nodes(&mut units, before, state)
+            || state.changed_floating_ips(before).next().is_some();
         for change in state.changed_tasks(before) {
             if !change.is_alike(task_looks_alike) {
                 units.extend(change.any().map(|task| Unit::of(task)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::network::{DesiredNetwork, EncryptingHost};
+use crate::network::{DesiredNetwork, EncryptingHost, Floating};
 use crate::objects::Node;
 use crate::objects::node::NodeState;
 use crate::outage::is_short;
@@ -30,6 +30,28 @@ pub(super) fn set(out: &mut DesiredNetwork, state: &State) {
     // The address of such a host is down only if both nodes are.
     out.down = &down - &others;
     out.packet_bytes = state.nodes().filter_map(|node| node.packet_bytes()).min();
+    out.floating = floating(state, &out.peers);
+}
+
+/// Leaves out an address that a node has got since, because the others could not reach that node.
+fn floating(state: &State, peers: &BTreeSet<IpAddr>) -> BTreeMap<IpAddr, Floating> {
+    let underlay = |id| state.node(id)?.underlay();
+    let ips = state
+        .floating_ips()
+        .filter(|ip| !peers.contains(&ip.address));
+    let entries = ips.map(|ip| {
+        let floating = Floating {
+            number: ip.number,
+            announce: ip.announce,
+            holders: ip.holders.iter().filter_map(underlay).collect(),
+            previous: ip.previous.as_ref().and_then(underlay),
+            epoch: ip.epoch,
+            is_announced: ip.is_announced,
+            is_verified: ip.is_verified,
+        };
+        (ip.address, floating)
+    });
+    entries.collect()
 }
 
 /// Replaces the zones in `out`. Workers learn only the labels that a service names.

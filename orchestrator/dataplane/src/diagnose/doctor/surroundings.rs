@@ -100,6 +100,7 @@ mod tests {
             index: 2,
             name: name.into(),
             up: true,
+            carrier: true,
             loopback: false,
             ethernet: true,
             mtu,

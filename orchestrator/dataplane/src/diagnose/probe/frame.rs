@@ -1,9 +1,12 @@
 //! The frames of questions and answers.
 
+use std::io;
 use std::net::IpAddr;
 
 use orch_ebpf_common::headers::{self, ETHERTYPE_IPV4, ETHERTYPE_IPV6, EthernetHeader};
 use orch_ebpf_common::{Address, checksum};
+
+use crate::system::packets::PacketSocket;
 
 /// The echo port (RFC 862).
 const ECHO: u16 = 7;
@@ -12,8 +15,6 @@ pub(crate) const ASKER: u16 = 7007;
 const IPV4_HEADER: usize = 20;
 const IPV6_HEADER: usize = 40;
 const UDP_HEADER: usize = 8;
-/// Offset of the checksum in a UDP header.
-pub(super) const UDP_CHECKSUM: usize = 6;
 const NONCE: usize = size_of::<u64>();
 
 /// Distinguishes the questions of one caller from those of others: a random number, and their
@@ -42,6 +43,11 @@ pub(super) struct Answer {
 }
 
 impl Frame {
+    /// Hands it to the programs by the host link.
+    pub fn send(&self, link: &PacketSocket) -> io::Result<()> {
+        link.send(&self.bytes, Some(self.transport))
+    }
+
     /// A question whose IP packet has `size` bytes.
     pub fn question(from: IpAddr, to: IpAddr, size: usize, nonce: Nonce) -> Self {
         let (from, to) = (Address::from(from), Address::from(to));
@@ -135,7 +141,7 @@ pub(super) fn answer(
         .iter()
         .copied()
         .eq(pattern().take(payload.len() - NONCE));
-    let sums_up = !has_checksum || sum(from, own, datagram) == 0xffff;
+    let sums_up = !has_checksum || sum(from, own, headers::UDP, datagram) == 0xffff;
     Some(Answer {
         from,
         size,
@@ -151,9 +157,9 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// All ones for a datagram whose checksum is right.
-fn sum(from: IpAddr, to: IpAddr, datagram: &[u8]) -> u16 {
+pub(crate) fn sum(from: IpAddr, to: IpAddr, protocol: u8, datagram: &[u8]) -> u16 {
     let length = datagram.len() as u16;
-    let begun = checksum::pseudo_header(&from.into(), &to.into(), headers::UDP, length);
+    let begun = checksum::pseudo_header(&from.into(), &to.into(), protocol, length);
     let mut pairs = datagram.chunks(2);
     let sum = pairs.try_fold(begun, |sum, pair| {
         let added = checksum::add_pair(sum, pair[0], *pair.get(1).unwrap_or(&0));
@@ -183,9 +189,9 @@ mod tests {
         let ends = transport - 2 * length;
         bytes[ends..transport].rotate_left(length);
         bytes[transport..transport + 4].rotate_left(2);
-        let at = transport + UDP_CHECKSUM;
+        let at = transport + headers::UdpHeader::CHECKSUM;
         bytes[at..at + 2].fill(0);
-        let sum = !sum(other, own, &bytes[transport..]);
+        let sum = !sum(other, own, headers::UDP, &bytes[transport..]);
         bytes[at..at + 2].copy_from_slice(&sum.to_ne_bytes());
         bytes
     }
@@ -216,7 +222,8 @@ mod tests {
             *frame.last_mut().unwrap() ^= 1;
             assert!(answer(&frame, own, NONCE, false).unwrap().damaged);
             let mut frame = echoed(own, other, 200);
-            let checksum = frame.len() - (200 - if own.is_ipv4() { 20 } else { 40 }) + UDP_CHECKSUM;
+            let checksum = frame.len() - (200 - if own.is_ipv4() { 20 } else { 40 })
+                + headers::UdpHeader::CHECKSUM;
             frame[checksum] ^= 1;
             assert!(answer(&frame, own, NONCE, true).unwrap().damaged);
             assert!(!answer(&frame, own, NONCE, false).unwrap().damaged);

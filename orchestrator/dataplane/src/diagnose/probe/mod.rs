@@ -8,7 +8,6 @@
 mod echo;
 mod encrypted;
 mod frame;
-mod socket;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,9 +16,11 @@ use std::time::{Duration, Instant};
 
 pub use echo::answers_ping;
 pub use encrypted::EncryptedProber;
-pub(crate) use frame::{ASKER, ip_header};
+pub(crate) use frame::{ASKER, ip_header, sum};
 use frame::{Frame, Nonce};
-use socket::HostLink;
+use orch_ebpf_common::floating::CLAIM_PORT;
+
+use crate::system::packets::PacketSocket;
 
 /// How often a host that does not answer is asked.
 const ATTEMPTS: u8 = 3;
@@ -91,7 +92,7 @@ impl Prober {
     fn ask_all(&self, nonce: u64) -> io::Result<BTreeMap<IpAddr, Reached>> {
         let mut answers: BTreeMap<IpAddr, Answers> = BTreeMap::new();
         answers.extend(self.peers.iter().map(|peer| (*peer, Answers::default())));
-        let link = HostLink::open(self.link)?;
+        let link = PacketSocket::open(self.link, PacketSocket::ALL)?;
         for _ in 0..ATTEMPTS {
             self.ask(&link, nonce, &answers)?;
             self.listen(&link, nonce, &mut answers)?;
@@ -121,14 +122,9 @@ impl Prober {
     ) -> io::Result<BTreeSet<IpAddr>> {
         let asked = self.peers.iter().filter(|peer| hosts.contains(peer));
         let mut silent: BTreeSet<IpAddr> = asked.copied().collect();
-        let link = HostLink::open(self.link)?;
+        let link = PacketSocket::open(self.link, PacketSocket::ALL)?;
         for &host in &silent {
-            link.send(&Frame::question(
-                self.node,
-                host,
-                SMALL,
-                Nonce(nonce, self.port),
-            ))?;
+            Frame::question(self.node, host, SMALL, Nonce(nonce, self.port)).send(&link)?;
         }
         let asked = Instant::now();
         while !silent.is_empty() && asked.elapsed() < patience * 2 {
@@ -167,7 +163,7 @@ impl Prober {
     /// Repeats the questions that have no answer yet.
     fn ask(
         &self,
-        link: &HostLink,
+        link: &PacketSocket,
         nonce: u64,
         answers: &BTreeMap<IpAddr, Answers>,
     ) -> io::Result<()> {
@@ -175,7 +171,7 @@ impl Prober {
             for (size, answered) in [(SMALL, answers.small), (self.mtu, answers.large)] {
                 if !answered {
                     let question = Frame::question(self.node, peer, size, Nonce(nonce, self.port));
-                    match link.send(&question) {
+                    match question.send(link) {
                         // A router has reported a smaller path, and the link has followed already.
                         Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => {}
                         sent => sent?,
@@ -189,7 +185,7 @@ impl Prober {
     /// Takes answers until all are there or the time is up.
     fn listen(
         &self,
-        link: &HostLink,
+        link: &PacketSocket,
         nonce: u64,
         answers: &mut BTreeMap<IpAddr, Answers>,
     ) -> io::Result<()> {
@@ -219,6 +215,17 @@ impl Prober {
         }
         Ok(())
     }
+}
+
+/// Tells the programs of the host `to` that a floating IP has reached this epoch.
+pub(crate) fn claim(
+    link: &PacketSocket,
+    (from, to): (IpAddr, IpAddr),
+    number: u8,
+    epoch: u32,
+) -> io::Result<()> {
+    let payload = u64::from(number) << u32::BITS | u64::from(epoch);
+    Frame::question(from, to, SMALL, Nonce(payload, CLAIM_PORT)).send(link)
 }
 
 impl Answers {

@@ -248,11 +248,17 @@ impl Entry {
 }
 
 impl Cluster {
-    /// The host that has an address, if it is a host's and not a task's.
+    /// The host that has an address, or holds it as a floating IP.
     pub fn host_of(&self, address: IpAddr) -> Option<IpAddr> {
         let mut hosts = self.hosts.iter();
+        let holds = |node, host: &Host| {
+            let ip = host.desired.served(address);
+            ip.is_some_and(|ip| ip.holders.contains(node))
+        };
         hosts
-            .find(|(node, host)| **node == address || host.addresses.contains(&address))
+            .find(|(node, host)| {
+                **node == address || host.addresses.contains(&address) || holds(*node, host)
+            })
             .map(|(node, _)| *node)
     }
 

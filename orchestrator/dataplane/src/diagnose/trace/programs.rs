@@ -24,6 +24,7 @@ pub(super) fn decide(
         packet,
         steps: Vec::new(),
     };
+    decision.note_floating();
     let outcomes = match entry {
         Entry::Task(vni) => decision.task(vni),
         Entry::Overlay(vni, from) => decision.overlay(vni, from),
@@ -213,7 +214,7 @@ impl<'a> Decision<'a> {
                 let source = self.outside_address(Family::of(destination));
                 self.published_port(pool, source.unwrap_or(self.packet.source), source)
             }
-            None => self.end("it is the host's own address", Outcome::Host),
+            None => self.unpublished("it is the host's own address"),
         }
     }
 
@@ -229,7 +230,36 @@ impl<'a> Decision<'a> {
     }
 
     fn is_local(&self, address: IpAddr) -> bool {
-        self.host.addresses.contains(&address) || address == self.node
+        self.host.addresses.contains(&address)
+            || address == self.node
+            || self.host.desired.served(address).is_some()
+    }
+
+    /// Says who holds the destination, if it is a floating IP.
+    fn note_floating(&mut self) {
+        let destination = self.packet.destination;
+        let Some(ip) = self.host.desired.served(destination) else {
+            return;
+        };
+        let holders = ip.holders.iter().map(|node| self.cluster.host_name(*node));
+        let holders = match Vec::from_iter(holders).join(", ") {
+            none if none.is_empty() => "no node".to_owned(),
+            names => names,
+        };
+        self.say(format!(
+            "{destination} is a floating IP, held by {holders} and served by all nodes"
+        ));
+    }
+
+    /// A packet to a local address, but to no published port.
+    fn unpublished(&mut self, step: &str) -> Vec<Outcome> {
+        match self.host.desired.served(self.packet.destination) {
+            None => self.end(step, Outcome::Host),
+            Some(_) if self.packet.transport == Transport::Ping => {
+                vec![Outcome::Answered(Answer::Echo)]
+            }
+            Some(_) => self.refuse("nothing is published there"),
+        }
     }
 
     /// The published port that the packet is for, on one address or on all.
@@ -395,7 +425,7 @@ impl<'a> Decision<'a> {
                 let client = self.packet.source;
                 self.published_port(pool, client, Some(client))
             }
-            None => self.end("nothing is published there", Outcome::Host),
+            None => self.unpublished("nothing is published there"),
         }
     }
 
@@ -450,7 +480,7 @@ impl<'a> Decision<'a> {
                 let client = self.packet.source;
                 self.published_port(pool, client, own.or(Some(host_link)))
             }
-            None => self.end("nothing is published there", Outcome::Host),
+            None => self.unpublished("nothing is published there"),
         }
     }
 }

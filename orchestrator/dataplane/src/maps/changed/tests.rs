@@ -274,6 +274,7 @@ proptest! {
             encrypted: &Entries::default(),
             attachments: &BTreeMap::new(),
             routers: &BTreeSet::new(),
+            floating: &BTreeMap::new(),
             lost: &[host(LOST)].into(),
             cookies: &Cookies::default(),
             namespaces: &NamespaceNumbers::default(),

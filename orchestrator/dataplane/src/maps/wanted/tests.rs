@@ -37,6 +37,7 @@ fn wanted(desired: &DesiredNetwork, attachments: &BTreeMap<u32, attachment::Atta
             encrypted: &Entries::default(),
             attachments,
             routers: &BTreeSet::from(["router56789ab".into()]),
+            floating: &BTreeMap::new(),
             lost: &BTreeSet::new(),
             cookies: &Cookies::default(),
             namespaces: &NamespaceNumbers::default(),

@@ -70,46 +70,6 @@ fn client_can_use_one_source_port_through_two_hosts_to_the_same_task() {
 }
 
 #[test]
-fn connection_to_a_published_port_continues_when_the_address_moves_to_another_host() {
-    let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
-    let tasks = [three.container(2), three.container(3), three.container(4)];
-    let _servers = servers(&tasks.each_ref());
-    let mut cluster = Cluster::new(&lab);
-    for task in &tasks {
-        cluster.endpoint(task, three);
-    }
-    cluster.publish(Protocol::Tcp, &tasks.each_ref()).apply();
-    let floating = underlay(50);
-    let give = |host: &Host| {
-        host.namespace
-            .ip(&format!("addr add {floating}/24 dev eth0"));
-        host.refresh();
-        lab.client.ip("neigh flush dev eth0");
-    };
-    give(one);
-    let streams: Vec<_> = (0..8)
-        .map(|_| connect(&lab.client, floating, PUBLISHED).unwrap())
-        .collect();
-    for stream in &streams {
-        greeting(stream);
-        talk(stream, "before");
-    }
-
-    one.namespace
-        .ip(&format!("addr del {floating}/24 dev eth0"));
-    one.refresh();
-    give(two);
-
-    for stream in &streams {
-        talk(stream, "after");
-    }
-    assert_eq!(flows(two, FlowOrigin::Published).len(), streams.len());
-}
-
-#[test]
 fn client_with_affinity_reaches_the_same_backend_through_any_host() {
     let lab = Lab::new(3);
     let tasks: Vec<_> = (2..)

@@ -1,7 +1,8 @@
 //! Virtual IPs and published ports.
 
 mod balance;
-pub mod loopback;
+pub mod floating;
+mod loopback;
 pub mod mesh;
 pub mod published;
 pub mod shared_ports;

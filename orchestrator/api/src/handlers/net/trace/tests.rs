@@ -132,6 +132,7 @@ fn hosts_in_a_trace_share_one_copy_of_the_desired_state() {
         },
         manager: None,
         taken_ports: Default::default(),
+        floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
         outage: None,

@@ -65,6 +65,14 @@ groups:
             {{ $labels.earlier_node }}`, or stay with `orchctl volume accept
             {{ $labels.service }}.{{ $labels.slot }}`. Neither deletes anything.
 
+      - alert: OrchdFloatingIpUnavailable
+        expr: max by (job, address) (last_over_time(orchd_floating_ip_available[1m])) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No node announces the floating IP {{ $labels.address }}.
+          description: Run `orchctl address ls` on a manager to see why.
+
       - alert: OrchdBackupOverdue
         expr: >-
           time() > max by (job, volume)

@@ -2,10 +2,8 @@
 //!
 //! If the remaining end sends something, the programs refuse it, with the numbers that make the
 //! sender accept the refusal. If it only waits, it sends nothing, so it gets a segment that it must
-//! answer ([`mod@challenge`]). Connections between two tasks have no flow; they are found among the
+//! answer ([`crate::challenge`]). Connections between two tasks have no flow; they are found among the
 //! containers' sockets.
-
-mod challenge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -15,17 +13,16 @@ use std::time::Duration;
 use std::{io, thread};
 
 use aya::maps::{HashMap, MapData};
-use nix::sched::{CloneFlags, setns};
 use orch_core::network::Vni;
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Address, Delivery, Flow, FlowKey};
 
 use crate::Error;
 use crate::attachment::Attachment;
+use crate::challenge::{challenge, enter};
 use crate::diagnose::flows::{network_of, socket};
 use crate::maps::pins::pinned;
 use crate::sockets::{Connection, connections};
-use challenge::challenge;
 
 /// More than one, because a packet may be lost, or a connection may have sent such an answer just
 /// before.
@@ -170,9 +167,4 @@ impl Losses {
         all.extend(connections()?.into_iter().filter(is_lost));
         challenge(all.iter())
     }
-}
-
-/// Moves the calling thread into a network namespace.
-fn enter(namespace: &File) -> io::Result<()> {
-    Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?)
 }

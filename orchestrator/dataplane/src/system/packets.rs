@@ -1,4 +1,4 @@
-//! A packet socket on the host link (packet(7)). The header before each frame says what a device
+//! Packet sockets (packet(7)). The header before each frame says what a device
 //! must still do with it (`struct virtio_net_hdr` of `include/uapi/linux/virtio_net.h`).
 
 #![expect(
@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::time::Duration;
 
-use super::frame::{Frame, UDP_CHECKSUM};
+use orch_ebpf_common::headers::UdpHeader;
 
 /// Bytes of `struct virtio_net_hdr`.
 const HEADER: usize = 10;
@@ -20,17 +20,22 @@ const LARGEST: usize = 65536;
 /// Bytes of the buffer for answers. Thousands of hosts may answer before the first answer is read.
 const RECEIVE_BUFFER: i32 = 32 << 20;
 
-/// The host's end of the host link.
+/// Sends and receives the frames of one device.
 #[derive(Debug)]
-pub(super) struct HostLink(OwnedFd);
+pub(crate) struct PacketSocket(OwnedFd);
 
-impl HostLink {
-    /// Opens the device with this index.
-    pub fn open(ifindex: u32) -> io::Result<Self> {
-        let protocol = (libc::ETH_P_ALL as u16).to_be();
+impl PacketSocket {
+    /// In place of an EtherType: every frame.
+    pub const ALL: u16 = libc::ETH_P_ALL as u16;
+    /// In place of an EtherType: the socket only sends.
+    pub const NONE: u16 = 0;
+
+    /// Opens the device with this index, to receive frames of one EtherType.
+    pub fn open(ifindex: u32, ether_type: u16) -> io::Result<Self> {
+        let protocol = ether_type.to_be();
         let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC;
         // SAFETY: takes integers only.
-        let fd = checked(unsafe { libc::socket(libc::AF_PACKET, kind, protocol.into()) })?;
+        let fd = checked(unsafe { libc::socket(libc::AF_PACKET, kind, 0) })?;
         // SAFETY: the kernel has just opened this descriptor, and nothing else owns it.
         let socket = Self(unsafe { OwnedFd::from_raw_fd(fd) });
         socket.set(libc::SOL_PACKET, libc::PACKET_VNET_HDR, &1_i32)?;
@@ -46,13 +51,16 @@ impl HostLink {
         Ok(socket)
     }
 
-    /// Sends a frame out of the device.
-    pub fn send(&self, frame: &Frame) -> io::Result<()> {
+    /// Sends a frame out of the device. A device fills in the checksum of the UDP header at the
+    /// offset `udp`, if there is one.
+    pub fn send(&self, frame: &[u8], udp: Option<usize>) -> io::Result<()> {
         let mut bytes = vec![0; HEADER];
-        bytes[0] = NEEDS_CHECKSUM;
-        bytes[6..8].copy_from_slice(&(frame.transport as u16).to_ne_bytes());
-        bytes[8..10].copy_from_slice(&(UDP_CHECKSUM as u16).to_ne_bytes());
-        bytes.extend(&frame.bytes);
+        if let Some(udp) = udp {
+            bytes[0] = NEEDS_CHECKSUM;
+            bytes[6..8].copy_from_slice(&(udp as u16).to_ne_bytes());
+            bytes[8..10].copy_from_slice(&(UdpHeader::CHECKSUM as u16).to_ne_bytes());
+        }
+        bytes.extend(frame);
         // SAFETY: the bytes live until the call returns.
         let sent = unsafe { libc::send(self.fd(), bytes.as_ptr().cast(), bytes.len(), 0) };
         if sent < 0 {

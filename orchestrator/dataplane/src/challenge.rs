@@ -5,11 +5,13 @@
 //! that it expects (`tcp_send_challenge_ack` in Linux, at most one per connection and half second).
 //! Stateful firewalls let this segment pass, but would drop one with wrong numbers.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::time::Duration;
 use std::{iter, thread};
 
+use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, socket,
 };
@@ -25,7 +27,7 @@ const REST: Duration = Duration::from_millis(10);
 
 /// Sends such a segment to the local end of each connection, in the name of the other end, from the
 /// calling thread's network namespace. Returns the number of segments that could be sent.
-pub(super) fn challenge<'a>(
+pub(crate) fn challenge<'a>(
     connections: impl Iterator<Item = &'a Connection>,
 ) -> io::Result<usize> {
     let (v4, v6): (Vec<_>, Vec<_>) = connections.partition(|c| c.local.is_ipv4());
@@ -40,10 +42,17 @@ pub(super) fn challenge<'a>(
         for burst in connections.chunks(BURST) {
             // A firewall may refuse one, or there may be no route to its client any more.
             sent += burst.iter().filter(|c| send(&socket, c).is_ok()).count();
-            thread::sleep(REST);
+            if burst.len() == BURST {
+                thread::sleep(REST);
+            }
         }
     }
     Ok(sent)
+}
+
+/// Moves the calling thread into a network namespace.
+pub(crate) fn enter(namespace: &File) -> io::Result<()> {
+    Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?)
 }
 
 fn send(socket: &OwnedFd, connection: &Connection) -> nix::Result<usize> {

@@ -1,0 +1,70 @@
+//! Memberships in IPv6 multicast groups that outlast the daemon: `ip address add ... autojoin`.
+//!
+//! Without one, network cards and switches with MLD snooping hide the neighbor solicitations for a
+//! floating IP.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
+
+use super::{DeviceAddress, Netlink};
+use crate::Error;
+
+/// A device's membership in a solicited-node group (RFC 4291 section 2.7.1).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    /// Index of the device.
+    pub device: u32,
+    pub address: Ipv6Addr,
+}
+
+impl Group {
+    /// The group to which solicitations for `target` go.
+    pub fn soliciting(device: u32, target: Ipv6Addr) -> Self {
+        const PREFIX: u128 = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0).to_bits();
+        let address = Ipv6Addr::from_bits(PREFIX | (target.to_bits() & 0xff_ffff));
+        Self { device, address }
+    }
+
+    /// The membership that an entry in the list of addresses stands for, if it is one.
+    pub fn of(found: &DeviceAddress) -> Option<Self> {
+        let IpAddr::V6(address) = found.address else {
+            return None;
+        };
+        Some(Self::soliciting(found.device, address)).filter(|group| group.address == address)
+    }
+
+    fn message(self) -> AddressMessage {
+        let mut message = AddressMessage::default();
+        message.header.family = AddressFamily::Inet6;
+        message.header.index = self.device;
+        message.header.prefix_len = 128;
+        let flags = AddressFlags::Mcautojoin | AddressFlags::Nodad | AddressFlags::Noprefixroute;
+        message.attributes = vec![
+            AddressAttribute::Local(self.address.into()),
+            AddressAttribute::Flags(flags),
+        ];
+        message
+    }
+}
+
+impl Netlink {
+    /// Joins a group.
+    pub async fn join(&self, group: Group) -> Result<(), Error> {
+        let mut request = self
+            .handle
+            .address()
+            .add(group.device, group.address.into(), 128);
+        *request.message_mut() = group.message();
+        let action = format!("join group {} on device {}", group.address, group.device);
+        request.execute().await.map_err(Error::netlink(action))
+    }
+
+    /// Leaves a group.
+    pub async fn leave(&self, group: Group) -> Result<(), Error> {
+        let request = self.handle.address().del(group.message());
+        let action = format!("leave group {} on device {}", group.address, group.device);
+        request.execute().await.map_err(Error::netlink(action))
+    }
+}
