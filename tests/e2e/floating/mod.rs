@@ -77,7 +77,7 @@ fn connections_survive_a_drain_a_restart_and_the_loss_of_the_leader() -> Result<
              {CREATE} --network back --replicas 3 --endpoint-opt balance=round-robin redis:7"
         ))?;
         operator.says(
-            "orchctl service ps db --format {{.Node}} | sort | xargs; orchctl node usage; orchctl service ps db",
+            "orchctl service ps db --format {{.Node}} | sort | xargs",
             &["n1 n2 n3"],
         )?;
         for address in &addresses {

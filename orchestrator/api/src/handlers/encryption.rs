@@ -28,6 +28,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Warnings about a network that was just created. For an encrypted one, this waits until the hosts
 /// have tested their tunnels.
 pub async fn warnings(manager: &Control, id: &str) -> Vec<String> {
+    // A follower may not have the network yet. Without the wait, the first host with a key would
+    // get all tasks.
+    manager.catch_up().await;
     let state = manager.state();
     let Ok(network) = find_network(&state, id) else {
         return Vec::new();
