@@ -7,7 +7,7 @@
 
 use crate::address::{Address, Vni};
 use crate::bytes::{Be16, Be32};
-use crate::floating::Tag;
+use crate::tag::Tag;
 
 /// Entries of `FLOWS`, two per conversation, unless the loader is configured otherwise.
 pub const FLOW_ENTRIES: u32 = 262_144;

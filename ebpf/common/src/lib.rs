@@ -99,6 +99,7 @@ mod pod;
 pub mod service;
 pub mod share;
 pub mod socket;
+mod tag;
 pub mod topology;
 
 pub use address::{Address, MacAddress, Vni};
@@ -108,7 +109,7 @@ pub use config::Config;
 pub use drops::DropReason;
 pub use encryption::{EncryptedPath, InnerHost, Lane};
 pub use event::{Decision, FlowEvent};
-pub use floating::{Floating, Tag};
+pub use floating::Floating;
 pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phase};
 pub use names::{NameAddresses, NameKey, WireName};
 pub use service::{
@@ -117,6 +118,7 @@ pub use service::{
 };
 pub use share::{Opened, Sharing};
 pub use socket::{OriginalDestination, SocketKey};
+pub use tag::Tag;
 pub use topology::{
     Attachment, Endpoint, EndpointKey, EntranceKey, Network, PEER, PEER_LOST, Sandbox,
     SandboxAddressKey, Subnet, SubnetKey, Uplink,

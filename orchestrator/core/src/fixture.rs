@@ -21,10 +21,10 @@ use crate::objects::service::{EndpointSpec, ServiceMode};
 use crate::objects::task::{ContainerSpec, NetworkAttachmentConfig, TaskSpec, TaskStatus};
 use crate::objects::{ClusterSpec, Level, NetworkSpec, NodeSpec, Service, ServiceSpec, Task};
 use crate::reconcile;
+use crate::store::usage::{Reports, Usage};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-use crate::usage::{Reports, Usage};
 
 /// The cluster under test.
 pub(crate) struct Bench {

@@ -18,14 +18,15 @@ use crate::consensus::{Group, Step};
 use crate::control;
 use crate::dispatch::{Claimant, Claims, DECISION, Finding, Sessions, Timeouts, Verdict};
 use crate::ids::NodeId;
+use crate::monitor::Monitor;
 use crate::objects::node::NodeState;
 use crate::objects::{ClusterSpec, Node};
 use crate::outage;
 use crate::planted::{self, Fault};
 use crate::reconcile::Reconciler;
+use crate::store::usage::{NodeSample, Usage};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
-use crate::usage::{Monitor, NodeSample, Usage};
 
 /// Limit of reconciliation passes in a row. Reaching it means that the decisions have a bug.
 const MAX_PASSES: u32 = 200;

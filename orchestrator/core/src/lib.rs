@@ -25,6 +25,7 @@ pub mod key_change;
 pub mod lead;
 pub mod level;
 mod marks;
+mod monitor;
 pub mod network;
 pub mod objects;
 pub mod orchestrate;
@@ -44,6 +45,7 @@ pub mod store;
 pub mod task_state;
 pub mod time;
 pub mod trust;
-pub mod usage;
+
+pub use store::usage;
 pub mod validate;
 pub mod volumes;

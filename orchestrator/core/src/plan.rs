@@ -17,10 +17,10 @@ use crate::objects::node::{Availability, NodeState};
 use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport};
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
+use crate::store::usage::Usage;
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-use crate::usage::Usage;
 use crate::{reconcile, storage};
 
 /// How far to look ahead: an update may have pauses.

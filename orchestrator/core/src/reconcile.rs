@@ -20,9 +20,9 @@ use crate::alarm::{Alarms, Clockwork};
 use crate::difference::Listed as _;
 use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
+use crate::store::usage::Usage;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
-use crate::usage::Usage;
 use crate::{allocate, artifacts, floating, level, orchestrate, outage, schedule, storage, trust};
 use shortage::Shortages;
 

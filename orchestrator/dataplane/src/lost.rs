@@ -2,8 +2,8 @@
 //!
 //! If the remaining end sends something, the programs refuse it, with the numbers that make the
 //! sender accept the refusal. If it only waits, it sends nothing, so it gets a segment that it must
-//! answer ([`crate::challenge`]). Connections between two tasks have no flow; they are found among the
-//! containers' sockets.
+//! answer ([`crate::challenge`]). Connections between two tasks have no flow; they are found among
+//! the containers' sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::floating::{Clients, Habit};
+use orch_lab::floating::{Clients, Habit};
 use orch_lab::lab::{self, CLIENT, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;

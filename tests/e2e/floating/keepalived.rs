@@ -1,7 +1,7 @@
 //! An address that the real keepalived moves.
 
 use anyhow::Result;
-use orch_lab::lab::floating::{Clients, Habit, await_address, start_keepalived, stop_keepalived};
+use orch_lab::floating::{Clients, Habit, await_address, start_keepalived, stop_keepalived};
 use orch_lab::lab::{self, Options};
 
 use super::all_survive;

@@ -5,7 +5,7 @@ mod keepalived;
 mod route;
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::floating::{Clients, Habit};
+use orch_lab::floating::{Clients, Habit};
 use orch_lab::lab::host::{self, set_link};
 use orch_lab::lab::{self, CLIENT, Daemon, Host, Options};
 use orch_lab::story::cluster::Cluster;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::floating::{Clients, Habit};
+use orch_lab::floating::{Clients, Habit};
 use orch_lab::lab::host::{cmd_on, set_link};
 use orch_lab::lab::{self, CLIENT, Host, Options, SWITCH};
 use orch_lab::story::stage::{SOON, Stage};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::lab::floating::{self, Census, Clients, Disruption, Habit};
+use orch_lab::floating::{self, Census, Clients, Disruption, Habit};
 use orch_lab::lab::host::set_link;
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;

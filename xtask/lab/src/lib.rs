@@ -3,6 +3,7 @@
 
 #![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
 
+pub mod floating;
 pub mod isolation;
 pub mod lab;
 pub mod releases;

@@ -8,7 +8,7 @@ use crate::conntrack::flow::{self, REPLY, count, set_other_key};
 use crate::conntrack::ingress;
 use crate::conntrack::recent::Way;
 use crate::kernel::clock::now;
-use crate::lb::{frontend, service, targets};
+use crate::lb::{frontend, refusal, targets};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::rewrite::{family, icmp_error};
 use crate::route::decision::Outcome;
@@ -74,7 +74,7 @@ pub fn follow_from(
     if may_move(packet) {
         return None;
     }
-    Some(service::refuse(packet, scratch, flow.service))
+    Some(refusal::refuse(packet, scratch, flow.service))
 }
 
 /// Whether another backend could take over the conversation. This is so for the first packet of a

@@ -7,6 +7,7 @@ pub mod flow;
 pub mod follow;
 pub mod fragment;
 pub mod ingress;
+pub mod learn;
 pub mod new_flow;
 pub mod recent;
 pub mod share;

@@ -11,7 +11,7 @@ use orch_ebpf_common::{
 
 use crate::conntrack::{follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::{frontend, service};
+use crate::lb::{frontend, refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::route::decision::{ECHOED, HOST_UNREACHABLE, Outcome, PUBLISHED};
 use crate::route::exit::ReplyPath;
@@ -81,7 +81,7 @@ fn to_floating_ip(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     let (ip, port) = (&packet.ip, packet.destination_port);
     let key = &mut scratch.frontend;
     if frontend::at_address(key, &ip.destination, local, ip.protocol, port).is_none() {
-        return Some(service::unpublished(packet, scratch));
+        return Some(refusal::unpublished(packet, scratch));
     }
     scratch.reply_path = ReplyPath::HOST;
     Some(Ok(PUBLISHED))
@@ -121,7 +121,7 @@ fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             if frontend::is_loopback(&scratch.frontend.address)
                 && !(is_local(packet) && packet.skb.has_socket()) =>
         {
-            service::refuse(packet, scratch, 0)
+            refusal::refuse(packet, scratch, 0)
         }
         Some(_) => {
             scratch.reply_path = ReplyPath::HOST;
@@ -129,7 +129,7 @@ fn decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         }
         // The packet is refused, because its port is not published any more. The port was still
         // published when a socket hook redirected the process to the mesh address.
-        None => service::refuse(packet, scratch, 0),
+        None => refusal::refuse(packet, scratch, 0),
     }
 }
 
@@ -168,7 +168,7 @@ fn enter_network(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Out
     if packet.kind == Kind::EchoRequest {
         return Ok(ECHOED);
     }
-    service::refuse(packet, scratch, 0)
+    refusal::refuse(packet, scratch, 0)
 }
 
 /// Whether the packet's source is an address of this host. The host also forwards packets of

@@ -10,7 +10,7 @@ use orch_ebpf_common::{
 
 use crate::conntrack::{asked_address, follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::service;
+use crate::lb::{refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::respond::{arp, dns as names, ndp};
 use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
@@ -165,7 +165,7 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     {
         return to_name_server(packet, scratch);
     }
-    service::refuse(packet, scratch, 0)
+    refusal::refuse(packet, scratch, 0)
 }
 
 /// Prepares the flow for a DNS query to the daemon's name server in `scratch.forward`, and returns

@@ -5,7 +5,7 @@
 use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::{Address, DropReason, EndpointKey, Vni};
 
-use crate::conntrack::{floating, follow, fragment, ingress};
+use crate::conntrack::{follow, fragment, ingress, learn};
 use crate::kernel::skb::Skb;
 use crate::parse::packet::{Headers, Packet};
 use crate::route::decision::{FORWARD, Outcome, verdict};
@@ -79,7 +79,7 @@ pub fn receive(packet: &mut Packet) -> Outcome {
     packet.note_key(&mut scratch.key, vni);
     let outcome = match follow::follow_from(packet, scratch, node, None) {
         Some(outcome) => outcome,
-        None if floating::learn(packet, scratch) => Ok(FORWARD),
+        None if learn::learn(packet, scratch) => Ok(FORWARD),
         None => Ok(decide(packet, scratch, node)),
     };
     settle::settle(packet, outcome)

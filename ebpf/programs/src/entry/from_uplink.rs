@@ -11,7 +11,7 @@ use orch_ebpf_common::{Address, DropReason, EndpointKey, Floating, FrontendKey, 
 use crate::conntrack::recent::Way;
 use crate::conntrack::{find_socket, flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::{frontend, service};
+use crate::lb::{frontend, refusal};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::respond::holder;
 use crate::route::decision::{Outcome, PASS, PUBLISHED};
@@ -146,7 +146,7 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
             scratch.reply_path = reply_path(packet.skb.ifindex());
             Ok(PUBLISHED)
         }
-        None if scratch.floating != 0 => service::unpublished(packet, scratch),
+        None if scratch.floating != 0 => refusal::unpublished(packet, scratch),
         None => return Ok(PASS),
     };
     settle::settle(packet, outcome)

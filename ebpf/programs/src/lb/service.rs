@@ -1,18 +1,19 @@
 //! Handles packets to frontends, that is, to services' virtual addresses and to published ports.
 
 use orch_ebpf_common::{
-    Address, Decision, Delivery, DropReason, Endpoint, EndpointKey, Flow, Frontend, FrontendKey,
-    Origin, Phase, Tag,
+    Address, Delivery, DropReason, Endpoint, EndpointKey, Flow, Frontend, FrontendKey, Origin,
+    Phase, Tag,
 };
 
 use crate::conntrack::floating;
 use crate::lb::backend;
+use crate::lb::refusal::{can_be_served, count_refused, refuse};
 use crate::parse::packet::{Kind, Packet};
-use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
+use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, verdict};
 use crate::route::{deliver, egress};
+use crate::state::maps;
 use crate::state::scratch::Scratch;
 use crate::state::shared::{Shared, field};
-use crate::state::{event, maps};
 
 /// The first port of Linux's default ephemeral range. A socket that does not ask for a particular
 /// port gets one from this range.
@@ -169,50 +170,6 @@ fn keep_backend(scratch: &mut Scratch) -> bool {
     scratch.backend.port = field!(flow.destination_port).get();
     scratch.held.phase = field!(flow.phase).get();
     field!(flow.origin).get() == Origin::Published as u8
-}
-
-/// Decides on a packet to a floating IP that is not for a published port. The kernel does not have
-/// that address, so it can neither answer nor refuse.
-#[inline(always)]
-pub fn unpublished(packet: &Packet, scratch: &Scratch) -> Outcome {
-    if packet.kind == Kind::EchoRequest {
-        return Ok(ECHOED);
-    }
-    can_be_served(packet)?;
-    refuse(packet, scratch, 0)
-}
-
-/// Returns the decision [`REFUSED`]; the answer to the sender is made later. Also reports the
-/// refusal as a flow event, and counts it for the service `service`. If `service` is 0, no service
-/// is involved, and the refusal is not counted.
-#[inline(always)]
-pub fn refuse(packet: &Packet, scratch: &Scratch, service: u32) -> Outcome {
-    count_refused(service);
-    event::emit(packet, scratch, Decision::Refused, service);
-    Ok(REFUSED)
-}
-
-#[inline(always)]
-fn count_refused(service: u32) {
-    if let Some(counters) = maps::service_counters(service) {
-        counters.refused += 1;
-    }
-}
-
-/// `Ok` for TCP, UDP and SCTP packets, which backends can serve. For all other kinds, returns the
-/// reason to drop the packet.
-#[inline(always)]
-fn can_be_served(packet: &Packet) -> Result<(), DropReason> {
-    match packet.kind {
-        Kind::Tcp | Kind::Udp | Kind::Sctp => Ok(()),
-        Kind::Fragment => Err(DropReason::Fragment),
-        Kind::EchoReply
-        | Kind::EchoRequest
-        | Kind::IcmpError
-        | Kind::Neighbour
-        | Kind::OtherIcmp => Err(DropReason::IcmpNotTranslated),
-        Kind::Other => Err(DropReason::UnsupportedProtocol),
-    }
 }
 
 /// Sets `scratch.forward` to the flow that leads to the backend `scratch.backend`. This flow

@@ -11,7 +11,7 @@ use orch_ebpf_common::{
 };
 
 use crate::kernel::skb::{AF_INET, Skb};
-use crate::lb::{frontend, service};
+use crate::lb::{frontend, refusal};
 use crate::parse::packet::{Kind, Packet};
 use crate::route::decision::{NO_ROUTE, OPEN, Outcome, PUBLISHED, verdict};
 use crate::route::exit::{ReplyPath, Way};
@@ -88,7 +88,7 @@ fn try_leave(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             scratch.reply_path = ReplyPath::TASK;
             Ok(PUBLISHED)
         }
-        None if Floating::number(*local) != 0 => service::unpublished(packet, scratch),
+        None if Floating::number(*local) != 0 => refusal::unpublished(packet, scratch),
         None => to_host(packet, scratch, destination),
     }
 }

@@ -6,7 +6,6 @@ use orch_api_types::orch;
 use orch_core::agent::container_name;
 use orch_core::control::task_name;
 use orch_core::objects::{Level, Node, Service, Task};
-use orch_core::orchestrate::is_open;
 use orch_core::task_state::TaskState;
 use orch_core::usage::{Demand, Fit, Usage};
 
@@ -131,7 +130,7 @@ pub fn task(usage: &Usage, task: &Task) -> orch::TaskUsage {
 
 /// The nodes that take tasks, each with how well `another` task would fit.
 pub fn open_nodes(usage: &Usage, another: Demand) -> Vec<orch::NodeMemory> {
-    let nodes = usage.state().nodes().filter(|node| is_open(node));
+    let nodes = usage.state().nodes().filter(|node| node.is_open());
     let nodes = nodes.map(|node| {
         let memory = usage.memory(node);
         orch::NodeMemory {

@@ -21,7 +21,7 @@ use crate::convert::address::render;
 use crate::error::ApiError;
 use crate::wire::extract::{JsonBody, Params, Path};
 
-/// How long a request waits for the holder. A node whose orchd is dead delays a new address by 15 s.
+/// How long a request waits for the holder. A node with a dead orchd delays a new address by 15 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn routes() -> Router<Api> {

@@ -8,7 +8,7 @@ use super::sheet::{Sheet, label};
 use crate::convert::address::holders;
 
 pub fn describe(state: &State, sheet: &mut Sheet) {
-    let address = |ip: &FloatingIp| label("address", &ip.address.to_string());
+    let address = |ip: &FloatingIp| label("address", ip.address.to_string());
     let available = state
         .floating_ips()
         .map(|ip| (address(ip), u64::from(is_available(state, ip))));

@@ -129,6 +129,13 @@ impl Node {
         description.map_or(Level::FIRST, |description| description.level)
     }
 
+    /// Whether it takes new tasks.
+    pub fn is_open(&self) -> bool {
+        self.unfit.is_none()
+            && self.status.state == NodeState::Ready
+            && self.spec.availability == Availability::Active
+    }
+
     /// Why it cannot carry encrypted networks; `None` if it can.
     pub fn encryption_fault(&self) -> Option<&str> {
         match &self.encryption {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::monitoring::{config, monitor};
-use super::predicates::{is_drained, is_open, is_settled, is_up_to_date, node_of};
+use super::predicates::{is_drained, is_settled, is_up_to_date, node_of};
 use super::slots::{Slot, Slots};
 use super::tasks::new_task;
 use super::{failover, restart, update};
@@ -162,7 +162,7 @@ fn may_stay(
     let has_slot = match canary.slot() {
         Some(slot @ SlotId::Number(_)) => slots.is_live(slot),
         Some(SlotId::Node(_)) | None => node.is_some_and(|node| {
-            is_open(node) || (canary.is_serving() && node.status.state != NodeState::Down)
+            node.is_open() || (canary.is_serving() && node.status.state != NodeState::Down)
         }),
     };
     has_slot
@@ -180,7 +180,7 @@ fn choose_slot(state: &State, service: &Service, slots: &Slots) -> Option<SlotId
     let placement = &service.spec.task.placement;
     let node = state
         .nodes()
-        .find(|node| is_open(node) && schedule::may_run_on(placement, node))?;
+        .find(|node| node.is_open() && schedule::may_run_on(placement, node))?;
     Some(SlotId::Node(node.id.clone()))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::predicates::{is_open, runs_on_paused_node};
+use super::predicates::runs_on_paused_node;
 use super::slots::Slots;
 use super::tasks::new_in_pass;
 use crate::objects::node::Availability;
@@ -45,7 +45,7 @@ pub(super) fn leave(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
 pub(super) fn free_nodes(state: &State, service: &Service, slots: &Slots) -> Vec<SlotId> {
     let fitting = state
         .nodes()
-        .filter(|node| is_open(node) && schedule::may_run_on(&service.spec.task.placement, node));
+        .filter(|node| node.is_open() && schedule::may_run_on(&service.spec.task.placement, node));
     let fitting = fitting.map(|node| SlotId::Node(node.id.clone()));
     fitting.filter(|id| !slots.is_live(id)).collect()
 }

@@ -30,7 +30,7 @@ mod update;
 
 pub use drain::drain_progress;
 pub use explain::{exhausted_slots, hindrance};
-pub use predicates::{is_open, is_up_to_date};
+pub use predicates::is_up_to_date;
 pub(crate) use predicates::{is_settled, takes_tasks};
 pub(crate) use reaper::reap;
 pub(crate) use restart::{restart_slot, start_ended};

@@ -75,15 +75,8 @@ pub(super) fn replacement<'a>(state: &State, slot: &'a Slot) -> Option<&'a Arc<T
 pub(crate) fn takes_tasks(state: &State, slot: &SlotId) -> bool {
     match slot {
         SlotId::Number(_) => true,
-        SlotId::Node(id) => state.node(id).is_some_and(|node| is_open(node)),
+        SlotId::Node(id) => state.node(id).is_some_and(|node| node.is_open()),
     }
-}
-
-/// Whether a node takes new tasks.
-pub fn is_open(node: &Node) -> bool {
-    node.unfit.is_none()
-        && node.status.state == NodeState::Ready
-        && node.spec.availability == Availability::Active
 }
 
 /// Whether a node answers, and can start and stop containers.

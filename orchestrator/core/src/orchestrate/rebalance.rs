@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cron::LEVEL;
-use super::predicates::{is_drained, is_open, is_settled, is_up_to_date, lost_node, node_of};
+use super::predicates::{is_drained, is_settled, is_up_to_date, lost_node, node_of};
 use super::slots::Slots;
 use super::tasks::{new_task, stop};
 use crate::alarm::{Alarm, Clockwork};
@@ -198,7 +198,7 @@ pub(super) fn watch_hosts(
 /// A number that stands for the hosts that take tasks. FNV-1a, because the number is stored: the
 /// standard hasher may change with the compiler.
 fn open_hosts(state: &State) -> u64 {
-    let open = state.nodes().filter(|node| is_open(node));
+    let open = state.nodes().filter(|node| node.is_open());
     let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     open.flat_map(|node| node.id.as_str().bytes())
         .fold(0xcbf2_9ce4_8422_2325, mix)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::predicates::{is_expendable, is_open, is_working, node_of};
+use super::predicates::{is_expendable, is_working, node_of};
 use super::slots::{Slot, Slots};
 use crate::ids::TaskId;
 use crate::objects::task::RestartPolicy;
@@ -58,7 +58,7 @@ fn is_in_the_way(state: &State, new: &Task, old: &Task) -> bool {
     }
     // A task that needs the room beside its data stops its predecessor first, whatever the order.
     let needs_room = schedule::waits_for(new).map_or(stops_first, |what| what == WaitsFor::Room);
-    needs_room && old.occupies_node() && node.is_some_and(|node| is_open(node))
+    needs_room && old.occupies_node() && node.is_some_and(|node| node.is_open())
 }
 
 /// When another attempt to replace a slot's running task may start: at once, unless the last

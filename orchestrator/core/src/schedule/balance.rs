@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 use crate::objects::{Level, Service, Task};
 use crate::planted::{self, Fault};
 use crate::store::Tx;
-use crate::usage::{Demand, Usage};
+use crate::store::usage::{Demand, Usage};
 
 /// What a move makes better, the most important first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

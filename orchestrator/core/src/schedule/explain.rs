@@ -9,8 +9,8 @@ use super::request::Request;
 use crate::ids::NodeId;
 use crate::objects::Service;
 use crate::objects::node::{Availability, NodeState};
+use crate::store::usage::Usage;
 use crate::time::Timestamp;
-use crate::usage::Usage;
 use crate::volumes;
 
 /// How suitable a node is for a service.

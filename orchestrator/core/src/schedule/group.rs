@@ -15,10 +15,10 @@ use crate::alarm::Alarm;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::{Level, Task};
 use crate::planted::{self, Fault};
+use crate::store::usage::{Fit, Usage};
 use crate::store::{State, Tx};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
-use crate::usage::{Fit, Usage};
 use crate::volumes::Binding;
 
 /// Up to this many replacements are ranked one by one, each without its own predecessor. More are

@@ -10,9 +10,9 @@ use super::request::Request;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::{SlotId, Takeover, Task};
 use crate::store::State;
+use crate::store::usage::Usage;
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-use crate::usage::Usage;
 
 /// The tasks of a service by slot, oldest first.
 pub(super) struct History(BTreeMap<SlotId, Vec<Arc<Task>>>);

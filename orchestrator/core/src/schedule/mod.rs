@@ -40,8 +40,8 @@ use crate::objects::task::Placement;
 use crate::objects::{Node, Task};
 use crate::scope::Scope;
 use crate::store::Tx;
+use crate::store::usage::Demand;
 use crate::task_state::TaskState;
-use crate::usage::Demand;
 
 use filter::Obstacle;
 use group::Group;

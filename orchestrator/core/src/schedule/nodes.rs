@@ -9,8 +9,8 @@ use crate::ids::{NodeId, ServiceId};
 use crate::objects::task::ResourceAmounts;
 use crate::objects::{GenericResources, Node, Service, Task};
 use crate::store::State;
+use crate::store::usage::{NodeMemory, Usage};
 use crate::time::Timestamp;
-use crate::usage::{NodeMemory, Usage};
 
 /// Number of tasks of a spec that must fail on a node within [`LATELY`] to make it the last choice
 /// for more of them.

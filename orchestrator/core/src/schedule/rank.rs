@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::nodes::NodeInfo;
 use super::request::Request;
 use crate::ids::NodeId;
-use crate::usage::{Demand, Fit, NodeMemory};
+use crate::store::usage::{Demand, Fit, NodeMemory};
 
 /// The rank of a node: the lowest is preferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,7 @@ use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerSpec, LogDriver, ResourceAmounts, TaskSpec};
 use crate::objects::{ContainerOptions, GenericAmounts, Node, Service, SlotId, Task};
 use crate::store::State;
-use crate::usage::Demand;
+use crate::store::usage::Demand;
 
 /// A port that a task uses on its host only.
 pub(super) type HostPort = (Protocol, u16);

@@ -15,8 +15,8 @@ use crate::objects::node::{Availability, NodeState};
 use crate::objects::volume::OperationKind;
 use crate::objects::{Service, Task};
 use crate::store::Tx;
+use crate::store::usage::Demand;
 use crate::task_state::{DesiredState, TaskState};
-use crate::usage::Demand;
 use crate::volumes::Binding;
 
 /// In the error of a task that does not fit on the target of a move.

@@ -13,6 +13,7 @@ mod merge;
 mod state;
 mod tables;
 mod tx;
+pub mod usage;
 
 pub use encoding::{DecodeError, decode, encode_entry, encode_state, size};
 pub use index::{Holders, Load, TakenAddresses};

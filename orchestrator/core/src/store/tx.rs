@@ -9,8 +9,8 @@ use super::kinds::{Object, ObjectKey, State};
 use super::state::Change;
 use crate::ids::ServiceId;
 use crate::objects::{Level, ServiceStats};
+use crate::store::usage::Usage;
 use crate::time::Timestamp;
-use crate::usage::Usage;
 
 /// Randomness as an input: the same seed gives the same ids and choices.
 #[derive(Debug, Clone)]

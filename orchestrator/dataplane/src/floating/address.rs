@@ -16,6 +16,9 @@ use crate::netlink::Device;
 /// Seconds after a move in which the tasks' nodes hand over their connections. They may hear of the
 /// move later than the holder, if they must first find a new leader.
 pub(super) const LEARNING_SECONDS: u32 = 5;
+/// The same after a planned move. No client awaits the reset for a lost task then, so there is time
+/// for a daemon that is restarting.
+const PLANNED_SECONDS: u32 = 30;
 
 /// A moment, also as the second of `CLOCK_MONOTONIC` that the programs see.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +69,7 @@ impl Address {
             handed_over: None,
             moved_at: None,
             learning_until: written
-                .map_or(0, |it| it.learning_until.min(now.second + LEARNING_SECONDS)),
+                .map_or(0, |it| it.learning_until.min(now.second + PLANNED_SECONDS)),
             duplicate: None,
             probe: None,
             probed_at: answers.then_some(now.instant),
@@ -111,8 +114,13 @@ impl Address {
         let has_moved =
             desired.is_verified && !self.awaits_hook() && self.handed_over != Some(desired.epoch);
         if has_moved {
+            self.learning_until = match (desired.previous, self.handed_over) {
+                (Some(_), _) => now.second + PLANNED_SECONDS,
+                (None, Some(_)) => now.second + LEARNING_SECONDS,
+                // The daemon has just started, perhaps after a planned move.
+                (None, None) => self.learning_until.max(now.second + LEARNING_SECONDS),
+            };
             (self.handed_over, self.moved_at) = (Some(desired.epoch), Some(now.instant));
-            self.learning_until = now.second + LEARNING_SECONDS;
         }
         has_moved
     }

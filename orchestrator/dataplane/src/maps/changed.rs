@@ -63,14 +63,8 @@ impl ChangedEntries {
         if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {
             return None;
         }
-        if (awaited_hosts, awaited, zones, floating)
-            != (
-                &before.awaited_hosts,
-                &before.awaited,
-                &before.zones,
-                &before.floating,
-            )
-        {
+        let awaited_before = (&before.awaited_hosts, &before.awaited, &before.zones);
+        if (awaited_hosts, awaited, zones) != awaited_before || *floating != before.floating {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);

@@ -109,18 +109,11 @@ fn folder(options: &Options) -> PathBuf {
 ///
 /// When the data plane cannot be brought up or the agent's files cannot be used.
 pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let folder = folder(&context.options);
-    durable::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    let folder = create_folder(&context.options)?;
     let mut background = JoinSet::new();
     let plane = open_data_plane(&context, &mut background).await?;
-    let AgentContext {
-        node_id,
-        node_address,
-        link,
-        client,
-        options,
-        ..
-    } = context;
+    let (node_id, node_address) = (context.node_id, context.node_address);
+    let (link, client, options) = (context.link, context.client, context.options);
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
     let last = last_assignment(&mut kept);
     let ledger = Ledger::open(&folder.join("attachments"))?;
@@ -141,13 +134,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     background.spawn(serving);
     background.spawn(acknowledge::acknowledge(plane.clone(), client.clone()));
     background.spawn(ports::watch(assigned.clone(), client.clone()));
-    let host = report_host(
-        &mut background,
-        (&options, node_address),
-        &plane,
-        &client,
-        &assigned,
-    );
+    let this = (&options, node_address);
+    let host = report_host(&mut background, this, &plane, &client, &assigned);
     let users = (plane.clone(), client.clone(), link.assignments.clone());
     background.spawn(floating::keep(users, node_address, Arc::clone(&options)));
     background.spawn(intake::take_in(link.assignments, kept, desired, assignment));
@@ -157,7 +145,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     background.spawn(keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     background.spawn(observing);
-    let (progress_sender, progress) = mpsc::channel(64);
+    let (progress, progressed) = mpsc::channel(64);
     let volumes = Volumes::new(node_id.clone(), &options, client.clone(), assigned.clone());
     background.spawn(volumes.clone().run());
     context.volumes.send_replace(Some(volumes.clone()));
@@ -172,10 +160,10 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         files: Files::below(&options.run_dir),
         socket: docker_socket(&options),
         allows_privileges: options.allow_privileges,
-        progress: progress_sender,
+        progress,
     };
     background.spawn(swarm::Connector::new(&executor, node, assigned.clone()).run());
-    let tasks = tasks::Tasks::new(executor, observer, progress, assigned, link.reports);
+    let tasks = tasks::Tasks::new(executor, observer, progressed, assigned, link.reports);
     shutdown.run_until_cancelled(tasks.run(host)).await;
     context.driver.unplug();
     context.plane.send_replace(None);
@@ -184,6 +172,12 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     swarm::part(&plane, &ledger).await;
     plane.close().await;
     Ok(())
+}
+
+fn create_folder(options: &Options) -> anyhow::Result<PathBuf> {
+    let folder = folder(options);
+    durable::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    Ok(folder)
 }
 
 fn docker_socket(options: &Options) -> DockerSocket {

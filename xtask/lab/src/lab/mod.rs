@@ -10,7 +10,6 @@ mod cluster;
 mod daemons;
 pub mod environment;
 mod first_process;
-pub mod floating;
 mod full;
 pub mod host;
 pub mod http;
@@ -47,6 +46,7 @@ pub use full::{debian, install_package};
 pub use host::{Daemon, Host};
 pub use images::{IMAGES, Image, prepare as prepare_images};
 use layout::Description;
+pub(crate) use layout::netns_path;
 pub use layout::{
     CLIENT, DEFAULT_MTU, INTERNET, INTERNET_SERVER, Kind, MAX_NODES, PREFIX_LEN, RUN, STATE,
     SWITCH, address, address6, client_address, client_address6, internet_address, kept_logs, netns,

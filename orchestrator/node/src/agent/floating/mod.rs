@@ -48,11 +48,11 @@ async fn follow_session(plane: &NetPlane, client: &ManagerClient) {
     let mut connections = client.connections();
     loop {
         let has_session = connections.borrow_and_update().is_some();
-        let told = plane.look(move |plane| {
+        let sent = plane.look(move |plane| {
             plane.set_session(has_session);
             Ok(())
         });
-        if told.await.is_err() || connections.changed().await.is_err() {
+        if sent.await.is_err() || connections.changed().await.is_err() {
             return;
         }
     }

@@ -147,7 +147,7 @@ fn no_node_runs_out_of_memory_in_a_failover_and_an_update_of_everything() {
             );
         };
         while cluster.sizes.values().sum::<u64>() < 4 * NODE * 55 / 100 {
-            let size = (NODE / 4) >> random.random_range(0..3) * 2;
+            let size = (NODE / 4) >> (random.random_range(0..3) * 2);
             let name = format!("s{}", cluster.sizes.len());
             cluster.deploy(service_spec(&name, 1), size);
             cluster.sample();

@@ -7,10 +7,11 @@ mod relief;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Fill, Monitor, NodeSample, PERIOD, TaskSample, Usage};
+use super::Monitor;
 use crate::fixture::{Bench, service_spec};
 use crate::ids::ServiceId;
 use crate::objects::{ServiceSpec, Task};
+use crate::store::usage::{Fill, NodeSample, PERIOD, TaskSample, Usage};
 use crate::task_state::TaskState;
 
 const MIB: u64 = 1 << 20;

@@ -5,8 +5,8 @@ use crate::control;
 use crate::fixture::service_spec;
 use crate::objects::service::ServiceMode;
 use crate::objects::{OUT_OF_MEMORY, Task};
+use crate::store::usage::{NodeSample, TaskSample};
 use crate::task_state::TaskState;
-use crate::usage::{NodeSample, TaskSample};
 
 #[test]
 fn peak_is_coarse_and_steady_use_writes_nothing() {

@@ -1,14 +1,11 @@
 //! The measured use of CPU and memory, and what follows from it for each node.
 //!
-//! Samples are only in the leader's memory. The store has a coarse peak for each service.
+//! Transactions read it beside the state. Samples are only in the leader's memory; the state has a
+//! coarse peak for each service.
 
 mod demand;
 mod memory;
-mod monitor;
-mod peaks;
 mod sample;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +13,12 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 pub use demand::Demand;
+pub(crate) use demand::is_warm;
 pub use memory::{Fit, NodeMemory};
-pub(crate) use monitor::Monitor;
 pub use sample::{Fill, NodeSample, PERIOD, Pressure, Report, TaskSample, Transferred, WARM_UP};
 
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::{Node, ServiceStats, SlotId, Task};
-use crate::orchestrate::is_open;
 use crate::store::State;
 use crate::time::Timestamp;
 use demand::capped;
@@ -114,7 +110,7 @@ impl Usage {
     /// The bytes that the other nodes would lack for the tasks of the largest one. `None` with a
     /// single node, or while one is not measured.
     pub fn failover_shortfall(&self) -> Option<u64> {
-        let open = self.state.nodes().filter(|node| is_open(node));
+        let open = self.state.nodes().filter(|node| node.is_open());
         let nodes = open.map(|node| {
             let tasks = self.state.tasks_on(&node.id);
             let replicas = tasks.filter(|task| matches!(task.slot(), Some(SlotId::Number(_))));

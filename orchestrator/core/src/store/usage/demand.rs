@@ -87,7 +87,7 @@ impl Demand {
 }
 
 /// Whether a task had warmed up when a report arrived.
-pub(super) fn is_warm(task: &Task, report: &Report) -> bool {
+pub(crate) fn is_warm(task: &Task, report: &Report) -> bool {
     let since = task.running_since;
     since.is_some_and(|since| since.awaited(WARM_UP, report.at).is_none())
 }

@@ -12,8 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use nix::sched::{CloneFlags, setns};
 use xtask_base::wait::{self, secs};
 
-use super::host::Host;
-use super::layout::{CLIENT, netns_path};
+use crate::lab::{self, CLIENT, Daemon, Host, netns_path};
 use crate::story::cluster::Cluster;
 
 /// The port that Redis listens on, and that is published.
@@ -148,7 +147,7 @@ impl Clients {
         })
     }
 
-    /// Runs `action` while the senders send and new connections are tried, until one works after it.
+    /// Runs `action` while the senders send, and tries new connections until one works after it.
     pub fn during(&self, action: impl FnOnce() -> Result<()>) -> Result<Disruption> {
         let (is_over, before) = (AtomicBool::new(false), retransmissions()?);
         let senders = Vec::from_iter(
@@ -214,9 +213,7 @@ impl Clients {
             let host = cluster.host_of(&task)?;
             if Some(host) != lost {
                 let publish = ["exec", &task.container, "redis-cli", "publish", "news", END];
-                super::docker(host, super::Daemon::Engine)
-                    .args(publish)
-                    .ok()?;
+                lab::docker(host, Daemon::Engine).args(publish).ok()?;
                 living.extend(
                     task.addresses
                         .into_values()

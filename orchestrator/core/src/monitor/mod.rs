@@ -1,14 +1,18 @@
 //! What a leader decides from samples: the peaks to store, and the nodes to relieve.
 
+mod peaks;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Usage;
-use super::peaks::Peaks;
 use crate::ids::NodeId;
 use crate::orchestrate::rebalance;
 use crate::store::Tx;
+use crate::store::usage::Usage;
 use crate::time::Timestamp;
+use peaks::Peaks;
 
 /// Least time between two reviews, each of which writes one log entry at most.
 const REVIEW: Duration = Duration::from_secs(15);

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Report;
-use super::demand::is_warm;
 use crate::ids::ServiceId;
+use crate::store::usage::{Report, is_warm};
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
 
