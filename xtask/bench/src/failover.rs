@@ -53,7 +53,8 @@ pub fn run(rounds: u32) -> Result<Results> {
     let mut page = format!(
         "# Failover of a floating IP\n\n{}\nThe pause is the longest time without a new connection, \
          in seconds: the median and the range. The other figures are sums over {rounds} rounds with \
-         {CONNECTIONS} connections each.\n\n\
+         {CONNECTIONS} connections each. The rounds reuse client ports within a minute, \
+         which [costs keepalived connections](../guide/floating-ips.md#which-connections-survive).\n\n\
          | | pause | aim | surviving connections to living tasks | retransmitted segments |\n\
          |---|---|---|---|---|\n",
         machine.markdown()
