@@ -29,7 +29,7 @@ const SETTLING: Duration = Duration::from_secs(10);
 const IDLE: Duration = Duration::from_secs(20);
 
 /// Upper limits for the cost of metrics and the page: an idle manager's additional MB, its
-/// additional percent of one processor, the milliseconds of a scrape, and the percent of one CPU
+/// additional percent of one CPU, the milliseconds of a scrape, and the percent of one CPU
 /// for [`SAMPLED`] tasks.
 const AIMS: [f64; 4] = [5.0, 0.1, 20.0, 0.3];
 

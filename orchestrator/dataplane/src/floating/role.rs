@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// Time that a planned move leaves to the other nodes to hand over their connections, before the
-/// clients are told.
+/// address is announced.
 pub(super) const HANDOVER: Duration = Duration::from_millis(300);
 /// Announcements are frequent for this long after a change, because some get lost.
 const BURST: Duration = Duration::from_secs(5);

@@ -102,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Lets seconds pass. Checks that the sums that follow each change are those made anew.
+    /// Advances the clock. Checks that the incremental sums equal a full recomputation.
     fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds / PERIOD.as_secs() {
             let mut followed = self.bench.usage();
