@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 29] = [
+const PAGES: [&str; 30] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -54,6 +54,7 @@ const PAGES: [&str; 29] = [
     "troubleshooting-network.md",
     "daemon.md",
     "orch-api.md",
+    "access.md",
     "security.md",
     "encrypted-networks.md",
     "external-authorities.md",

@@ -44,6 +44,7 @@ mod page;
 mod real_hosts;
 mod registry;
 mod remote;
+mod roles;
 mod schedules;
 mod sdk;
 mod service_options;

@@ -1,6 +1,7 @@
 //! Tests the managers' web page in headless Chromium, with real clicks. Pictures of the page are
 //! saved in `page`, below the scenario's directory in `target/lab/isolated`.
 
+mod actions;
 mod browser;
 mod daily;
 mod http;
@@ -74,7 +75,8 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         visit.outlasts_a_restart()?;
         let same = visit.browser.value("performance.timeOrigin")? == loaded;
         stage.holds("the page was never reloaded", stage::ensure(same, "it was"))?;
-        visit.is_guarded()
+        visit.is_guarded()?;
+        visit.acts_within_its_role()
     })
 }
 

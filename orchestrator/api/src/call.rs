@@ -53,6 +53,18 @@ pub async fn json<T: DeserializeOwned>(
     decode(send(manager, node, method, path).await?).await
 }
 
+/// Like [`json`], with a timeout.
+pub async fn json_within<T: DeserializeOwned>(
+    manager: &Control,
+    node: &NodeId,
+    method: Method,
+    path: &str,
+    timeout: Duration,
+) -> Result<T, ApiError> {
+    let response = tokio::time::timeout(timeout, json(manager, node, method, path)).await;
+    response.unwrap_or_else(|_| Err(ApiError::unavailable("it does not respond")))
+}
+
 /// Like [`json`], for every node of level 4. Each has `timeout` to respond.
 pub async fn all<T: DeserializeOwned>(
     manager: &Control,
@@ -65,9 +77,7 @@ pub async fn all<T: DeserializeOwned>(
     let responses = stream::iter(Vec::from_iter(nodes.cloned())).map(|node| {
         let (manager, method, path) = (manager.clone(), method.clone(), path.to_owned());
         async move {
-            let response = tokio::time::timeout(timeout, json(&manager, &node.id, method, &path));
-            let silent = |_| Err(ApiError::unavailable("it does not respond"));
-            let response = response.await.unwrap_or_else(silent);
+            let response = json_within(&manager, &node.id, method, &path, timeout).await;
             (node, response)
         }
     });

@@ -23,13 +23,20 @@ use serde_json::json;
 pub struct ApiError {
     status: StatusCode,
     message: String,
+    field: Option<RefusedField>,
 }
+
+/// The field that the caller's role does not allow. It is among the extensions of the response, for
+/// the audit log, which has no messages because they may quote values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedField(pub String);
 
 impl ApiError {
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self {
             status,
             message: message.into(),
+            field: None,
         }
     }
 
@@ -66,7 +73,14 @@ impl ApiError {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
-    #[cfg(test)]
+    /// The client may not set this field.
+    pub fn field(field: &str, reason: impl std::fmt::Display) -> Self {
+        Self {
+            field: Some(RefusedField(field.to_owned())),
+            ..Self::forbidden(format!("{field}: {reason}"))
+        }
+    }
+
     pub fn status(&self) -> StatusCode {
         self.status
     }
@@ -82,6 +96,9 @@ impl IntoResponse for ApiError {
             json!({ "message": self.message }).to_string() + "\n",
         ));
         *response.status_mut() = self.status;
+        if let Some(field) = self.field {
+            response.extensions_mut().insert(field);
+        }
         response.headers_mut().insert(
             CONTENT_TYPE,
             http::HeaderValue::from_static("application/json"),
@@ -141,6 +158,7 @@ impl From<ControlError> for ApiError {
                 StatusCode::CONFLICT
             }
             ControlError::PermissionDenied(_) => StatusCode::FORBIDDEN,
+            ControlError::Forbidden { field, reason } => return Self::field(field, reason),
             ControlError::ResourceExhausted(_) => StatusCode::INTERNAL_SERVER_ERROR,
             ControlError::Unimplemented(_) => StatusCode::NOT_IMPLEMENTED,
         };

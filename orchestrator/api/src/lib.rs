@@ -3,12 +3,14 @@
 //!
 //! This crate parses requests, asks [`orchd_daemon`] or the manager's handle, and renders the
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
-//! request. [`server`] owns the connections, [`access`] checks callers, [`handlers`] serve the
+//! request. [`server`] owns the connections, [`access`] checks callers, [`audit`] records what they do,
+//! [`handlers`] serve the
 //! cluster's resources and [`engine`] everything else. [`wire`] and [`convert`] parse and render.
 //! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
 //! them. [`metrics`] and [`page`] have listeners of their own.
 
 mod access;
+mod audit;
 mod bulk;
 mod call;
 mod convert;
@@ -27,13 +29,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use http::StatusCode;
+use orch_core::objects::token::{RemoteApi, Role};
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::{Daemon, LifecycleError, Member, Membership};
 use orchd_node::engine::Engine;
 use orchd_node::sockets::Socket;
 use orchd_trust::seal::SealError;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use access::identify::Attempts;
+use audit::AuditLog;
 use engine::upstream::Upstream;
 use engine::{descriptions, execs};
 use error::ApiError;
@@ -47,8 +53,10 @@ use wire::encoded::Encoded;
 /// Longest time that the first requests after a restart wait until this host has found its swarm
 /// again.
 const START_PATIENCE: Duration = Duration::from_secs(10);
-/// Longest time that a shutdown waits for the web UI's events to be saved.
+/// Longest time that a shutdown waits for the audit log, and for the web UI's events, to be saved.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+type ListenerStatus = Option<(RemoteApi, Result<(), String>)>;
 
 #[derive(Clone)]
 struct Api {
@@ -64,6 +72,10 @@ struct Api {
     images: remote::Images,
     logins: page::Logins,
     recorded: page::Recorded,
+    audit: AuditLog,
+    attempts: Arc<Attempts>,
+    /// The settings of the API over TLS that this manager follows, and why it cannot listen.
+    remote_listener: watch::Sender<ListenerStatus>,
 }
 
 impl Api {
@@ -88,6 +100,9 @@ impl Api {
             images: remote::Images::default(),
             logins: page::Logins::default(),
             recorded: page::Recorded::default(),
+            audit: AuditLog::open(daemon.options().state_dir.join("audit")),
+            attempts: Arc::default(),
+            remote_listener: watch::Sender::default(),
             daemon,
         }
     }
@@ -128,23 +143,29 @@ impl Api {
     }
 }
 
-/// Serves the API on its `socket`, and over TCP if that is asked for, until `shutdown`.
+/// Serves the API on its `socket`, on those of the `roles`, and over TCP if that is asked for, until `shutdown`.
 ///
 /// Clients are answered on threads of their own. Whatever they ask for, the threads of raft, of
 /// heartbeats and of sessions are free.
 pub async fn serve(
     daemon: Daemon,
     socket: Socket,
+    roles: Vec<(Role, Socket)>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let threads = Threads::start().context("cannot start the API's threads")?;
-    threads.run(answer(daemon, socket, shutdown)).await?
+    threads.run(answer(daemon, socket, roles, shutdown)).await?
 }
 
-async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> anyhow::Result<()> {
+async fn answer(
+    daemon: Daemon,
+    socket: Socket,
+    roles: Vec<(Role, Socket)>,
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
     let mut resumed = daemon.follow();
     let api = Api::until(daemon.clone(), shutdown.clone());
-    let listening = Listening::open(&api, socket).await?;
+    let listening = Listening::open(&api, socket, roles).await?;
     let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
     let recording = tokio::spawn(page::record(api.clone(), shutdown.clone()));
@@ -162,6 +183,12 @@ async fn answer(daemon: Daemon, socket: Socket, shutdown: CancellationToken) -> 
     }
     listening.run(shutdown).await;
     api.execs.abort_inputs().await;
+    if tokio::time::timeout(SAVE_TIMEOUT, api.audit.flush())
+        .await
+        .is_err()
+    {
+        tracing::warn!("the last records of the audit log are not saved: the disk is too slow");
+    }
     if tokio::time::timeout(SAVE_TIMEOUT, recording).await.is_err() {
         tracing::warn!("the last events of the web UI are not saved: the disk is too slow");
     }

@@ -1,4 +1,4 @@
-//! Which request goes to which handler.
+//! Which request goes to which handler. `access::table` says who may send it.
 
 use axum::Router;
 use axum::body::Body;
@@ -13,8 +13,9 @@ use percent_encoding::percent_decode_str;
 use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
 use crate::handlers::{
-    addresses, artifacts, backup, encryption, events, files, images, logs, net, networks, nodes,
-    plan, rebalance, schedules, services, stack_volumes, swarm, system, tasks, usage, volumes,
+    addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
+    nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
+    tokens, usage, volumes,
 };
 use crate::server::freshness;
 use crate::wire::version;
@@ -48,11 +49,12 @@ fn page_not_found() -> ApiError {
 }
 
 /// Routes that are answered from this host's own state.
-fn of_the_host() -> Router<Api> {
+pub fn of_the_host() -> Router<Api> {
     Router::new()
         .route("/_ping", get(system::ping))
         .route("/version", get(system::version))
         .route("/events", get(events::events))
+        .route("/orch/caller", get(tokens::caller))
         .route("/orch/doctor", get(system::doctor))
         .route("/orch/doctor/firewall", get(system::firewall))
         .route("/orch/net/drops", get(net::drops))
@@ -79,7 +81,7 @@ fn of_the_host() -> Router<Api> {
 }
 
 /// Routes that are answered from the cluster's state.
-fn of_the_cluster() -> Router<Api> {
+pub fn of_the_cluster() -> Router<Api> {
     Router::new()
         .route("/info", get(system::info))
         .route("/orch/services/{id}/warnings", get(services::host_warnings))
@@ -98,6 +100,11 @@ fn of_the_cluster() -> Router<Api> {
             get(rebalance::progress).post(rebalance::begin),
         )
         .route("/orch/plan", post(plan::plan))
+        .route(
+            "/orch/api",
+            get(remote_api::inspect).post(remote_api::update),
+        )
+        .route("/orch/audit", get(audit::read))
         .route("/orch/swarm/backup", post(backup::make))
         .route("/swarm", get(swarm::inspect))
         .route("/swarm/update", post(swarm::update))
@@ -127,6 +134,7 @@ fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
         .merge(addresses::routes())
+        .merge(tokens::routes())
         .merge(volumes::routes())
         .merge(files::routes(FileKind::Secret))
         .merge(files::routes(FileKind::Config))

@@ -5,6 +5,7 @@ mod encryption;
 mod networks;
 mod nonsense;
 mod released;
+mod roles;
 
 use std::path::Path;
 
@@ -20,6 +21,8 @@ use orchd_node::plugin::Driver;
 use tower::ServiceExt;
 
 use super::*;
+use crate::access::gate::guard;
+use crate::access::identify::Entrance;
 use crate::routes::router;
 use crate::wire::version;
 
@@ -58,8 +61,9 @@ impl Host {
         while matches!(daemon.membership(), Membership::Pending) {
             tokio::task::yield_now().await;
         }
+        let api = Api::new(daemon);
         Self {
-            router: router(Api::new(daemon)),
+            router: guard(api.clone(), Entrance::Socket(Role::Admin), router(api)),
             lifecycle,
             _folder: folder,
         }

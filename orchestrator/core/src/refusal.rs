@@ -45,6 +45,14 @@ pub enum ControlError {
     /// The caller may not do that.
     #[error("{0}")]
     PermissionDenied(String),
+    /// The caller's role does not allow a field of the request. Level 4.
+    #[error("{field}: {reason}")]
+    Forbidden {
+        /// The field, by its name in the Engine API.
+        field: String,
+        /// What it asks for, and the right that is missing.
+        reason: String,
+    },
     /// Addresses, ports or identifiers have run out.
     #[error("{0}")]
     ResourceExhausted(String),

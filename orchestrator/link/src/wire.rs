@@ -81,6 +81,7 @@ pub(crate) fn volumes_request(volumes: &HostVolumes) -> ReportVolumesRequest {
         marks: numbers(&volumes.marks),
         shared: numbers(&volumes.shared),
         unchanged: numbers(&volumes.unchanged),
+        stacks: volumes.stacks.iter().cloned().collect(),
     }
 }
 
@@ -92,5 +93,6 @@ pub fn volumes(request: ReportVolumesRequest) -> HostVolumes {
         marks: marks(request.marks),
         shared: marks(request.shared),
         unchanged: marks(request.unchanged),
+        stacks: request.stacks.into_iter().collect(),
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::builder::RangedI64ValueParser;
 use clap::{ArgGroup, Parser, Subcommand, ValueEnum};
+use orch_core::objects::token::Role;
 use orch_dataplane::TableSizes;
 use orch_units::parse_duration;
 use orchd_standin::protocol;
@@ -168,6 +169,17 @@ impl Options {
     /// The Docker Engine API socket that orchd serves.
     pub fn api_socket(&self) -> PathBuf {
         self.run_dir.join("docker.sock")
+    }
+
+    /// The directory of the sockets with limited roles. Only root may enter it.
+    pub fn role_socket_dir(&self) -> PathBuf {
+        self.run_dir.join("roles")
+    }
+
+    /// The sockets for tasks with `orch.api-role`. An admin gets the API's own socket.
+    pub fn role_sockets(&self) -> [(Role, PathBuf); 3] {
+        [Role::Viewer, Role::Deployer, Role::Operator]
+            .map(|role| (role, self.role_socket_dir().join(format!("{role}.sock"))))
     }
 
     /// The files for TLS, if there are any.

@@ -5,15 +5,16 @@
 //! must not wait: its socket belongs to the stand-in ([`orchd_standin`]), which calls orchd at
 //! another one. Without systemd and without a stand-in, orchd makes all of them itself.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::net::UnixListener as HeldListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use listenfd::ListenFd;
 use nix::unistd::Group;
+use orch_core::objects::token::Role;
 use orchd_standin::socket::{SocketFile, bind, is_open};
 use tokio::net::UnixListener;
 
@@ -59,6 +60,25 @@ impl Sockets {
             }),
         }
         .with_context(|| format!("cannot listen on {}", path.display()))
+    }
+
+    /// Serves the sockets with limited roles. Every user of a task that has one mounted may use it,
+    /// so that a proxy need not run as root. On the host, their directory keeps users out.
+    pub fn listen_for_roles(&mut self, options: &Options) -> anyhow::Result<Vec<(Role, Socket)>> {
+        let set_mode = |path: &Path, mode| {
+            fs::set_permissions(path, Permissions::from_mode(mode))
+                .with_context(|| format!("cannot set the permissions of {}", path.display()))
+        };
+        let directory = options.role_socket_dir();
+        fs::create_dir_all(&directory)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
+        set_mode(&directory, 0o700)?;
+        let listen = |(role, path): (Role, PathBuf)| {
+            let socket = self.listen(&path)?;
+            set_mode(&path, 0o666)?;
+            Ok((role, socket))
+        };
+        options.role_sockets().into_iter().map(listen).collect()
     }
 
     /// Serves the engine: through the stand-in, and directly if there is none. A stand-in that

@@ -100,6 +100,7 @@ async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
         tracing::warn!(error, "only root can use the API's socket");
     }
     let plugin = sockets.listen_to_engine(&options)?;
+    let roles = sockets.listen_for_roles(&options)?;
     drop(sockets);
     let shutdown = CancellationToken::new();
     stop_on_signal(shutdown.clone())?;
@@ -116,7 +117,7 @@ async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
     let state_folder = options.state_dir.clone();
     let (daemon, lifecycle) = Daemon::start(options, state_dir, driver, shutdown.clone());
     tokio::spawn(report::follow(daemon.follow(), state_folder));
-    let served = orchd_api::serve(daemon, api, shutdown).await;
+    let served = orchd_api::serve(daemon, api, roles, shutdown).await;
     // The API may also end by itself, on an error: everything else must end with it.
     let lived = lifecycle.stop().await;
     driving.abort();

@@ -27,6 +27,21 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     u64::try_from(nanos).ok().map(Duration::from_nanos)
 }
 
+/// Parses a duration that may begin with weeks and days, such as `90d` or `1w2d12h`.
+pub fn parse_long_duration(mut text: &str) -> Option<Duration> {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let mut total = Duration::ZERO;
+    for (unit, length) in [('w', 7 * DAY), ('d', DAY)] {
+        if let Some((number, rest)) = text.split_once(unit) {
+            (total, text) = (total + length.checked_mul(number.parse().ok()?)?, rest);
+        }
+    }
+    match text.is_empty() && !total.is_zero() {
+        true => Some(total),
+        false => Some(total + parse_duration(text)?),
+    }
+}
+
 /// Parses a Go duration, which may be negative, into nanoseconds.
 pub fn parse_signed_nanos(text: &str) -> Option<i64> {
     let (sign, mut rest) = match text.strip_prefix('-') {

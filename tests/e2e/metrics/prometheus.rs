@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::lab::{CLIENT, Host, host};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, host};
 use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
 use xtask_base::cmd::{Background, Cmd};
@@ -45,6 +45,7 @@ impl Prometheus {
             ensure!(config.contains(sample), "prometheus.yml lacks {sample:?}");
             config = config.replace(sample, own);
         }
+        config += &discovery_as_viewer(access, manager)?;
         let file = access.file("prometheus.yml");
         fs::write(&file, config)?;
         Cmd::new("promtool").args(["check", "config", &file]).ok()?;
@@ -62,10 +63,50 @@ impl Prometheus {
             stage.holds(claim, wait::until("it", SOON, check))
         };
         soon("Prometheus finds and scrapes both hosts", scrapes_both)?;
+        soon("it finds tasks as a viewer", finds_tasks_as_viewer)?;
         soon("every metric that is named exists", has_named_metrics)?;
         soon("every rule is evaluated", evaluates_rules)?;
         soon("every query of the dashboard has data", answers_dashboard)
     }
+}
+
+/// Two more jobs, which find tasks with a viewer's token and through the socket that tasks get.
+fn discovery_as_viewer(access: &Access, manager: Host) -> Result<String> {
+    let orchctl = |words| lab::orchctl(manager).words(words).ok();
+    orchctl("api enable")?;
+    let ca = access.file("api-ca.pem");
+    fs::write(&ca, orchctl("api ca")?)?;
+    let token = orchctl("token create prometheus --role viewer")?;
+    let socket = manager
+        .socket(Daemon::Orchd)
+        .with_file_name("roles/viewer.sock");
+    let sources = [
+        ("socket", format!("host: 'unix://{}'", socket.display())),
+        (
+            "token",
+            format!(
+                "host: 'https://{}:2374', tls_config: {{ca_file: {ca}}}, authorization: {{credentials: {}}}",
+                manager.address(),
+                token.trim()
+            ),
+        ),
+    ];
+    let job = |(name, source)| {
+        format!(
+            "  - {{job_name: {name}, dockerswarm_sd_configs: [{{{source}, role: tasks, refresh_interval: 2s}}]}}\n"
+        )
+    };
+    Ok(sources.map(job).concat())
+}
+
+fn finds_tasks_as_viewer() -> Result<()> {
+    let targets = ask("targets", &[])?;
+    let of_web = list(&targets, "activeTargets")
+        .iter()
+        .filter(|target| target["discoveredLabels"]["__meta_dockerswarm_service_name"] == "web");
+    let jobs = BTreeSet::from_iter(of_web.filter_map(|target| target["scrapePool"].as_str()));
+    ensure!(jobs == BTreeSet::from(["socket", "token"]), "{targets}");
+    Ok(())
 }
 
 /// Asks Prometheus' API, with parameters such as `query=up`. Returns the data of the answer.

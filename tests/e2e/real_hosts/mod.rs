@@ -5,6 +5,7 @@
 
 mod encryption;
 mod packages;
+mod sockets;
 mod standin;
 
 use std::collections::BTreeSet;
@@ -60,6 +61,7 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
             finds_names(stage, task)?;
         }
         encryption::outlives_orchd(stage, &capture)?;
+        sockets::viewer_socket_outlives_orchd(stage)?;
         lab::on_all(stage.cluster.hosts(), power::reboot)?;
         let claim = "all hosts are back after a reboot";
         stage.orchctl_until(stage.host(1)?, "node ls", claim, |list| {

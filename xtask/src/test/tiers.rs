@@ -24,6 +24,7 @@ pub const SMOKE: &[&str] = &[
     "real_hosts::packages::",
     "registry::tags::",
     "remote::docker_cli",
+    "roles::",
     "schedules::",
     "sdk::",
     "service_options::endpoint_options",

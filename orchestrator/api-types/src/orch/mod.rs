@@ -3,6 +3,7 @@
 //! Scripts read this JSON, so released fields keep their names, their order and their `null`s. A
 //! new field goes last and needs a default, because orchctl also talks to older daemons.
 
+mod access;
 mod address;
 mod artifact;
 mod cluster;
@@ -14,6 +15,10 @@ mod tests;
 mod usage;
 mod volume;
 
+pub use access::{
+    ApiListener, Audit, AuditRecord, Caller, NewToken, RemoteApi, RemoteApiSpec, Rights, Token,
+    TokenContext, TokenSpec,
+};
 pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
 pub use cluster::{

@@ -11,10 +11,16 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, Request, StatusCode};
-use ring::digest::{Digest, SHA256, digest};
+use orch_core::ids::TokenId;
+use orch_units::Digest;
+use ring::digest::{SHA256, digest};
 
 use crate::error::ApiError;
 
+/// The refusal of a request without a valid token.
+pub const MISSING: &str =
+    "the token is missing or wrong: send it as \"Authorization: Bearer TOKEN\"";
+const PREFIX: &str = "orchd_";
 /// Characters of a token. A shorter one could be guessed.
 const LENGTHS: std::ops::RangeInclusive<usize> = 16..=1024;
 /// Bytes of a file that are read: more than the longest token has in UTF-16.
@@ -52,12 +58,30 @@ impl Token {
             LENGTHS.start(),
             LENGTHS.end()
         );
-        Ok(Self(digest(&SHA256, token)))
+        Ok(Self(hash(token)))
     }
 
-    fn is(&self, sent: &str) -> bool {
-        digest(&SHA256, sent.as_bytes()).as_ref() == self.0.as_ref()
+    pub fn is(&self, sent: &str) -> bool {
+        hash(sent.as_bytes()) == self.0
     }
+}
+
+/// What is stored in place of a secret. A fast hash is enough, because secrets are random.
+pub fn hash(secret: &[u8]) -> Digest {
+    let mut hash = Digest::LOWEST;
+    hash.0.copy_from_slice(digest(&SHA256, secret).as_ref());
+    hash
+}
+
+/// A new secret for a token of the cluster: `orchd_ID_RANDOM`. The prefix lets scanners find one
+/// that has leaked.
+pub fn new_secret(id: &TokenId) -> String {
+    format!("{PREFIX}{id}_{}", Digest(rand::random()).hex())
+}
+
+/// The token that a secret names.
+pub fn id_in(secret: &str) -> Option<TokenId> {
+    TokenId::parse(secret.strip_prefix(PREFIX)?.split_once('_')?.0).ok()
 }
 
 /// The token that a request has.
@@ -71,8 +95,7 @@ pub async fn require(State(token): State<Token>, request: Request<Body>, next: N
     if bearer(request.headers()).is_some_and(|sent| token.is(sent)) {
         return next.run(request).await;
     }
-    let words = "the token is missing or wrong: send it as \"Authorization: Bearer TOKEN\"";
-    let refusal = ApiError::new(StatusCode::UNAUTHORIZED, words);
+    let refusal = ApiError::new(StatusCode::UNAUTHORIZED, MISSING);
     ([(WWW_AUTHENTICATE, "Bearer")], refusal).into_response()
 }
 

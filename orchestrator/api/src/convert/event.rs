@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::{FileKind, FloatingIp, Meta, Node, Service, Task};
+use orch_core::objects::token::{STACK, Scope};
+use orch_core::objects::{FileKind, FloatingIp, Labels, Meta, Node, Service, Task};
 use orch_core::store::{Changed, State};
 use orch_core::time::Timestamp;
 use serde_json::{Value, json};
@@ -20,15 +21,22 @@ pub struct ClusterEvent {
     id: String,
     pub at: Timestamp,
     pub attributes: BTreeMap<String, String>,
+    /// The stack of its object.
+    pub stack: Option<String>,
 }
 
-/// Builder for an event's attributes.
+/// Builder for an event's attributes, and its stack.
 #[derive(Default)]
-struct Attributes(BTreeMap<String, String>);
+struct Attributes(BTreeMap<String, String>, Option<String>);
 
 impl Attributes {
     fn named(name: &str) -> Self {
         Self::default().with("name", name)
+    }
+
+    /// For an object with these labels.
+    fn of(name: &str, labels: &Labels) -> Self {
+        Self(Self::named(name).0, labels.get(STACK).cloned())
     }
 
     fn with(mut self, key: &str, value: impl ToString) -> Self {
@@ -70,7 +78,9 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<ClusterEvent> {
             // A network changes whenever an address is allocated, which is no event.
             let network: &orch_core::objects::Network = change.any()?;
             let is_same = change.is_alike(|old, new| old.spec == new.spec);
-            (!is_same).then(|| Attributes::named(&network.spec.name).with("type", "overlay"))
+            (!is_same).then(|| {
+                Attributes::of(&network.spec.name, &network.spec.labels).with("type", "overlay")
+            })
         };
         events.extend(event(
             "network",
@@ -82,7 +92,9 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<ClusterEvent> {
     for change in new.changed_files(old) {
         let kind = change.any().map_or(FileKind::Config, |file| file.kind);
         let about = |change: &Changed<'_, orch_core::objects::StoredFile>| {
-            Some(Attributes::named(&change.any()?.spec.name))
+            change
+                .any()
+                .map(|file| Attributes::of(&file.spec.name, &file.spec.labels))
         };
         events.extend(event(
             kind.as_str(),
@@ -113,12 +125,14 @@ fn event<'a, T, I: ToString>(
         (Some(_), Some(_)) => "update",
         (Some(_), None) => "remove",
     };
+    let Attributes(attributes, stack) = about(change)?;
     Some(ClusterEvent {
         kind,
         action,
         id: id.to_string(),
         at: meta.updated_at,
-        attributes: about(change)?.0,
+        attributes,
+        stack,
     })
 }
 
@@ -152,7 +166,9 @@ fn floating_ip(
 }
 
 fn service(change: &Changed<'_, Service>) -> Option<Attributes> {
-    let named = Attributes::named(&change.any()?.spec.name);
+    let named = change
+        .any()
+        .map(|it| Attributes::of(&it.spec.name, &it.spec.labels))?;
     let (Some(old), Some(new)) = (change.old, change.new) else {
         return Some(named);
     };
@@ -176,10 +192,16 @@ fn service(change: &Changed<'_, Service>) -> Option<Attributes> {
 
 fn task(state: &State, change: &Changed<'_, Task>) -> Option<Attributes> {
     let task: &Task = change.any()?;
-    let TaskOwner::Service { id, name, slot, .. } = &task.owner else {
+    let TaskOwner::Service {
+        id,
+        name,
+        slot,
+        labels,
+    } = &task.owner
+    else {
         return None;
     };
-    let mut named = Attributes::named(&format!("{name}.{slot}")).with("service", id);
+    let mut named = Attributes::of(&format!("{name}.{slot}"), labels).with("service", id);
     if let Some(node) = task.node.as_ref().and_then(|id| state.node(id)) {
         named = named.with("node", node.name());
     }
@@ -196,6 +218,16 @@ fn task(state: &State, change: &Changed<'_, Task>) -> Option<Attributes> {
 }
 
 impl ClusterEvent {
+    /// Whether it is about a node or an address, which callers of every stack see.
+    pub fn is_public(&self) -> bool {
+        matches!(self.kind, "node" | "address")
+    }
+
+    /// Whether a caller with this scope sees it.
+    pub fn is_in(&self, scope: &Scope) -> bool {
+        self.is_public() || scope.has_stack(self.stack.as_deref())
+    }
+
     /// As Docker shows it.
     pub fn render(&self) -> Value {
         json!({

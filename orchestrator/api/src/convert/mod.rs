@@ -9,7 +9,7 @@
 
 pub mod address;
 #[cfg(test)]
-mod any_spec;
+pub mod any_spec;
 pub mod cluster;
 pub mod container;
 pub mod endpoint;
@@ -32,6 +32,7 @@ pub mod service;
 mod spelling;
 pub mod task;
 pub mod task_spec;
+pub mod token;
 pub mod usage;
 pub mod volume;
 pub mod words;

@@ -26,7 +26,7 @@ pub fn decode(input: &Value) -> Result<NodeSpec, ConvertError> {
     Ok(spec)
 }
 
-fn encode(spec: &NodeSpec) -> Spec {
+pub fn encode(spec: &NodeSpec) -> Spec {
     Spec {
         name: spec.name.clone().unwrap_or_default(),
         labels: spec.labels.clone(),

@@ -42,7 +42,7 @@ fn with_window(input: &Value, mut spec: model::ServiceSpec) -> model::ServiceSpe
     spec
 }
 
-fn render_spec(spec: &model::ServiceSpec) -> Value {
+pub fn render_spec(spec: &model::ServiceSpec) -> Value {
     let mut shown = json!(encode(spec));
     let window = spec.task.restart.as_ref().and_then(|policy| policy.window);
     if window == Some(Duration::ZERO) {

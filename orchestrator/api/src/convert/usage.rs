@@ -9,6 +9,8 @@ use orch_core::objects::{Level, Node, Service, Task};
 use orch_core::task_state::TaskState;
 use orch_core::usage::{Demand, Fit, Usage};
 
+use orch_core::objects::token::Scope;
+
 /// Whether a task of a service has a process that uses resources.
 pub fn is_running(task: &Task) -> bool {
     task.service().is_some()
@@ -161,4 +163,21 @@ pub fn next_task(usage: &Usage, service: &Service) -> orch::TaskMemory {
         expected: given(unsigned(demand.expected)),
         nodes: open_nodes(usage, demand),
     }
+}
+
+/// The [`summary`] without the services outside of `scope`.
+pub fn summary_for(usage: &Usage, scope: &Scope) -> orch::Usage {
+    let is_seen = |name: &str| usage.state().is_service_in(scope, name);
+    let mut shown = summary(usage);
+    shown.services.retain(|service| is_seen(&service.name));
+    for node in &mut shown.nodes {
+        if node
+            .largest_service
+            .take_if(|name| !is_seen(name))
+            .is_some()
+        {
+            node.largest_service_memory = None;
+        }
+    }
+    shown
 }

@@ -17,6 +17,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::engine::engine_networks::{REACHING, is_engines_own, until_engine_has};
 use crate::engine::proxy;
 use crate::engine::upstream::{Upstream, UpstreamError};
@@ -40,11 +41,15 @@ struct Prunable {
 
 /// `POST /networks/prune`. Tries to remove every network. The engine and the cluster refuse to
 /// remove those in use.
-pub async fn networks(State(api): State<Api>, params: Params) -> Result<Json<Value>, ApiError> {
+pub async fn networks(
+    State(api): State<Api>,
+    caller: Caller,
+    params: Params,
+) -> Result<Json<Value>, ApiError> {
     let prunable = Prunable::parse(params.text("filters"), now())?;
     let mut deleted = prune_engine(&api.upstream, &prunable).await?;
     if let Ok(manager) = api.manager() {
-        deleted.extend(prune_cluster(&api.upstream, &manager, &prunable).await);
+        deleted.extend(prune_cluster(&api.upstream, &caller, &manager, &prunable).await);
     }
     Ok(Json(json!({ "NetworksDeleted": deleted })))
 }
@@ -147,7 +152,12 @@ async fn prune_engine(
 
 /// Removes the cluster's unused networks, except the one for published ports, which users can only
 /// remove by its name. Containers that were removed just before may be on one for another moment.
-async fn prune_cluster(engine: &Upstream, manager: &Control, prunable: &Prunable) -> Vec<String> {
+async fn prune_cluster(
+    engine: &Upstream,
+    caller: &Caller,
+    manager: &Control,
+    prunable: &Prunable,
+) -> Vec<String> {
     if manager.catch_up().await != Freshness::Current {
         return Vec::new();
     }
@@ -172,7 +182,7 @@ async fn prune_cluster(engine: &Upstream, manager: &Control, prunable: &Prunable
     for network in networks {
         let name = &network.spec.name;
         let remove = Command::RemoveNetwork(network.id.clone());
-        match manager.run(remove).await {
+        match caller.run(manager, remove).await {
             Ok(_) => {
                 until_engine_has(engine, network, false, REACHING).await;
                 deleted.push(name.clone());

@@ -17,6 +17,7 @@ use orch_dataplane::Check;
 use orchd_cluster::rpc::control::Control;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::address::render;
 use crate::error::ApiError;
 use crate::wire::extract::{JsonBody, Params, Path};
@@ -37,16 +38,21 @@ fn parse(text: &str) -> Result<IpAddr, ApiError> {
     Ok(text.parse::<IpAddr>().map_err(invalid)?.to_canonical())
 }
 
-async fn list(State(api): State<Api>) -> Result<Json<Vec<orch::Address>>, ApiError> {
+async fn list(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<Vec<orch::Address>>, ApiError> {
     let state = api.manager()?.state();
-    Ok(Json(
-        state.floating_ips().map(|ip| render(&state, ip)).collect(),
-    ))
+    let is_seen = |name: &String| state.is_service_in(caller.scope(), name);
+    let mut shown = Vec::from_iter(state.floating_ips().map(|ip| render(&state, ip)));
+    shown.iter_mut().for_each(|ip| ip.services.retain(is_seen));
+    Ok(Json(shown))
 }
 
 /// Responds when a holder announces the address, or when it is clear that none will.
 async fn create(
     State(api): State<Api>,
+    caller: Caller,
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<orch::Address>), ApiError> {
     let manager = api.manager()?;
@@ -65,6 +71,7 @@ async fn create(
     // In a task of its own, so that a refused address is removed even if the client disconnects.
     let creating = tokio::spawn(async move {
         run(
+            &caller,
             &manager,
             AddressCommand::Create {
                 address,
@@ -75,7 +82,7 @@ async fn create(
         .await?;
         let (state, ip) = settled(&manager, address).await?;
         if let Some(reason) = refusal(&state, &ip) {
-            run(&manager, AddressCommand::Remove(address)).await?;
+            run(&caller, &manager, AddressCommand::Remove(address)).await?;
             return Err(ApiError::new(StatusCode::CONFLICT, reason));
         }
         let mut shown = with_warning(&state, &ip);
@@ -91,6 +98,7 @@ async fn create(
 /// `POST /orch/addresses/{address}/move?node=NODE`. Without a node, the leader chooses.
 async fn move_to(
     State(api): State<Api>,
+    caller: Caller,
     Path(text): Path,
     params: Params,
 ) -> Result<Json<orch::Address>, ApiError> {
@@ -99,18 +107,27 @@ async fn move_to(
         "" => None,
         name => Some(find_node(&manager.state(), name)?.id.clone()),
     };
-    run(&manager, AddressCommand::Move { address, to }).await?;
+    run(&caller, &manager, AddressCommand::Move { address, to }).await?;
     let (state, ip) = settled(&manager, address).await?;
     Ok(Json(with_warning(&state, &ip)))
 }
 
-async fn remove(State(api): State<Api>, Path(text): Path) -> Result<StatusCode, ApiError> {
-    run(&api.manager()?, AddressCommand::Remove(parse(&text)?)).await?;
+async fn remove(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(text): Path,
+) -> Result<StatusCode, ApiError> {
+    run(
+        &caller,
+        &api.manager()?,
+        AddressCommand::Remove(parse(&text)?),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn run(manager: &Control, command: AddressCommand) -> Result<(), ApiError> {
-    manager.run(Command::Address(command)).await?;
+async fn run(caller: &Caller, manager: &Control, command: AddressCommand) -> Result<(), ApiError> {
+    caller.run(manager, Command::Address(command)).await?;
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use orch_core::store::State as Store;
 use tokio::task::spawn_blocking;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::bulk::source;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
@@ -63,13 +64,20 @@ pub async fn upload(
 
 /// `POST /orch/images?name=NAME`, with `id=DIGEST` for an uploaded image, or `from=IMAGE` for one
 /// of this manager's engine. An image without a name stays for as long as a service needs it.
-pub async fn push(State(api): State<Api>, params: Params) -> Result<Json<Pushed>, ApiError> {
+pub async fn push(
+    State(api): State<Api>,
+    caller: Caller,
+    params: Params,
+) -> Result<Json<Pushed>, ApiError> {
     let (member, manager) = api.managing_member()?;
     let name = Some(params.text("name")).filter(|name| !name.is_empty());
     let name = name.map(control::pushed_name).transpose()?;
     let id = match params.text("from") {
         "" => params.text("id").parse()?,
-        image => source::export_image(&api, image).await?[0].digest,
+        image => {
+            caller.check_engine("from", "an image of this manager's engine")?;
+            source::export_image(&api, image).await?[0].digest
+        }
     };
     let store = api.store();
     let reading = spawn_blocking(move || {
@@ -95,12 +103,16 @@ pub async fn push(State(api): State<Api>, params: Params) -> Result<Json<Pushed>
         volumes,
         name,
     };
-    manager.run(Command::PutArtifact(upload)).await?;
+    caller.run(&manager, Command::PutArtifact(upload)).await?;
     Ok(Json(Pushed { id, warnings }))
 }
 
 /// `POST /orch/files/{digest}`: records an uploaded tar archive, for mounts with `orch.files`.
-pub async fn push_files(State(api): State<Api>, Path(digest): Path) -> Result<(), ApiError> {
+pub async fn push_files(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(digest): Path,
+) -> Result<(), ApiError> {
     let (member, manager) = api.managing_member()?;
     let (digest, store): (Digest, _) = (digest.parse()?, api.store());
     let blob = spawn_blocking(move || store.retain(&digest))
@@ -116,24 +128,31 @@ pub async fn push_files(State(api): State<Api>, Path(digest): Path) -> Result<()
         volumes: Vec::new(),
         name: None,
     };
-    manager.run(Command::PutArtifact(upload)).await?;
+    caller.run(&manager, Command::PutArtifact(upload)).await?;
     Ok(())
 }
 
 /// `DELETE /orch/images?name=NAME`.
-pub async fn remove(State(api): State<Api>, params: Params) -> Result<(), ApiError> {
-    api.manager()?
-        .run(Command::RemoveImage(params.text("name").to_owned()))
-        .await?;
+pub async fn remove(
+    State(api): State<Api>,
+    caller: Caller,
+    params: Params,
+) -> Result<(), ApiError> {
+    let remove = Command::RemoveImage(params.text("name").to_owned());
+    caller.run(&api.manager()?, remove).await?;
     Ok(())
 }
 
 /// `GET /orch/artifacts`.
-pub async fn list(State(api): State<Api>) -> Result<Json<Vec<orch::Artifact>>, ApiError> {
+pub async fn list(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<Vec<orch::Artifact>>, ApiError> {
     let state = api.manager()?.state();
     Ok(Json(
         state
             .artifacts()
+            .filter(|artifact| caller.actor().owns_artifact(&state, artifact))
             .map(|artifact| render(&state, artifact))
             .collect(),
     ))

@@ -14,6 +14,7 @@ use orch_core::ids::NetworkId;
 use orchd_cluster::rpc::control::{Control, Freshness};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::engine::engine_networks::{engine_network_path, is_engines_own};
 use crate::error::ApiError;
 use crate::wire::extract::{self, Path};
@@ -59,6 +60,7 @@ async fn until_tested(manager: &Control) {
 /// `POST /orch/networks/{id}/encryption`: switches a network, and answers when all hosts have.
 pub async fn switch(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     request: Request<Body>,
 ) -> Result<Json<orch::EncryptionSwitched>, ApiError> {
@@ -81,9 +83,9 @@ pub async fn switch(
     // In a task of its own, so that a client that disconnects leaves no network prepared.
     let switching = tokio::spawn(async move {
         if is_wanted {
-            return encrypt(&manager, id).await.map(|()| Vec::new());
+            return encrypt(&caller, &manager, id).await.map(|()| Vec::new());
         }
-        take(&manager, id, Switch::Off).await?;
+        take(&caller, &manager, id, Switch::Off).await?;
         behind(&manager).await
     });
     let failed = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
@@ -93,16 +95,16 @@ pub async fn switch(
 
 /// Lets the hosts test their tunnels first. The leader refuses the switch if one does not work.
 /// Fails unless every host has switched in the end, because one that has not sends plain text.
-async fn encrypt(manager: &Control, id: NetworkId) -> Result<(), ApiError> {
-    take(manager, id.clone(), Switch::Prepare).await?;
+async fn encrypt(caller: &Caller, manager: &Control, id: NetworkId) -> Result<(), ApiError> {
+    take(caller, manager, id.clone(), Switch::Prepare).await?;
     let switching = async {
         // A node counts as ready for a while after its orchd has stopped.
         everywhere(manager, &id).await?;
         until_tested(manager).await;
-        take(manager, id.clone(), Switch::On).await
+        take(caller, manager, id.clone(), Switch::On).await
     };
     if let Err(error) = switching.await {
-        take(manager, id, Switch::Cancel).await?;
+        take(caller, manager, id, Switch::Cancel).await?;
         return Err(error);
     }
     everywhere(manager, &id).await
@@ -124,8 +126,15 @@ async fn everywhere(manager: &Control, id: &NetworkId) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, words))
 }
 
-async fn take(manager: &Control, id: NetworkId, step: Switch) -> Result<(), ApiError> {
-    manager.run(Command::SwitchEncryption { id, step }).await?;
+async fn take(
+    caller: &Caller,
+    manager: &Control,
+    id: NetworkId,
+    step: Switch,
+) -> Result<(), ApiError> {
+    caller
+        .run(manager, Command::SwitchEncryption { id, step })
+        .await?;
     Ok(())
 }
 

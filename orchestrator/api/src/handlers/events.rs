@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, future, stream};
 use http::Request;
 use http::header::{ACCEPT, CONTENT_TYPE};
+use orch_core::objects::token::Scope;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::event::{ClusterEvent, between};
 use crate::engine::proxy;
 use crate::engine::upstream::UpstreamError;
@@ -84,18 +86,20 @@ async fn record(log: &EventLog, control: Control) {
 struct Wanted {
     filters: std::sync::Arc<Filters>,
     until: Option<u64>,
+    scope: Scope,
 }
 
 impl Wanted {
     fn has(&self, event: &ClusterEvent) -> bool {
         let in_time = self.until.is_none_or(|at| event.at.as_nanos() <= at);
-        in_time && event.fits(&self.filters)
+        in_time && event.is_in(&self.scope) && event.fits(&self.filters)
     }
 }
 
 /// `GET /events`.
 pub async fn events(
     State(api): State<Api>,
+    caller: Caller,
     client: ClientVersion,
     params: Params,
     mut request: Request<Body>,
@@ -114,8 +118,13 @@ pub async fn events(
         let words = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(words));
     }
-    let is_manager = api.manager().is_ok();
-    let (answer, has_engine) = if is_manager && !may_match_engine(&filters) {
+    // The engine's events are about all containers, and quote the commands of execs.
+    let is_limited = !caller.may_use_engine();
+    let is_manager = api
+        .manager()
+        .map(|_| true)
+        .or_else(|it| (!is_limited).then_some(false).ok_or(it))?;
+    let (answer, has_engine) = if is_manager && (is_limited || !may_match_engine(&filters)) {
         (without_engine(until, future::pending()), false)
     } else if is_manager && may_match_cluster(&filters) && !api.upstream.is_up().await {
         let returned = when_engine_returns(api.clone(), client, &params);
@@ -129,6 +138,7 @@ pub async fn events(
     let wanted = Wanted {
         filters: filters.into(),
         until,
+        scope: caller.scope().clone(),
     };
     // As in Docker, an end without a beginning includes all past events that are remembered.
     let (past, reader) = api.events.since(since.or(until.and(Some(0))));

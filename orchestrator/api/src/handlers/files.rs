@@ -13,6 +13,7 @@ use orch_core::objects::{FileKind, StoredFile};
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::file;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
@@ -38,6 +39,7 @@ pub fn routes(kind: FileKind) -> Router<Api> {
 
 async fn all(
     State(api): State<Api>,
+    caller: Caller,
     Extension(kind): Extension<FileKind>,
     turns: Turns,
     params: Params,
@@ -46,6 +48,7 @@ async fn all(
     let filters = Filters::parse(params.text("filters"), &["id", "label", "name", "names"])?;
     let fits = move |found: &StoredFile| {
         found.kind == kind
+            && caller.sees_file(found)
             && filters.any("id", |prefix| found.id.as_str().starts_with(prefix))
             && filters.any("name", |prefix| found.spec.name.starts_with(prefix))
             && filters.any("names", |name| found.spec.name == name)
@@ -60,6 +63,7 @@ async fn all(
 
 async fn create(
     State(api): State<Api>,
+    caller: Caller,
     Extension(kind): Extension<FileKind>,
     client: ClientVersion,
     JsonBody(body): JsonBody,
@@ -71,7 +75,9 @@ async fn create(
         let words = format!("{kind} templating needs API version 1.{TEMPLATES} or newer");
         return Err(ApiError::bad_request(words));
     }
-    let id = manager.run(Command::CreateFile { kind, spec }).await?;
+    let id = caller
+        .run(&manager, Command::CreateFile { kind, spec })
+        .await?;
     let answer = Json(json!({ "ID": id.unwrap_or_default() }));
     Ok((StatusCode::CREATED, answer).into_response())
 }
@@ -87,12 +93,13 @@ async fn inspect(
 
 async fn remove(
     State(api): State<Api>,
+    caller: Caller,
     Extension(kind): Extension<FileKind>,
     Path(id): Path,
 ) -> Result<StatusCode, ApiError> {
     let manager = api.manager()?;
     let id = find_file(&manager.state(), kind, &id)?.id.clone();
-    manager.run(Command::RemoveFile(id)).await?;
+    caller.run(&manager, Command::RemoveFile(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -101,6 +108,7 @@ async fn remove(
 /// commas.
 async fn replace(
     State(api): State<Api>,
+    caller: Caller,
     Extension(kind): Extension<FileKind>,
     Path(id): Path,
     params: Params,
@@ -114,7 +122,7 @@ async fn replace(
         spec: file::decode(&body)?,
         except: except.map(str::to_owned).collect(),
     };
-    let id = manager.run(replace).await?;
+    let id = caller.run(&manager, replace).await?;
     Ok(Json(orch::Replaced {
         id: id.unwrap_or_default(),
     }))
@@ -123,6 +131,7 @@ async fn replace(
 /// Only labels may change, because services rely on the content.
 async fn update(
     State(api): State<Api>,
+    caller: Caller,
     Extension(kind): Extension<FileKind>,
     Path(id): Path,
     params: Params,
@@ -143,6 +152,6 @@ async fn update(
         version,
         labels: spec.labels,
     };
-    manager.run(labels).await?;
+    caller.run(&manager, labels).await?;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 pub mod addresses;
 pub mod artifacts;
+pub mod audit;
 pub mod backup;
 pub mod encryption;
 pub mod event_log;
@@ -14,11 +15,13 @@ pub mod networks;
 pub mod nodes;
 pub mod plan;
 pub mod rebalance;
+pub mod remote_api;
 pub mod schedules;
 pub mod services;
 pub mod stack_volumes;
 pub mod swarm;
 pub mod system;
 pub mod tasks;
+pub mod tokens;
 pub mod usage;
 pub mod volumes;

@@ -22,6 +22,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::ignored;
 use crate::convert::network as convert;
 use crate::engine::engine_networks::{
@@ -61,6 +62,7 @@ const WITHOUT_ENGINE: HeaderValue = HeaderValue::from_static(
 /// `GET /networks`.
 pub async fn list(
     State(api): State<Api>,
+    caller: Caller,
     turns: Turns,
     client: ClientVersion,
     params: Params,
@@ -79,25 +81,27 @@ pub async fn list(
         let path = proxy::engine_path(&api.upstream, client.0, "/networks").await?;
         api.upstream.get(&(path + &query)).await
     };
-    let (answer, is_partial) = if !filters.any("scope", |scope| scope != convert::SCOPE) {
-        (Value::Null, false)
-    } else if api.manager().is_err() {
-        (of_engine.await?, false)
-    } else {
-        match api
-            .upstream
-            .optional(OPTIONAL_TIMEOUT, of_engine)
-            .await
-            .flatten()
-        {
-            Err(error) if error.is_outage() => (Value::Null, true),
-            answer => (answer?, false),
-        }
-    };
+    let (answer, is_partial) =
+        if !caller.sees_all() || !filters.any("scope", |scope| scope != convert::SCOPE) {
+            (Value::Null, false)
+        } else if api.manager().is_err() {
+            (of_engine.await?, false)
+        } else {
+            match api
+                .upstream
+                .optional(OPTIONAL_TIMEOUT, of_engine)
+                .await
+                .flatten()
+            {
+                Err(error) if error.is_outage() => (Value::Null, true),
+                answer => (answer?, false),
+            }
+        };
     let own = answer.as_array().into_iter().flatten();
     let own = own.filter(|network| is_engines_own(network)).cloned();
     let known = Known::of(&api);
-    let of_cluster = known.networks.iter().cloned().map(Listed::OfCluster);
+    let of_cluster = known.networks.iter().filter(|it| caller.sees_network(it));
+    let of_cluster = of_cluster.cloned().map(Listed::OfCluster);
     let all = own.map(Listed::OfEngine).chain(of_cluster).collect();
     let render = move |listed: &Listed| match listed {
         Listed::OfEngine(shown) => list::element(shown),
@@ -135,9 +139,9 @@ enum Listed {
 
 /// `GET /orch/networks/warnings`: networks whose addresses a host also uses outside of the cluster.
 /// Empty on a worker, which does not know the hosts.
-pub async fn host_warnings(State(api): State<Api>) -> Json<Vec<String>> {
+pub async fn host_warnings(State(api): State<Api>, caller: Caller) -> Json<Vec<String>> {
     let known = Known::of(&api);
-    let state = known.state.as_ref();
+    let state = known.state.as_ref().filter(|_| caller.sees_all());
     let warnings = state.map(|state| network_warnings(state, None));
     Json(warnings.unwrap_or_default())
 }
@@ -145,6 +149,7 @@ pub async fn host_warnings(State(api): State<Api>) -> Json<Vec<String>> {
 /// `GET /networks/{id}`: an exact name or id in the cluster, then in the engine, then a prefix.
 pub async fn inspect(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     client: ClientVersion,
     params: Params,
@@ -158,6 +163,10 @@ pub async fn inspect(
     let in_swarm = matches!(scope, "" | convert::SCOPE);
     let verbose = params.truth("verbose")?;
     let show = async |network: &Network| {
+        // The members of a shared network belong to other stacks.
+        if !caller.scope().has(&network.spec.labels) {
+            return Ok(Json(convert::render(network)).into_response());
+        }
         let mut shown = render_inspected(&api, &known, network).await;
         if let (true, Some(state)) = (verbose, &known.state) {
             shown["Services"] = convert::render_services(network, state);
@@ -201,18 +210,27 @@ pub async fn inspect(
 }
 
 /// `POST /networks/create`: overlays are the cluster's, all others the engine's.
-pub async fn create(State(api): State<Api>, request: Request<Body>) -> Result<Response, ApiError> {
+pub async fn create(
+    State(api): State<Api>,
+    caller: Caller,
+    request: Request<Body>,
+) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
     let bytes = extract::read(body).await?;
     let body = extract::parse(&parts.headers, &bytes)?;
     match body["Driver"].as_str().unwrap_or_default() {
         // A config-only network is local, whatever its driver.
-        convert::DRIVER if body["ConfigOnly"] != true => create_in_cluster(&api, body).await,
+        convert::DRIVER if body["ConfigOnly"] != true => {
+            create_in_cluster(&api, &caller, body).await
+        }
         ENGINE_DRIVER => Err(ApiError::bad_request(format!(
             "driver {ENGINE_DRIVER} is for orchd's own use: create the network with --driver {}",
             convert::DRIVER
         ))),
-        _ => create_in_engine(&api, parts, body).await,
+        _ => {
+            caller.check_engine("Driver", "a network of this node's engine")?;
+            create_in_engine(&api, parts, body).await
+        }
     }
 }
 
@@ -233,7 +251,11 @@ fn already_exists(name: &str) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, words)
 }
 
-async fn create_in_cluster(api: &Api, mut body: Value) -> Result<Response, ApiError> {
+async fn create_in_cluster(
+    api: &Api,
+    caller: &Caller,
+    mut body: Value,
+) -> Result<Response, ApiError> {
     let manager = api.manager()?;
     let mut warnings = ignored::strip_network(&mut body);
     let spec = convert::decode(&body)?;
@@ -241,7 +263,9 @@ async fn create_in_cluster(api: &Api, mut body: Value) -> Result<Response, ApiEr
     if same_name.is_ok_and(|found| found["Name"] == spec.name && is_engines_own(&found)) {
         return Err(already_exists(&spec.name));
     }
-    let id = manager.run(Command::CreateNetwork(Box::new(spec))).await?;
+    let id = caller
+        .run(&manager, Command::CreateNetwork(Box::new(spec)))
+        .await?;
     let id = id.unwrap_or_default();
     warnings.extend(encryption::warnings(&manager, &id).await);
     let answer = Json(json!({ "Id": id, "Warning": warnings.join("\n") }));
@@ -251,6 +275,7 @@ async fn create_in_cluster(api: &Api, mut body: Value) -> Result<Response, ApiEr
 /// `DELETE /networks/{id}`.
 pub async fn remove(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
@@ -290,7 +315,7 @@ pub async fn remove(
         );
     }
     let remove = Command::RemoveNetwork(network.id.clone());
-    manager.run(remove).await?;
+    caller.run(&manager, remove).await?;
     let removed = until_engine_has(&api.upstream, network, false, REACHING);
     // A hung engine loses the network when it is back.
     drop(api.upstream.unless_hung(removed).await);

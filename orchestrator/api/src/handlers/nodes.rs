@@ -17,6 +17,7 @@ use orch_core::store::State as Store;
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::cluster::Authorities;
 use crate::convert::node::Managers;
 use crate::convert::{node, words};
@@ -65,6 +66,7 @@ pub async fn inspect(State(api): State<Api>, Path(id): Path) -> Result<Json<Valu
 /// `POST /nodes/{id}/update`.
 pub async fn update(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     params: Params,
     JsonBody(body): JsonBody,
@@ -73,8 +75,8 @@ pub async fn update(
     let version = params.version("node")?;
     let id = find_node(&manager.state(), &id)?.id.clone();
     let spec = node::decode(&body)?;
-    manager
-        .run(Command::UpdateNode { id, version, spec })
+    caller
+        .run(&manager, Command::UpdateNode { id, version, spec })
         .await?;
     Ok(())
 }
@@ -82,6 +84,7 @@ pub async fn update(
 /// `DELETE /nodes/{id}`.
 pub async fn remove(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     params: Params,
 ) -> Result<(), ApiError> {
@@ -97,7 +100,9 @@ pub async fn remove(
     if tokio::time::timeout(DEMOTION, demoted).await.is_err() {
         tracing::debug!(node = %id, "its demotion takes long");
     }
-    manager.run(Command::RemoveNode { id, force }).await?;
+    caller
+        .run(&manager, Command::RemoveNode { id, force })
+        .await?;
     Ok(())
 }
 

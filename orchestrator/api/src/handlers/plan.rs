@@ -21,6 +21,7 @@ use orchd_cluster::manager::now;
 use serde_json::Value;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;
@@ -35,7 +36,11 @@ const FAILURES: usize = 5;
 /// `GET /orch/why?of=NAME`: what a service's tasks wait for, what failed last, and where another
 /// task could run. With the name of a task, only about that task. With `ejections=true`, also
 /// asks the nodes which tasks they avoid.
-pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Reasons>, ApiError> {
+pub async fn why(
+    State(api): State<Api>,
+    caller: Caller,
+    params: Params,
+) -> Result<Json<orch::Reasons>, ApiError> {
     let manager = api.manager()?;
     let usage = manager.usage().await;
     let state = usage.state().clone();
@@ -56,6 +61,7 @@ pub async fn why(State(api): State<Api>, params: Params) -> Result<Json<orch::Re
             (find_service(&state, id.as_str())?, Some(task))
         }
     };
+    caller.check_sees(of, &service.spec.labels)?;
     let mut tasks: Vec<&Task> = state
         .tasks_of(Some(&service.id))
         .map(AsRef::as_ref)

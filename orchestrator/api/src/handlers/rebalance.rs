@@ -11,6 +11,7 @@ use orch_core::store::State as Store;
 use serde_json::Value;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::error::ApiError;
 use crate::wire::extract::JsonBody;
 
@@ -33,6 +34,7 @@ pub fn services(state: &Store, asked: &Value) -> Result<Vec<ServiceId>, ApiError
 /// Answers with the names of the services that get a turn.
 pub async fn begin(
     State(api): State<Api>,
+    caller: Caller,
     JsonBody(body): JsonBody,
 ) -> Result<Json<orch::RebalanceStarted>, ApiError> {
     let manager = api.manager()?;
@@ -44,7 +46,7 @@ pub async fn begin(
     });
     let names = asked.map(|service| service.spec.name.clone()).collect();
     let answer = orch::RebalanceStarted { waiting: names };
-    manager.run(Command::Rebalance(ids)).await?;
+    caller.run(&manager, Command::Rebalance(ids)).await?;
     Ok(Json(answer))
 }
 

@@ -11,6 +11,7 @@ use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::wire::extract::Path;
@@ -42,11 +43,17 @@ pub fn status(state: &Store, service: &Service) -> Option<Value> {
 
 /// `POST /orch/services/{id}/run`: begins a run of a job now. The tasks of the run have the
 /// `JobIteration` of the answer.
-pub async fn run(State(api): State<Api>, Path(id): Path) -> Result<Json<orch::Run>, ApiError> {
+pub async fn run(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(id): Path,
+) -> Result<Json<orch::Run>, ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
     // The leader names the run: this manager's state may not have it yet, or a later one already.
-    let run = manager.run(Command::RunService(id.clone())).await?;
+    let run = caller
+        .run(&manager, Command::RunService(id.clone()))
+        .await?;
     let run: Option<u64> = run.and_then(|number| number.parse().ok());
     Ok(Json(orch::Run {
         id: id.to_string(),

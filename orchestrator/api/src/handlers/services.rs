@@ -20,6 +20,7 @@ use orchd_node::templates;
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::{endpoint, history, ignored, mount, network, registry, service, task_spec};
 use crate::error::ApiError;
 use crate::handlers::images;
@@ -40,6 +41,7 @@ const DISTRIBUTION: u16 = 30;
 /// `GET /services`.
 pub async fn all(
     State(api): State<Api>,
+    caller: Caller,
     turns: Turns,
     client: ClientVersion,
     params: Params,
@@ -48,7 +50,9 @@ pub async fn all(
     let with_status = !client.is_before(STATUS) && params.truth("status")?;
     let filters = parse_filters(params.text("filters"))?;
     let services = state.services().cloned().collect();
-    let render = move |found: &Arc<Service>| match fits(&filters, found) {
+    let render = move |found: &Arc<Service>| match caller.scope().has(&found.spec.labels)
+        && fits(&filters, found)
+    {
         true => show(&api.encoded, found, with_status.then_some(&state)).map(Some),
         false => Ok(None),
     };
@@ -58,6 +62,7 @@ pub async fn all(
 /// `POST /services/create`.
 pub async fn create(
     State(api): State<Api>,
+    caller: Caller,
     client: ClientVersion,
     params: Params,
     headers: HeaderMap,
@@ -72,13 +77,13 @@ pub async fn create(
         credentials: credentials.as_ref(),
         wants_digest: wants_digest(client, &params),
     };
-    let mut warnings = resolve(&api, &posted, &mut spec).await;
+    let mut warnings = resolve(&api, &caller, &posted, &mut spec).await;
     warnings.extend(ignored);
     let create = Command::CreateService {
         spec: Box::new(spec),
         credentials,
     };
-    let id = manager.run(create).await?;
+    let id = caller.run(&manager, create).await?;
     let answer = Json(json!({ "ID": id.unwrap_or_default(), "Warnings": nonempty(warnings) }));
     Ok((StatusCode::CREATED, answer).into_response())
 }
@@ -99,6 +104,7 @@ pub async fn inspect(
 /// `POST /services/{id}/update`: replaces the whole spec, or returns to the previous one.
 pub async fn update(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     client: ClientVersion,
     params: Params,
@@ -116,13 +122,15 @@ pub async fn update(
         "" | "none" => {
             let (mut spec, ignored) = decode(&state, client, body)?;
             let credentials = registry::credentials(&headers)?;
+            let stored = found.credentials.as_ref();
+            let stored = stored.filter(|_| caller.actor().may_reuse_login(&found.spec, &spec));
             let posted = Posted {
                 state: &state,
                 service: Some(&found),
-                credentials: credentials.as_ref().or(found.credentials.as_ref()),
+                credentials: credentials.as_ref().or(stored),
                 wants_digest: wants_digest(client, &params),
             };
-            warnings = resolve(&api, &posted, &mut spec).await;
+            warnings = resolve(&api, &caller, &posted, &mut spec).await;
             warnings.extend(ignored);
             // Otherwise the update would replace the spec that a rollback returns to.
             if params.flag("ifChanged")
@@ -140,11 +148,11 @@ pub async fn update(
                 // If there are none, the service keeps those that it has.
                 credentials,
             };
-            manager.run(update).await?;
+            caller.run(&manager, update).await?;
         }
         "previous" => {
-            manager
-                .run(Command::RollbackService { id, version })
+            caller
+                .run(&manager, Command::RollbackService { id, version })
                 .await?;
         }
         other => {
@@ -160,6 +168,7 @@ pub async fn update(
 /// canary. With `version`, only if no user has changed the service since.
 pub async fn promote(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     params: Params,
 ) -> Result<(), ApiError> {
@@ -170,34 +179,43 @@ pub async fn promote(
         _ => params.version("service")?,
     };
     let id = found.id.clone();
-    manager.run(Command::PromoteService { id, version }).await?;
+    caller
+        .run(&manager, Command::PromoteService { id, version })
+        .await?;
     Ok(())
 }
 
 /// `POST /orch/services/check`: fails if the posted spec cannot be deployed. Changes nothing.
 pub async fn check(
     State(api): State<Api>,
+    caller: Caller,
     client: ClientVersion,
     JsonBody(body): JsonBody,
 ) -> Result<(), ApiError> {
     let state = api.manager()?.state();
-    Ok(control::check_service(
-        &state,
-        &decode(&state, client, body)?.0,
-    )?)
+    let (spec, _) = decode(&state, client, body)?;
+    caller.actor().authorize_draft(&state, &spec)?;
+    Ok(control::check_service(&state, &spec)?)
 }
 
 /// `POST /orch/services/{id}/start`: starts the replicas that have ended and are not restarted.
-pub async fn start(State(api): State<Api>, Path(id): Path) -> Result<(), ApiError> {
+pub async fn start(State(api): State<Api>, caller: Caller, Path(id): Path) -> Result<(), ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
-    manager.run(Command::StartService(id)).await?;
+    caller.run(&manager, Command::StartService(id)).await?;
     Ok(())
 }
 
 /// Resolves the image of a posted spec. Returns all warnings about the spec.
-async fn resolve(api: &Api, posted: &Posted<'_>, spec: &mut ServiceSpec) -> Vec<String> {
-    let mut warnings = control::spec_warnings(posted.state, spec);
+async fn resolve(
+    api: &Api,
+    caller: &Caller,
+    posted: &Posted<'_>,
+    spec: &mut ServiceSpec,
+) -> Vec<String> {
+    let rights = (posted.state, &caller.actor().rights);
+    let mut warnings = control::drop_short_aliases(rights, posted.service, spec);
+    warnings.extend(control::spec_warnings(posted.state, spec));
     warnings.extend(control::login_warning(spec, posted.credentials.is_some()));
     warnings.extend(images::pin(&api.upstream, posted, spec).await);
     warnings
@@ -240,10 +258,14 @@ pub async fn host_warnings(
 }
 
 /// `DELETE /services/{id}`.
-pub async fn remove(State(api): State<Api>, Path(id): Path) -> Result<(), ApiError> {
+pub async fn remove(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(id): Path,
+) -> Result<(), ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
-    manager.run(Command::RemoveService(id)).await?;
+    caller.run(&manager, Command::RemoveService(id)).await?;
     Ok(())
 }
 

@@ -13,50 +13,67 @@ use http::Method;
 use orch_api_types::orch::{NodeVolume, StackVolumes};
 use orch_core::control::{Command, VolumeCommand};
 use orch_core::objects::Node;
+use orch_core::objects::token::OWNER_LABELS;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::call;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 
 /// A node's route, which only managers can call.
 pub const NODE_PATH: &str = "/orch/stack-volumes/{stack}";
-/// The labels by which a volume belongs to a stack, or to the Compose project of the same name.
-const OWNER_LABELS: [&str; 2] = ["com.docker.stack.namespace", "com.docker.compose.project"];
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `GET`: the stack's volumes, and any others in `names=A,B`.
 pub async fn list(
     State(api): State<Api>,
+    caller: Caller,
     Path(stack): Path,
     params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
-    Ok(Json(
-        ask_all(api.manager()?, Method::GET, &stack, &params).await,
-    ))
+    let manager = api.manager()?;
+    authorize(&manager, &caller, &stack, &params)?;
+    Ok(Json(ask_all(manager, Method::GET, &stack, &params).await))
 }
 
 /// `DELETE`: removes those of the stack's volumes that are in `names=A,B`.
 pub async fn remove(
     State(api): State<Api>,
+    caller: Caller,
     Path(stack): Path,
     params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
     let manager = api.manager()?;
+    authorize(&manager, &caller, &stack, &params)?;
     for name in names(&params) {
         if manager.state().volume_by_name(name).is_some() {
-            manager
-                .run(Command::Volume(VolumeCommand::Remove(name.to_owned())))
+            caller
+                .run(
+                    &manager,
+                    Command::Volume(VolumeCommand::Remove(name.to_owned())),
+                )
                 .await?;
         }
     }
     Ok(Json(
         ask_all(manager, Method::DELETE, &stack, &params).await,
     ))
+}
+
+fn authorize(
+    manager: &Control,
+    caller: &Caller,
+    stack: &str,
+    params: &Params,
+) -> Result<(), ApiError> {
+    let state = manager.state();
+    let mut named = names(params).into_iter().filter(|name| !name.is_empty());
+    Ok(named.try_for_each(|name| caller.actor().authorize_volume(&state, stack, name))?)
 }
 
 fn names(params: &Params) -> BTreeSet<&str> {

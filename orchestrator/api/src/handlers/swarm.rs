@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::cluster::SigningCa;
 use crate::convert::{ConvertError, cluster, history, lossless, words};
 use crate::error::ApiError;
@@ -76,6 +77,7 @@ struct AddressBody {
 /// no cluster gets a new one, even if the client asks to force it.
 pub async fn init(
     State(api): State<Api>,
+    caller: Caller,
     client: ClientVersion,
     JsonBody(mut input): JsonBody,
 ) -> Result<Json<Value>, ApiError> {
@@ -84,14 +86,14 @@ pub async fn init(
     lossless::ensure_kept(&input, &body)?;
     let is_outside = matches!(api.daemon.membership(), Membership::Inactive);
     let node = match body.force_new_cluster && !is_outside {
-        true => go_on_alone(&api, body).await?,
+        true => go_on_alone(&api, &caller, body).await?,
         false => api.daemon.init(decode_init(body)?).await?,
     };
     Ok(Json(json!(node.as_str())))
 }
 
 /// Continues the existing swarm with this manager alone, and changes the settings that are given.
-async fn go_on_alone(api: &Api, body: InitBody) -> Result<NodeId, ApiError> {
+async fn go_on_alone(api: &Api, caller: &Caller, body: InitBody) -> Result<NodeId, ApiError> {
     let request = decode_force_new_cluster(&body)?;
     // Refuses invalid settings before anything changes.
     if let Ok(manager) = api.manager()
@@ -109,7 +111,7 @@ async fn go_on_alone(api: &Api, body: InitBody) -> Result<NodeId, ApiError> {
     if spec != current.spec || given.is_some() {
         let version = current.meta.version;
         change(
-            &manager,
+            (caller, &manager),
             current,
             version,
             (spec, given),
@@ -159,6 +161,7 @@ pub async fn inspect(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
 /// `POST /swarm/update`: changes settings, and replaces the unlock key and join tokens on request.
 pub async fn update(
     State(api): State<Api>,
+    caller: Caller,
     params: Params,
     JsonBody(body): JsonBody,
 ) -> Result<(), ApiError> {
@@ -172,7 +175,7 @@ pub async fn update(
         manager_token: params.truth("rotateManagerToken")?,
         unlock_key: params.truth("rotateManagerUnlockKey")?,
     };
-    change(&manager, current, version, (spec, given), keys).await
+    change((&caller, &manager), current, version, (spec, given), keys).await
 }
 
 /// Which keys to replace.
@@ -185,7 +188,7 @@ struct NewKeys {
 
 /// Changes the cluster's settings, and replaces keys.
 async fn change(
-    manager: &Control,
+    (caller, manager): (&Caller, &Control),
     current: &Cluster,
     version: u64,
     (spec, given): (ClusterSpec, Option<SigningCa>),
@@ -207,7 +210,7 @@ async fn change(
         spec: Box::new(spec),
         secrets: Box::new(secrets),
     };
-    manager.run(command).await?;
+    caller.run(manager, command).await?;
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use orch_api_types::orch;
 use orch_core::control::encryption_warnings;
 use orch_core::objects::node::Role as NodeRole;
+use orch_core::store::State as Store;
 use orch_dataplane::{Check, VXLAN_PORT};
 use orchd_daemon::preflight::{self, Role};
 use orchd_daemon::{Member, Membership};
@@ -127,6 +128,7 @@ pub async fn doctor(
     if let Ok(manager) = api.manager() {
         checks.extend(preflight::unfit_nodes(&manager.state()));
         checks.extend(super::addresses::checks(&manager.state()));
+        checks.push(full_sockets(&api, &manager.state()));
     }
     if let Some(plane) = api.daemon.plane() {
         let prober = plane.look(|plane| Ok(plane.prober())).await?;
@@ -144,6 +146,26 @@ pub async fn doctor(
         }));
     }
     Ok(render_checks(checks))
+}
+
+/// The services whose tasks are root on their node, and on a manager control the cluster.
+fn full_sockets(api: &Api, state: &Store) -> Check {
+    let sockets = agent::DockerSocket::of(api.daemon.options());
+    let holders = state
+        .services()
+        .filter(|it| sockets.is_exposed_to(&it.spec.task.container));
+    let mut names = Vec::from_iter(holders.map(|service| service.spec.name.as_str()));
+    names.sort_unstable();
+    let found = match names.is_empty() {
+        true => Ok("no service has one with full access".to_owned()),
+        false => Err(format!(
+            "these services have one with full access: {}",
+            names.join(", ")
+        )),
+    };
+    let fix = "if a service only reads, give it the container label orch.api-role=viewer, and \
+               mount the socket itself instead of its directory";
+    Check::new("Docker sockets in tasks", found, fix).at_most_warning()
 }
 
 /// `GET /orch/doctor/firewall`: only the check for firewall rules that tasks bypass.

@@ -14,6 +14,7 @@ use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State as Store;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::convert::task;
 use crate::engine::known_networks::SHORT_ID;
 use crate::error::ApiError;
@@ -43,13 +44,16 @@ const STATES: [&str; 14] = [
 /// `GET /tasks`.
 pub async fn all(
     State(api): State<Api>,
+    caller: Caller,
     turns: Turns,
     params: Params,
 ) -> Result<Response, ApiError> {
     let state = api.manager()?.state();
     let wanted = Wanted::parse(params.text("filters"), &state)?;
     let tasks = wanted.candidates(&state);
-    let render = move |found: &Arc<Task>| match wanted.fits(&state, found) {
+    let render = move |found: &Arc<Task>| match caller.sees_task(&state, found)
+        && wanted.fits(&state, found)
+    {
         true => task::join(found, &state, &api.encoded).map(Some),
         false => Ok(None),
     };

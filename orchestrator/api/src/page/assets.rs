@@ -38,6 +38,7 @@ pub const ASSETS: &[Asset] = &[
     asset!("map.css", STYLE),
     asset!("overview.css", STYLE),
     asset!("usage.css", STYLE),
+    asset!("actions.js", SCRIPT),
     asset!("address.js", SCRIPT),
     asset!("connection.js", SCRIPT),
     asset!("details.js", SCRIPT),

@@ -5,20 +5,21 @@ use std::cmp::Reverse;
 use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
-use http::HeaderMap;
 use orch_core::control::{find_node, find_service, task_name};
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::service::UpdateOrder;
 use orch_core::objects::task::{ResourceAmounts, RestartCondition};
-use orch_core::objects::{Labels, Node, Service, Task};
+use orch_core::objects::{Labels, Meta, Node, Service, Task};
+use orch_core::storage::{Departure, left_behind};
 use orch_core::store::State as Store;
-use orch_core::time::Timestamp;
 use orch_core::usage::Usage;
 use orch_units::bytes_size;
+use orchd_cluster::manager::now;
 use serde::Serialize;
 
-use super::login;
+use super::actions;
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::error::ApiError;
 use crate::wire::extract::Path;
 
@@ -35,6 +36,13 @@ struct Details {
     tasks: Vec<TaskRow>,
     /// The number of all tasks.
     total: usize,
+    /// What the login can do to the object now.
+    actions: Vec<&'static str>,
+    /// What the user should know before a drain.
+    warnings: Vec<String>,
+    /// The object's version, which an action has to name.
+    revision: u64,
+    replicas: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -62,46 +70,51 @@ pub fn router(api: Api) -> Router {
 async fn of_service(
     State(api): State<Api>,
     Path(id): Path,
-    headers: HeaderMap,
+    caller: Caller,
 ) -> Result<Json<Details>, ApiError> {
-    login::time_left(&api, &headers)?;
     let usage = api.manager()?.usage().await;
     let (state, service) = (usage.state(), find_service(usage.state(), &id)?);
     let mut tasks = Vec::from_iter(state.tasks_of(Some(&service.id)).map(AsRef::as_ref));
     tasks.sort_by_key(|task| Reverse(task.meta.created_at));
     let settings = service_settings(state, &service);
-    Ok(details(&usage, service.meta.created_at, settings, &tasks))
+    Ok(Json(Details {
+        actions: actions::for_service(state, &caller, &service),
+        replicas: service.spec.replicas(),
+        ..details(&usage, &service.meta, settings, &tasks)
+    }))
 }
 
 /// Its description, and its tasks, the largest first.
 async fn of_node(
     State(api): State<Api>,
     Path(id): Path,
-    headers: HeaderMap,
+    caller: Caller,
 ) -> Result<Json<Details>, ApiError> {
-    login::time_left(&api, &headers)?;
     let usage = api.manager()?.usage().await;
     let (state, node) = (usage.state(), find_node(usage.state(), &id)?);
     let tasks = state.tasks_on(&node.id).map(AsRef::as_ref);
     let mut tasks = Vec::from_iter(tasks.filter(|of| of.service().is_some() && of.occupies_node()));
     tasks.sort_by_key(|task| Reverse(usage.of_task(task).and_then(|of| of.memory)));
-    Ok(details(
-        &usage,
-        node.meta.created_at,
-        node_settings(&node),
-        &tasks,
-    ))
+    tasks.retain(|task| caller.sees_task(state, task));
+    let actions = actions::for_node(state, &caller, &node);
+    let warnings = actions
+        .contains(&"drain")
+        .then(|| left_behind(state, now(), &node, Departure::Drain));
+    Ok(Json(Details {
+        actions,
+        warnings: warnings.unwrap_or_default(),
+        ..details(&usage, &node.meta, node_settings(&node), &tasks)
+    }))
 }
 
-fn details(
-    usage: &Usage,
-    created: Timestamp,
-    mut settings: Settings,
-    tasks: &[&Task],
-) -> Json<Details> {
+fn details(usage: &Usage, meta: &Meta, mut settings: Settings, tasks: &[&Task]) -> Details {
     settings.retain(|(_, values)| !values.is_empty());
-    Json(Details {
-        created: super::millis(created),
+    Details {
+        created: super::millis(meta.created_at),
+        actions: Vec::new(),
+        warnings: Vec::new(),
+        revision: meta.version,
+        replicas: None,
         settings,
         tasks: tasks
             .iter()
@@ -109,7 +122,7 @@ fn details(
             .map(|task| row(usage, task))
             .collect(),
         total: tasks.len(),
-    })
+    }
 }
 
 fn row(usage: &Usage, task: &Task) -> TaskRow {

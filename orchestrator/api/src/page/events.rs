@@ -18,6 +18,12 @@ pub struct Line {
     /// The same for the first one.
     pub since: u64,
     pub count: u64,
+    /// The stack of its object.
+    #[serde(default)]
+    pub stack: Option<String>,
+    /// Whether it is about a node or an address, which every login sees.
+    #[serde(default)]
+    pub is_public: bool,
 }
 
 /// An event as the page shows it; `None` if it is not worth a line.
@@ -49,6 +55,8 @@ pub fn show(event: &ClusterEvent) -> Option<Line> {
         time,
         since: time,
         count: 1,
+        stack: event.stack.clone(),
+        is_public: event.is_public(),
     })
 }
 

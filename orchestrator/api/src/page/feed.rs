@@ -1,10 +1,12 @@
-//! Keeps the view current while at least one page is open. All pages share it, and nothing runs
-//! without one.
+//! Keeps the view current while at least one page is open. Pages that see the same stacks share it,
+//! and nothing runs without one.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use orch_core::objects::token::Scope;
 use orchd_cluster::rpc::control::Control;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -12,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::view::{self, View};
 use super::{Recorded, traffic};
-use crate::convert::usage::summary;
+use crate::convert::usage::summary_for;
 
 /// Shortest pause between two views.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -29,14 +31,16 @@ pub struct Feed {
     _task: AbortOnDropHandle<()>,
 }
 
-/// The feed, while there is one. Clones share it.
+/// The feeds that are in use. Clones share them.
 #[derive(Clone, Default)]
-pub struct Feeds(Arc<Mutex<Weak<Feed>>>);
+pub struct Feeds(Arc<Mutex<BTreeMap<Scope, Weak<Feed>>>>);
 
 impl Feeds {
     /// The running feed, or a new one. It ends when its last user drops it.
-    pub fn join(&self, manager: Control, recorded: Recorded) -> Arc<Feed> {
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn join(&self, manager: Control, recorded: Recorded, scope: Scope) -> Arc<Feed> {
+        let mut feeds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        feeds.retain(|_, feed| feed.strong_count() > 0);
+        let current = feeds.entry(scope.clone()).or_default();
         let running = current
             .upgrade()
             .filter(|feed| feed.view.has_changed().is_ok());
@@ -46,9 +50,9 @@ impl Feeds {
             let task = tokio::spawn(async move {
                 let (measured, usage) = watch::channel(Arc::default());
                 tokio::select! {
-                    _ = follow(&manager, &recorded, usage, views) => {}
-                    () = follow_usage(&manager, &recorded, measured) => {}
-                    () = traffic::follow(manager.clone(), figures) => {}
+                    _ = follow(&manager, &recorded, &scope, usage, views) => {}
+                    () = follow_usage(&manager, &recorded, &scope, measured) => {}
+                    () = traffic::follow(manager.clone(), &scope, figures) => {}
                 }
             });
             let _task = AbortOnDropHandle::new(task);
@@ -67,6 +71,7 @@ impl Feeds {
 async fn follow(
     manager: &Control,
     recorded: &Recorded,
+    scope: &Scope,
     mut usage: watch::Receiver<Arc<View>>,
     views: watch::Sender<Arc<View>>,
 ) -> Option<()> {
@@ -80,11 +85,13 @@ async fn follow(
         let leader = leadership.borrow_and_update().leader;
         let journal = Arc::clone(&journals.borrow_and_update());
         let measured = Arc::clone(&usage.borrow_and_update());
+        let scope = scope.clone();
         let making = move || {
-            let mut view = view::of(&state, leader, &orchd_node::host::name());
+            let mut view = view::of(&state, &scope, leader, &orchd_node::host::name());
             view.extend(
                 journal
                     .lines()
+                    .filter(|(_, line)| line.is_public || scope.has_stack(line.stack.as_deref()))
                     .map(|(number, line)| part("event", number, line)),
             );
             view.extend(View::clone(&measured));
@@ -103,13 +110,23 @@ async fn follow(
 }
 
 /// Keeps the parts about CPU and memory current. The leader may be slow, so the view does not wait.
-async fn follow_usage(manager: &Control, recorded: &Recorded, shown: watch::Sender<Arc<View>>) {
+async fn follow_usage(
+    manager: &Control,
+    recorded: &Recorded,
+    scope: &Scope,
+    shown: watch::Sender<Arc<View>>,
+) {
     loop {
-        let (usage, began) = (summary(&manager.usage().await), Instant::now());
+        let (usage, began) = (summary_for(&manager.usage().await, scope), Instant::now());
         let curves = Arc::clone(&recorded.curves.borrow());
         let nodes = usage.nodes.iter().map(|of| part("usage", &of.id, of));
         let services = usage.services.iter().map(|of| part("usage", &of.id, of));
-        let curves = curves.0.iter().map(|(id, curve)| part("curve", id, curve));
+        let ids = usage
+            .nodes
+            .iter()
+            .map(|of| &of.id)
+            .chain(usage.services.iter().map(|of| &of.id));
+        let curves = ids.filter_map(|id| Some(part("curve", id, curves.0.get(id)?)));
         let parts: View = nodes.chain(services).chain(curves).collect();
         if parts != **shown.borrow() {
             shown.send_replace(Arc::new(parts));

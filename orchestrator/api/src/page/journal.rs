@@ -81,6 +81,8 @@ mod tests {
             time: minutes * 60_000,
             since: minutes * 60_000,
             count: 1,
+            stack: None,
+            is_public: false,
         }
     }
 

@@ -1,14 +1,16 @@
-//! The page at `--ui-addr`: a view of the cluster that updates by itself, and changes nothing.
+//! The page at `--ui-addr`: a view of the cluster that updates by itself.
 //!
 //! | Module | Subject |
 //! |---|---|
 //! | `assets` | the files that the browser runs |
-//! | `login` | links that work once, and the tokens that browsers get for them |
+//! | `login` | links that work once |
 //! | `view`, `details`, `events`, `traffic` | what is shown |
 //! | `recorder`, `journal`, `curves` | what is remembered: events, and the last hour's usage |
 //! | `feed` | keeps that current while a page is open |
 //! | `streams` | sends it, and logs |
+//! | `actions` | what a login may change |
 
+mod actions;
 mod assets;
 mod curves;
 mod details;
@@ -23,18 +25,22 @@ mod view;
 mod volumes;
 
 use axum::Router;
+use axum::body::Body;
 use axum::middleware::{from_fn_with_state, map_response};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use http::HeaderValue;
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
+use http::{HeaderValue, Request, StatusCode};
 use orch_api_types::failure::in_short;
 use orch_core::time::Timestamp;
+use tower::ServiceExt as _;
 
 use crate::Api;
-use crate::access::{host_header, redact};
+use crate::access::gate::guard;
+use crate::access::identify::Entrance;
+use crate::access::{host_header, redact, table};
 pub use login::{Logins, link};
 pub use recorder::{Recorded, record};
 
@@ -50,13 +56,25 @@ pub fn router(api: Api) -> Router {
         router = router.route(asset.path, get(([(CONTENT_TYPE, asset.kind)], asset.text)));
     }
     let router = router.route("/login", post(login::log_in));
+    let guarded = guard(api.clone(), Entrance::WebUi, after_login(&api));
+    // Browsers ask for icons and the like, which must not count as failed logins.
     let router = router
         .with_state(api.clone())
-        .merge(details::router(api.clone()))
-        .merge(streams::router(api.clone()));
+        .fallback(async move |request: Request<Body>| {
+            match table::find(table::web_ui(), request.method(), request.uri().path()) {
+                Some(_) => guarded.oneshot(request).await.into_response(),
+                None => StatusCode::NOT_FOUND.into_response(),
+            }
+        });
     router
         .layer(from_fn_with_state(api, host_header::check))
         .layer(map_response(async |response| protect(response)))
+}
+
+/// The routes that need a login.
+pub fn after_login(api: &Api) -> Router {
+    let router = details::router(api.clone()).merge(streams::router(api.clone()));
+    router.merge(actions::router(api.clone()))
 }
 
 fn protect(mut response: Response) -> Response {

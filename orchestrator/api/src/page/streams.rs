@@ -14,19 +14,19 @@ use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use futures_util::{Stream, StreamExt as _, stream};
-use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use orch_core::control::{find_service, find_task, task_name};
 use orch_core::store::State as Store;
 use orch_proto::{LogOptions, LogText, ReadLogsRequest};
+use orchd_cluster::manager::now;
 use orchd_cluster::rpc::log_reader::TaskLines;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::feed::{Feed, Feeds};
-use super::login;
 use super::view::View;
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 
@@ -55,9 +55,7 @@ pub fn router(api: Api) -> Router {
         logs: Arc::new(Semaphore::new(STREAMS)),
     };
     let router = Router::new().route("/view", get(view));
-    router
-        .route("/logs/{service}", get(logs))
-        .with_state(streams)
+    router.route("/logs/{id}", get(logs)).with_state(streams)
 }
 
 /// The right to read a stream.
@@ -67,13 +65,11 @@ struct Ticket {
 }
 
 impl Ticket {
-    fn take(
-        api: &Api,
-        headers: &HeaderMap,
-        of: &Arc<Semaphore>,
-        kind: &str,
-    ) -> Result<Self, ApiError> {
-        let time_left = login::time_left(api, headers)?;
+    fn take(caller: &Caller, of: &Arc<Semaphore>, kind: &str) -> Result<Self, ApiError> {
+        let time_left = caller
+            .identity()
+            .expires_at
+            .map_or(Duration::MAX, |end| end.since(now()));
         let _place = Arc::clone(of).try_acquire_owned().map_err(|_| {
             ApiError::unavailable(format!(
                 "This manager already has {STREAMS} open {kind}. Close one, or use another \
@@ -99,12 +95,12 @@ impl Ticket {
     }
 }
 
-async fn view(State(streams): State<Streams>, headers: HeaderMap) -> Result<Response, ApiError> {
+async fn view(State(streams): State<Streams>, caller: Caller) -> Result<Response, ApiError> {
     let Streams {
         api, feeds, views, ..
     } = streams;
-    let ticket = Ticket::take(&api, &headers, &views, "pages")?;
-    let feed = feeds.join(api.manager()?, api.recorded.clone());
+    let ticket = Ticket::take(&caller, &views, "pages")?;
+    let feed = feeds.join(api.manager()?, api.recorded.clone(), caller.scope().clone());
     Ok(ticket.answer(changes(feed)))
 }
 
@@ -161,9 +157,9 @@ async fn logs(
     State(Streams { api, logs, .. }): State<Streams>,
     Path(service): Path,
     params: Params,
-    headers: HeaderMap,
+    caller: Caller,
 ) -> Result<Response, ApiError> {
-    let ticket = Ticket::take(&api, &headers, &logs, "logs")?;
+    let ticket = Ticket::take(&caller, &logs, "logs")?;
     let manager = api.manager()?;
     let (search, is_download) = (
         params.text("search").to_lowercase(),

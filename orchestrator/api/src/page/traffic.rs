@@ -9,10 +9,12 @@ use futures_util::StreamExt as _;
 use http::Request;
 use http::header::HOST;
 use orch_api_types::text::short_list;
+use orch_core::control::find_service;
 use orch_core::ids::{NodeId, ServiceId};
 use orch_core::network::Vni;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskOwner;
+use orch_core::objects::token::Scope;
 use orch_core::store::State;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
@@ -33,7 +35,7 @@ const LINKS: usize = 500;
 const LONGEST_REPORT: usize = 4 << 20;
 
 /// Keeps `shown` current, until this is dropped.
-pub async fn follow(manager: Control, shown: watch::Sender<String>) {
+pub async fn follow(manager: Control, scope: &Scope, shown: watch::Sender<String>) {
     let (reports, mut reported) = mpsc::channel(16);
     let mut readers: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
     // A hidden tab only glances at the view, for which the hosts need not be called.
@@ -60,9 +62,31 @@ pub async fn follow(manager: Control, shown: watch::Sender<String>) {
         }
         traffic.add(&state, std::mem::take(&mut fresh), Instant::now());
         if traffic.is_measured(&state, Instant::now()) {
-            shown.send_replace(traffic.show(&state, Instant::now()).to_string());
+            let all = traffic.show(&state, Instant::now());
+            shown.send_replace(within(scope, &state, all).to_string());
         }
     }
+}
+
+/// The figures without those that name a service outside of `scope`.
+fn within(scope: &Scope, state: &State, mut figures: Value) -> Value {
+    let is_hidden =
+        |name: &str| find_service(state, name).is_ok_and(|it| !scope.has(&it.spec.labels));
+    let is_own = |name: &str| {
+        *scope == Scope::Cluster || find_service(state, name).is_ok_and(|_| !is_hidden(name))
+    };
+    for part in ["services", "ejected"] {
+        if let Some(by_service) = figures[part].as_object_mut() {
+            by_service.retain(|name, _| is_own(name));
+        }
+    }
+    if let Some(links) = figures["links"].as_array_mut() {
+        links.retain(|link| {
+            let ends = ["from", "to"].map(|end| link[end].as_str().unwrap_or_default());
+            ends.into_iter().any(is_own) && !ends.into_iter().any(is_hidden)
+        });
+    }
+    figures
 }
 
 /// Passes on the reports of a node. Connects again when they end.

@@ -7,6 +7,7 @@ use orch_core::control::{encryption_warnings, task_name};
 use orch_core::health::{Condition, Health};
 use orch_core::objects::node::{Availability, NodeState};
 use orch_core::objects::service::ServiceMode;
+use orch_core::objects::token::Scope;
 use orch_core::objects::{Node, Service, Task};
 use orch_core::orchestrate::cron::next_run;
 use orch_core::schedule::Constraint;
@@ -16,6 +17,7 @@ use orchd_node::engine::labels::STACK;
 use serde_json::{Value, json};
 
 use super::millis;
+use crate::access::caller::stack_of_task;
 use crate::convert::words::{self, AVAILABILITIES, NODE_STATES, PROTOCOLS, ROLES};
 
 use crate::convert::address;
@@ -29,9 +31,10 @@ const WARNINGS: usize = 5;
 pub type View = BTreeMap<String, String>;
 
 /// The parts for a state. `leader` is a raft id, and `manager` the name of this host.
-pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
+pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> View {
     let services = state
         .services()
+        .filter(|of| scope.has(&of.spec.labels))
         .map(|of| (of.as_ref(), Health::of(state, of)));
     let services: Vec<(&Service, Health<'_>)> = services.collect();
     let mut warnings = Vec::new();
@@ -47,7 +50,12 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
             .map(|(host, why)| format!("Node {host}: {why}")),
     );
     warnings.extend(encryption_warnings(state).into_iter().take(WARNINGS));
-    let addresses = Vec::from_iter(state.floating_ips().map(|ip| address::render(state, ip)));
+    let mut addresses = Vec::from_iter(state.floating_ips().map(|ip| address::render(state, ip)));
+    for address in &mut addresses {
+        address
+            .services
+            .retain(|name| state.is_service_in(scope, name));
+    }
     let troubled = addresses
         .iter()
         .filter(|ip| !ip.problem.is_empty())
@@ -57,9 +65,12 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
     let tone = if leader.is_none() { "bad" } else { tone };
     let summary =
         json!({ "tone": tone, "sentence": sentence, "manager": manager, "warnings": warnings });
-    let hosts = state
-        .nodes()
-        .map(|node| (format!("host/{}", node.id), host(state, node, leader)));
+    let hosts = state.nodes().map(|node| {
+        (
+            format!("host/{}", node.id),
+            host(state, scope, node, leader),
+        )
+    });
     let services = services
         .iter()
         .map(|(of, health)| (format!("service/{}", of.id), service(state, of, health)));
@@ -68,7 +79,7 @@ pub fn of(state: &State, leader: Option<u64>, manager: &str) -> View {
         .chain(hosts)
         .chain(services)
         .chain(addresses.into_iter().map(floating_ip))
-        .chain(super::volumes::parts(state));
+        .chain(super::volumes::parts(state, scope));
     parts.map(|(key, part)| (key, part.to_string())).collect()
 }
 
@@ -232,9 +243,10 @@ fn trouble(node: &Node) -> Option<String> {
     full_disk.or_else(|| node.certificate_refusal.clone())
 }
 
-fn host(state: &State, node: &Node, leader: Option<u64>) -> Value {
+fn host(state: &State, scope: &Scope, node: &Node, leader: Option<u64>) -> Value {
     let is_shown = |task: &&Task| {
         task.service().is_some()
+            && scope.has_stack(stack_of_task(state, task))
             && !task.status.state.is_terminal()
             && (task.is_wanted() || node.may_serve())
     };

@@ -2,6 +2,7 @@
 
 use orch_api_types::orch;
 use orch_core::objects::options::volumes::Policy;
+use orch_core::objects::token::Scope;
 use orch_core::storage::backup_deadline;
 use orch_core::store::State;
 use orchd_cluster::manager::now;
@@ -10,10 +11,14 @@ use serde_json::{Value, json};
 use super::millis;
 use crate::convert::volume;
 
-pub fn parts(state: &State) -> impl Iterator<Item = (String, Value)> {
+pub fn parts(state: &State, scope: &Scope) -> impl Iterator<Item = (String, Value)> {
     let is_shown =
         |of: &orch::Volume| !of.services.is_empty() || of.policy != Policy::Prefer.as_str();
     let shown = volume::all(state).into_values().filter(is_shown);
+    let shown = shown.filter(move |of| {
+        let is_own = |name: &String| state.is_service_in(scope, name);
+        *scope == Scope::Cluster || (!of.services.is_empty() && of.services.iter().all(is_own))
+    });
     shown.map(|volume| (format!("volume/{}", volume.name), part(state, volume)))
 }
 

@@ -1,59 +1,14 @@
-//! The requests that may go to a container of another host. All others never leave their host.
+//! The requests that the table of routes lets go to a container of another host. All others never
+//! leave their host.
 
 use http::Method;
 
-/// What a request does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
-    Inspect,
-    Logs,
-    Top,
-    Stats,
-    StatFile,
-    CopyOut,
-    CopyIn,
-    CreateExec,
-    StartExec,
-    Attach,
-    AttachWebSocket,
-    Signal,
-    /// Resizes a terminal, or waits for the end of a container. Clients do that beside an attach or
-    /// an exec.
-    Accompany,
-    InspectExec,
-    /// Inspects the container's image. Only managers use this path: engines do not have it.
-    InspectImage,
-}
+pub use crate::access::table::Action;
+use crate::access::table::{self, Target};
 
 const CONTAINERS: &str = "containers";
 const EXEC: &str = "exec";
 const IMAGE: &str = "image";
-
-/// The method, the first and the last part of the path, and their meaning.
-const ACTIONS: [(Method, &str, &str, Action); 17] = [
-    (Method::GET, CONTAINERS, IMAGE, Action::InspectImage),
-    (Method::GET, CONTAINERS, "json", Action::Inspect),
-    (Method::GET, CONTAINERS, "logs", Action::Logs),
-    (Method::GET, CONTAINERS, "top", Action::Top),
-    (Method::GET, CONTAINERS, "stats", Action::Stats),
-    (Method::HEAD, CONTAINERS, "archive", Action::StatFile),
-    (Method::GET, CONTAINERS, "archive", Action::CopyOut),
-    (Method::PUT, CONTAINERS, "archive", Action::CopyIn),
-    (Method::POST, CONTAINERS, "exec", Action::CreateExec),
-    (Method::POST, CONTAINERS, "attach", Action::Attach),
-    (
-        Method::GET,
-        CONTAINERS,
-        "attach/ws",
-        Action::AttachWebSocket,
-    ),
-    (Method::POST, CONTAINERS, "kill", Action::Signal),
-    (Method::POST, CONTAINERS, "resize", Action::Accompany),
-    (Method::POST, CONTAINERS, "wait", Action::Accompany),
-    (Method::POST, EXEC, "start", Action::StartExec),
-    (Method::POST, EXEC, "resize", Action::Accompany),
-    (Method::GET, EXEC, "json", Action::InspectExec),
-];
 
 /// Characters of an engine's ids.
 const ID: usize = 64;
@@ -97,18 +52,16 @@ pub struct Asked {
 impl Asked {
     /// `None` for other requests, and for execs whose ids are not from [`exec_id`].
     pub fn parse(method: &Method, path: &str) -> Option<Self> {
-        let (noun, rest) = path.strip_prefix('/')?.split_once('/')?;
-        let (name, verb) = rest.split_once('/')?;
-        let mut known = ACTIONS.into_iter();
-        let (_, _, verb, action) =
-            known.find(|(m, n, v, _)| (m, *n, *v) == (method, noun, verb))?;
-        let (exec, container) = match noun {
-            EXEC => {
+        let found = table::find(table::api().filter(|it| it.remote.is_some()), method, path)?;
+        let (action, name) = (found.route.remote?, found.parameter.as_str());
+        let (_, verb) = found.route.pattern.split_once("}/")?;
+        let (exec, container) = match found.route.target == Some(Target::Exec) {
+            true => {
                 let ids = name.split_at_checked(ID);
                 let (exec, container) = ids.filter(|(one, other)| is_id(one) && is_id(other))?;
                 (Some(exec.to_owned()), container)
             }
-            _ => (None, name),
+            false => (None, name),
         };
         Some(Self {
             action,

@@ -4,7 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use orch_api_types::orch;
-use orch_core::control::{ControlError, TaskContainer, choose_container, task_name};
+use orch_core::control::{
+    ControlError, TaskContainer, choose_container, find_container, task_name,
+};
 use orchd_daemon::{Member, Membership};
 use orchd_node::engine::labels;
 use orchd_node::host;
@@ -13,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::GLANCE;
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::engine::upstream::{DESCRIPTION_LIMIT, UpstreamError};
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
@@ -21,9 +24,22 @@ use crate::wire::extract::{Params, Path};
 /// host's engine.
 pub async fn find(
     State(api): State<Api>,
+    caller: Caller,
     Path(text): Path,
     params: Params,
 ) -> Result<Json<orch::Located>, ApiError> {
+    if !caller.may_use_engine() {
+        let (member, manager) = api.managing_member()?;
+        let found = of_member(&api, &member, &text, params.truth("latest")?).await?;
+        let found =
+            found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, missing(&member, &text)))?;
+        let state = manager.state();
+        let own =
+            find_container(&state, &found.container).filter(|it| caller.sees_task(&state, it.task));
+        return own
+            .map(|_| Json(found))
+            .ok_or_else(|| caller.outside(&format!("task {text}")));
+    }
     let (task, missing) = match api.daemon.membership() {
         Membership::Member(member) => (
             of_member(&api, &member, &text, params.truth("latest")?).await,

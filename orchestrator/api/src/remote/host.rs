@@ -21,7 +21,7 @@ use super::audit::{self, Parties};
 use crate::engine::upstream::DESCRIPTION_LIMIT;
 use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
-use crate::handlers::{net, stack_volumes, volumes};
+use crate::handlers::{audit as audit_log, net, remote_api, stack_volumes, volumes};
 use crate::server::accept::Server;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
@@ -72,6 +72,8 @@ pub(super) fn router(api: Api) -> Router {
     let router = Router::new()
         .route(net::traffic::PATH, get(net::traffic::report))
         .route(net::ejections::PATH, get(net::ejections::report))
+        .route(audit_log::NODE_PATH, get(audit_log::read_here))
+        .route(remote_api::NODE_PATH, get(remote_api::check_listener))
         .route(
             stack_volumes::NODE_PATH,
             get(stack_volumes::list_here).delete(stack_volumes::remove_here),

@@ -27,6 +27,7 @@ use super::audit::{self, Parties};
 use super::ending::{Breaks, Form, with_reason};
 use super::input::Lingering;
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::engine::hijack::{Duplex, Hijack};
 use crate::engine::proxy::{self, Upgrade};
 use crate::engine::upstream::exchange;
@@ -138,8 +139,11 @@ async fn carry(
     let shell = shell.transpose()?;
     let under_way = request.extensions().get::<UnderWay>().cloned();
     let body = audit::peek(asked, &mut request).await?;
+    let client = under_way.as_ref().map(UnderWay::client).unwrap_or_default();
+    let holder = request.extensions().get::<Caller>().map(Caller::identity);
+    let holder = holder.filter(|identity| identity.actor.token.is_some());
     let parties = Parties {
-        client: under_way.as_ref().map(UnderWay::client).unwrap_or_default(),
+        client: holder.map_or(client.clone(), |it| format!("{} as {client}", it.name)),
         task: target.task.clone(),
         host: target.host.clone(),
     };

@@ -16,7 +16,6 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use orchd_trust::pki;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +24,7 @@ use tower::ServiceExt;
 use crate::engine::hijack::{Duplex, Hijack};
 use crate::engine::proxy;
 use crate::error::ApiError;
-use crate::server::client::Client;
+use crate::server::client::{Client, ClientCertificate};
 use crate::server::connections::{Connection, Full, Limits, Places, UnderWay};
 use crate::server::listener::{Caller, Listener, shake_hands};
 use crate::server::long_query::LONGEST_HEAD;
@@ -46,38 +45,26 @@ const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
 /// Answers the clients of all listeners.
 #[derive(Clone)]
 pub struct Server {
-    /// For clients on the socket or with a certificate.
-    trusted: Router,
-    /// For all others.
-    anonymous: Router,
+    router: Router,
     limits: Limits,
     places: Places,
     refusals: Arc<Semaphore>,
 }
 
 impl Server {
-    /// A server for clients on the socket or with a certificate.
+    /// `router` has to check who may call it.
     pub fn new(router: Router, places: Places, limits: Limits) -> Self {
         Self {
-            trusted: router,
-            anonymous: Router::new(),
+            router,
             limits,
             places,
             refusals: Arc::new(Semaphore::new(REFUSALS)),
         }
     }
 
-    /// A server for anonymous clients only.
-    pub fn anonymous(router: Router, limits: Limits) -> Self {
-        Self::new(Router::new(), Places::new(limits), limits).with_anonymous(router)
-    }
-
-    /// Answers anonymous clients too. `router` has to check their requests.
-    pub fn with_anonymous(self, router: Router) -> Self {
-        Self {
-            anonymous: router,
-            ..self
-        }
+    /// A server whose clients cannot keep those of other servers out.
+    pub fn separate(router: Router, limits: Limits) -> Self {
+        Self::new(router, Places::new(limits), limits)
     }
 
     /// Answers a trusted client on a connection that this host has opened.
@@ -148,8 +135,12 @@ impl Server {
     async fn receive(&self, caller: Caller, connection: Connection) -> anyhow::Result<()> {
         match caller {
             Caller::Local(stream) => self.serve(stream, connection, true).await,
-            Caller::Plain(stream) => self.serve(stream, connection, false).await,
+            Caller::Plain(stream) => {
+                connection.remember(stream.descriptor())?;
+                self.serve(stream, connection, false).await
+            }
             Caller::Tls(stream, acceptor) => {
+                connection.remember(stream.descriptor())?;
                 let shaken = tokio::select! {
                     shaken = shake_hands(stream, acceptor) => shaken?,
                     () = connection.overstays(self.limits.idle) => return Ok(()),
@@ -160,8 +151,8 @@ impl Server {
                     .peer_certificates()
                     .and_then(<[_]>::first);
                 let is_trusted = certificate.is_some();
-                if let Some(Ok(subject)) = certificate.map(pki::subject) {
-                    connection.certify(subject);
+                if let Some(certificate) = certificate {
+                    connection.certify(ClientCertificate::of(certificate));
                 }
                 self.serve(shaken, connection, is_trusted).await
             }
@@ -174,10 +165,12 @@ impl Server {
         connection: Connection,
         is_trusted: bool,
     ) -> anyhow::Result<()> {
-        let (router, longest_head) = match is_trusted {
-            true => (self.trusted.clone(), LONGEST_HEAD),
-            false => (self.anonymous.clone(), ANONYMOUS_HEAD),
+        let longest_head = if is_trusted {
+            LONGEST_HEAD
+        } else {
+            ANONYMOUS_HEAD
         };
+        let router = self.router.clone();
         let stream = ClientStream::new(
             socket,
             connection.clone(),

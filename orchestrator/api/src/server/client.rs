@@ -4,7 +4,32 @@ use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+use orch_core::ids::TokenId;
+use orch_units::Digest;
+use orchd_trust::pki;
+use rustls::pki_types::CertificateDer;
 use tokio::net::UnixStream;
+
+use crate::access::token::hash;
+
+/// A client's certificate, which TLS has verified.
+#[derive(Debug, Clone)]
+pub struct ClientCertificate {
+    pub subject: String,
+    /// The token that it names, if it is from the API's CA.
+    pub token: Option<TokenId>,
+    pub digest: Digest,
+}
+
+impl ClientCertificate {
+    pub fn of(certificate: &CertificateDer<'_>) -> Self {
+        Self {
+            subject: pki::subject(certificate).unwrap_or_default(),
+            token: pki::api::token_of(certificate),
+            digest: hash(certificate),
+        }
+    }
+}
 
 /// A client, which may have many connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +52,24 @@ impl Client {
             0 => Self::Process(peer.pid().unwrap_or_default()),
             user => Self::User(user),
         })
+    }
+
+    /// The user id of a local client.
+    pub fn user(self) -> Option<u32> {
+        match self {
+            Self::User(user) => Some(user),
+            Self::Process(_) => Some(0),
+            Self::Address(_) | Self::Managers => None,
+        }
+    }
+
+    /// Where its requests come from, for the audit log.
+    pub fn source(self) -> String {
+        match self {
+            Self::Process(id) => format!("pid:{id}"),
+            Self::User(_) => "local".to_owned(),
+            Self::Address(_) | Self::Managers => self.to_string(),
+        }
     }
 
     /// The client with this address.

@@ -8,6 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::{self, Future};
+use std::io;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -20,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::client::Client;
+use crate::server::client::{Client, ClientCertificate};
 use crate::server::turns::Turns;
 
 /// Time between two checks whether a client that has ended its input is still connected.
@@ -131,6 +133,7 @@ impl Places {
             places: self.clone(),
             occupancy,
             certificate: OnceLock::new(),
+            socket: OnceLock::new(),
             input_over: watch::Sender::new(None),
             expects_hand_over: AtomicBool::new(false),
             is_broken: AtomicBool::new(false),
@@ -177,8 +180,10 @@ struct Place {
     id: u64,
     places: Places,
     occupancy: Arc<Occupancy>,
-    /// The subject of the client's certificate, if it has one.
-    certificate: OnceLock<String>,
+    /// The client's certificate, if it has one.
+    certificate: OnceLock<ClientCertificate>,
+    /// The socket of a client over TCP, to disconnect it.
+    socket: OnceLock<TcpStream>,
     /// The socket of a client that has ended its input, to check whether it is still connected.
     input_over: watch::Sender<Option<Arc<OwnedFd>>>,
     /// Whether the request under way takes over the connection once it has been read.
@@ -224,9 +229,24 @@ impl Connection {
         self.0.is_broken.store(true, Ordering::Relaxed);
     }
 
-    /// Notes the subject of the client's certificate.
-    pub fn certify(&self, subject: String) {
-        self.0.certificate.get_or_init(|| subject);
+    /// Notes the client's certificate.
+    pub fn certify(&self, certificate: ClientCertificate) {
+        self.0.certificate.get_or_init(|| certificate);
+    }
+
+    /// Notes the socket of a client over TCP.
+    pub fn remember(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
+        drop(self.0.socket.set(socket.try_clone_to_owned()?.into()));
+        Ok(())
+    }
+
+    /// Cuts off a client over TCP, whatever task has its connection by now.
+    pub fn disconnect(&self) {
+        self.mark_broken();
+        if let Some(socket) = self.0.socket.get() {
+            // If this fails, the client is gone already.
+            drop(socket.shutdown(Shutdown::Both));
+        }
     }
 
     /// Whether no request is under way, so that what comes next is the beginning of one.
@@ -337,9 +357,22 @@ impl UnderWay {
     pub fn client(&self) -> String {
         let place = &self.0.0.0;
         match place.certificate.get() {
-            Some(subject) => format!("{subject} at {}", place.occupancy.client),
+            Some(it) => format!("{} at {}", it.subject, place.occupancy.client),
             None => place.occupancy.client.to_string(),
         }
+    }
+
+    /// The request's client.
+    pub fn peer(&self) -> Client {
+        self.0.0.0.occupancy.client
+    }
+
+    pub fn certificate(&self) -> Option<&ClientCertificate> {
+        self.0.0.0.certificate.get()
+    }
+
+    pub fn connection(&self) -> Connection {
+        self.0.0.clone()
     }
 
     /// The turns of the request's client.

@@ -1,5 +1,4 @@
-//! The listeners: a socket of this host, and TCP with or without TLS. A client on the socket or
-//! with a certificate has full control of the host. All others are anonymous.
+//! The listeners: a socket of this host, and TCP with or without TLS.
 
 use std::io;
 use std::path::Path;
@@ -9,10 +8,11 @@ use anyhow::{Context, ensure};
 use nix::sys::socket::{setsockopt, sockopt};
 use orchd_node::options::TlsFiles;
 use orchd_node::sockets::Socket;
+use orchd_trust::pki::api::KeyedCertificate;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::server::{WantsServerCert, WebPkiClientVerifier};
+use rustls::{ConfigBuilder, RootCertStore, ServerConfig};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
@@ -103,25 +103,40 @@ pub async fn shake_hands(
 /// The server's side of TLS. Clients need a certificate from the authority in `files`, unless there
 /// is none or `admits_anonymous` is set.
 pub fn acceptor(files: &TlsFiles, admits_anonymous: bool) -> anyhow::Result<TlsAcceptor> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
-    let config = config.with_safe_default_protocol_versions()?;
-    let config = match &files.ca {
-        None => config.with_no_client_auth(),
-        Some(ca) => {
-            let mut clients = WebPkiClientVerifier::builder_with_provider(roots(ca)?, provider);
-            if admits_anonymous {
-                clients = clients.allow_unauthenticated();
-            }
-            config.with_client_cert_verifier(clients.build().context("--tlscacert")?)
-        }
-    };
+    let clients = files.ca.as_deref().map(roots).transpose()?;
+    let config = verifying(clients, admits_anonymous).context("--tlscacert")?;
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .with_context(|| format!("--tlskey: {} has no readable key", files.key.display()))?;
     let config = config
         .with_single_cert(certificates("--tlscert", &files.certificate)?, key)
         .context("--tlscert and --tlskey do not match")?;
     Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+/// The same with the cluster's API CA. A client without a certificate has to send a token.
+pub fn acceptor_of_cluster(ca: &str, own: KeyedCertificate) -> anyhow::Result<TlsAcceptor> {
+    let mut clients = RootCertStore::empty();
+    clients.add(CertificateDer::from_pem_slice(ca.as_bytes())?)?;
+    let key = PrivateKeyDer::from_pem_slice(own.key_pem.as_bytes())?;
+    let config = verifying(Some(Arc::new(clients)), true)?.with_single_cert(vec![own.der], key)?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+fn verifying(
+    clients: Option<Arc<RootCertStore>>,
+    admits_anonymous: bool,
+) -> anyhow::Result<ConfigBuilder<ServerConfig, WantsServerCert>> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
+    let config = config.with_safe_default_protocol_versions()?;
+    let Some(clients) = clients else {
+        return Ok(config.with_no_client_auth());
+    };
+    let mut clients = WebPkiClientVerifier::builder_with_provider(clients, provider);
+    if admits_anonymous {
+        clients = clients.allow_unauthenticated();
+    }
+    Ok(config.with_client_cert_verifier(clients.build()?))
 }
 
 fn roots(file: &Path) -> anyhow::Result<Arc<RootCertStore>> {

@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::future::join_all;
+use orch_core::objects::token::Role;
 use orchd_node::options::TlsFiles;
 use orchd_node::sockets::Socket;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::read_only;
+use crate::access::gate::guard;
+use crate::access::identify::Entrance;
 use crate::access::token::Token;
 use crate::engine::engine_ports;
 use crate::engine::upstream::Upstream;
 use crate::server::accept::Server;
 use crate::server::connections::Limits;
 use crate::server::listener::{Listener, acceptor};
+use crate::server::remote_listener;
 use crate::{Api, metrics, page, routes};
 
 /// Interval at which an address is tried again, and the engine's configuration is read. systemd
@@ -39,10 +42,11 @@ fn side_limits() -> Limits {
 
 /// Everything that orchd serves.
 pub struct Listening {
-    server: Server,
-    socket: Socket,
+    api: Api,
+    sockets: Vec<(Server, Socket)>,
     endpoints: Vec<Endpoint>,
-    upstream: Upstream,
+    /// For the API over TLS.
+    remote: Server,
 }
 
 /// A TCP address of the API, the metrics or the web UI.
@@ -57,22 +61,31 @@ struct Endpoint {
 
 impl Listening {
     /// Reads the files that the options name, and binds the API's address.
-    pub async fn open(api: &Api, socket: Socket) -> anyhow::Result<Self> {
+    pub async fn open(
+        api: &Api,
+        socket: Socket,
+        roles: Vec<(Role, Socket)>,
+    ) -> anyhow::Result<Self> {
         let options = api.daemon.options();
         let router = routes::router(api.clone());
-        let mut server = Server::new(router.clone(), api.places.clone(), Limits::default());
+        let at = |entrance| guard(api.clone(), entrance, router.clone());
+        let shared = |entrance| Server::new(at(entrance), api.places.clone(), Limits::default());
+        let separate = |entrance| Server::separate(at(entrance), Limits::default());
+        let mut sockets = vec![(shared(Entrance::Socket(Role::Admin)), socket)];
+        sockets.extend(
+            roles
+                .into_iter()
+                .map(|(role, it)| (separate(Entrance::Socket(role)), it)),
+        );
         let mut endpoints = Vec::new();
         if let Some((address, files)) = options.remote() {
             let token = Token::read("--read-token-file", options.read_token_file.as_deref())?;
             let tls = acceptor(&files, token.is_some())?;
-            if let Some(token) = token {
-                server = server.with_anonymous(read_only::router(router, token));
-            }
             let mut endpoint = Endpoint {
                 option: "--host",
                 address: address.to_owned(),
                 tls: Some(tls),
-                server: server.clone(),
+                server: shared(Entrance::Host(token)),
                 bound: None,
             };
             let bound = endpoint.bind_at_start().await;
@@ -88,7 +101,7 @@ impl Listening {
             option,
             address: address.to_string(),
             tls: tls.clone(),
-            server: Server::anonymous(router, side_limits()),
+            server: Server::separate(router, side_limits()),
             bound: None,
         };
         if let Some(address) = options.metrics_addr {
@@ -106,19 +119,24 @@ impl Listening {
             endpoints.push(side("--ui-addr", address, page::router(api.clone())));
         }
         Ok(Self {
-            server,
-            socket,
+            api: api.clone(),
+            sockets,
             endpoints,
-            upstream: api.upstream.clone(),
+            remote: separate(Entrance::Remote),
         })
     }
 
     /// Answers clients until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
-        let serve = |endpoint: Endpoint| endpoint.serve(&self.upstream, &shutdown);
+        let serve = |endpoint: Endpoint| endpoint.serve(&self.api.upstream, &shutdown);
+        let listen = async |(server, socket): (Server, Socket)| {
+            server
+                .listen(Listener::Local(socket), shutdown.clone())
+                .await;
+        };
         tokio::join!(
-            self.server
-                .listen(Listener::Local(self.socket), shutdown.clone()),
+            join_all(Vec::from_iter(self.sockets.into_iter().map(listen))),
+            remote_listener::serve(self.api.clone(), self.remote, shutdown.clone()),
             shutdown.run_until_cancelled(join_all(self.endpoints.into_iter().map(serve))),
         );
     }

@@ -7,6 +7,7 @@ pub mod freshness;
 pub mod listener;
 pub mod listening;
 pub mod long_query;
+pub mod remote_listener;
 pub mod stream;
 pub mod threads;
 pub mod turns;

@@ -32,6 +32,7 @@ const REQUESTS: usize = 3000;
 /// A manager's API on a socket, with no engine behind it.
 pub(super) struct Host {
     pub(super) manager: TestManager,
+    daemon: Daemon,
     folder: tempfile::TempDir,
     _shutdown: tokio_util::sync::DropGuard,
 }
@@ -57,10 +58,11 @@ impl Host {
         let socket = Sockets::default().listen(&options.api_socket()).unwrap();
         let shutdown = CancellationToken::new();
         let daemon = Daemon::fixed(options, Membership::Member(Box::new(member)));
-        let serving = serve(daemon, socket, shutdown.clone());
+        let serving = serve(daemon.clone(), socket, Vec::new(), shutdown.clone());
         tokio::spawn(async move { serving.await.unwrap() });
         let host = Self {
             manager,
+            daemon,
             folder,
             _shutdown: shutdown.drop_guard(),
         };
@@ -68,6 +70,11 @@ impl Host {
             tokio::task::yield_now().await;
         }
         host
+    }
+
+    /// Another API of the same daemon.
+    pub(super) fn api(&self) -> Api {
+        Api::new(self.daemon.clone())
     }
 
     fn socket(&self) -> std::path::PathBuf {

@@ -119,6 +119,7 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         unlock_key: None,
         rotation: None,
         removed_nodes: Default::default(),
+        remote_api: None,
         level: Default::default(),
     };
     Change::Put(cluster.into())

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::control::{self, Command, ControlError};
+use orch_core::control::{self, Actor, Command, ControlError};
+use orch_core::objects::token::Role;
 use orch_core::store::State;
 use orch_core::usage::{Reports, Usage};
 use orch_proto::managers_client::ManagersClient;
@@ -15,6 +16,7 @@ use orch_proto::{
 };
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -49,6 +51,34 @@ pub enum Freshness {
     /// This manager has just started, and has not read its own log yet: it lacks even what it has
     /// answered before.
     Incomplete,
+}
+
+/// A command with the caller for whom it runs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Delegated {
+    actor: Actor,
+    command: Command,
+}
+
+impl Delegated {
+    fn encode(&self) -> Result<ControlRequest, Status> {
+        let mut request = ControlRequest::default();
+        match self.actor.is_unrestricted() {
+            true => request.command = wire::encode(&self.command)?,
+            false => request.delegated = wire::encode(self)?,
+        }
+        Ok(request)
+    }
+
+    pub(super) fn decode(request: &ControlRequest) -> Result<Self, Status> {
+        if !request.delegated.is_empty() {
+            return wire::decode_request("command", &request.delegated);
+        }
+        Ok(Self {
+            actor: Actor::with_role(Role::Admin),
+            command: wire::decode_request("command", &request.command)?,
+        })
+    }
 }
 
 /// Access to the cluster's state and commands, on any manager.
@@ -103,9 +133,10 @@ impl Control {
         }
     }
 
-    /// Has the leader run a command. Returns the id of the object or the number of the run that it
-    /// created, if any. Waits up to 10 s for a leader.
-    pub async fn run(&self, command: Command) -> Result<Option<String>, WriteError> {
+    /// Has the leader authorize and run a command. Returns the id of the object or the number of
+    /// the run that it created, if any. Waits up to 10 s for a leader.
+    pub async fn run(&self, actor: Actor, command: Command) -> Result<Option<String>, WriteError> {
+        let command = Delegated { actor, command };
         self.until_led(|| self.attempt(&command)).await
     }
 
@@ -194,7 +225,7 @@ impl Control {
 
     /// Tries to run a command. After [`WriteError::NotLeader`], nothing has changed, and another
     /// attempt may succeed.
-    async fn attempt(&self, command: &Command) -> Result<Option<String>, WriteError> {
+    async fn attempt(&self, command: &Delegated) -> Result<Option<String>, WriteError> {
         if self.manager.leads() {
             return run_here(&self.manager, command.clone()).await;
         }
@@ -221,14 +252,12 @@ impl Control {
     async fn forward(
         &self,
         leader: SocketAddr,
-        command: &Command,
+        delegated: &Delegated,
     ) -> Result<Option<String>, WriteError> {
         let failed = |error: String| WriteError::Unavailable(error);
-        command.check_level(&self.manager.state())?;
+        delegated.command.check_level(&self.manager.state())?;
         let mut client = self.connect(leader).await?;
-        let request = ControlRequest {
-            command: wire::encode(command).map_err(|e| failed(e.to_string()))?,
-        };
+        let request = delegated.encode().map_err(|e| failed(e.to_string()))?;
         let answer = tokio::time::timeout(ANSWER, client.control(request)).await;
         let answer = match answer.map(|answer| answer.map_err(RpcError::from)) {
             Ok(Ok(answer)) => answer.into_inner(),
@@ -264,10 +293,12 @@ fn answered<T>(said: Result<Response<T>, Status>) -> Result<T, WriteError> {
 /// Runs a command on this manager, which must lead.
 pub(super) async fn run_here(
     manager: &ManagerHandle,
-    command: Command,
+    Delegated { actor, command }: Delegated,
 ) -> Result<Option<String>, WriteError> {
     let group = manager.group();
-    manager
-        .write(move |tx| control::run(tx, command, &group))
-        .await
+    let writing = manager.write(move |tx| {
+        actor.authorize(tx, tx.now(), &command)?;
+        control::run(tx, command, &group)
+    });
+    writing.await
 }

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use orch_core::consensus;
-use orch_core::control::{self, Command};
+use orch_core::control;
 use orch_core::level::Level;
 use orch_proto::{
     CallBackRequest, CarryResponse, ControlRequest, ControlResponse, EnrollRequest, EnrollResponse,
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::access::Peer;
 use super::carrier::{FROM_ADDRESS, FROM_ID, Inbound, Inbox};
-use super::control::run_here;
+use super::control::{Delegated, run_here};
 use super::feed::Source;
 use super::logs::{Logs, PATIENCE};
 use super::refused::write_refused;
@@ -164,7 +164,7 @@ impl managers_server::Managers for Managers {
         &self,
         request: Request<ControlRequest>,
     ) -> Result<Response<ControlResponse>, Status> {
-        let command: Command = wire::decode_request("command", &request.into_inner().command)?;
+        let command = Delegated::decode(request.get_ref())?;
         let outcome = match run_here(&self.manager, command).await {
             Ok(made) => Ok(made),
             Err(WriteError::Control(refused)) => Err(refused),

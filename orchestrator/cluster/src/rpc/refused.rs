@@ -25,7 +25,9 @@ fn control_refused(error: &ControlError) -> Status {
         ControlError::AlreadyExists { .. } => Status::already_exists(message),
         ControlError::OutOfSequence => Status::aborted(message),
         ControlError::FailedPrecondition(_) => Status::failed_precondition(message),
-        ControlError::PermissionDenied(_) => Status::permission_denied(message),
+        ControlError::PermissionDenied(_) | ControlError::Forbidden { .. } => {
+            Status::permission_denied(message)
+        }
         ControlError::ResourceExhausted(_) => Status::resource_exhausted(message),
         ControlError::Unimplemented(_) => Status::unimplemented(message),
     }

@@ -16,6 +16,7 @@ mod tests;
 
 pub use crate::objects::options::endpoint::REST;
 pub use addresses::{AddressBook, AddressError, Usage};
+pub(crate) use ports::AUTOMATIC as AUTOMATIC_PORTS;
 pub use ports::check_ports;
 pub(crate) use retired::{held_by_others, settle as retire};
 pub use subnets::{choose_ranges, free_vni, subnets};

@@ -12,7 +12,7 @@ use crate::refusal::ControlError;
 use crate::store::State;
 
 /// The range of published ports that the cluster chooses.
-const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
+pub(crate) const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
 
 /// How many ports all services can publish. Each host has 4,096 tables for them (`MAGLEV` of the
 /// data plane). A port needs one for each family of its clients, and a second set of them while the
@@ -28,6 +28,13 @@ pub fn check_ports(
     spec: &ServiceSpec,
 ) -> Result<(), ControlError> {
     let options = spec.endpoint_options();
+    let api = state.remote_api().map(|api| api.port);
+    let is_of_api = |port: &PortConfig| port.protocol == Protocol::Tcp && port.published == api;
+    if let Some(api) = api.filter(|_| spec.endpoint.ports.iter().any(is_of_api)) {
+        return Err(ControlError::invalid(format!(
+            "port '{api}' is already in use by the managers' API: see \"orchctl api status\""
+        )));
+    }
     let wanted = named(&spec.endpoint.ports);
     let publishers = wanted.filter_map(|port| Some((port.protocol, port.published?)));
     let publishers = publishers.flat_map(|(protocol, port)| state.publishers(protocol, port));

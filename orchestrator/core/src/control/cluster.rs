@@ -101,6 +101,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         join_tokens: init.join_tokens,
         unlock_key,
         removed_nodes: BTreeMap::new(),
+        remote_api: None,
         level: Level::FIRST,
     });
     tx.put(Node {

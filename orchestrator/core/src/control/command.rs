@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AddressCommand, VolumeCommand, features, floating, storage};
+use super::{AddressCommand, TokenCommand, VolumeCommand, features, floating, storage, token};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -61,6 +61,8 @@ pub enum Command {
     Volume(VolumeCommand),
     /// A change of a floating IP.
     Address(AddressCommand),
+    /// A change of the tokens, or of the API over TLS.
+    Token(TokenCommand),
     /// [`remove_service`]
     RemoveService(ServiceId),
     /// [`create_network`]
@@ -173,6 +175,7 @@ pub fn run(
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
         Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
+        Command::Token(command) => token::run(tx, command),
         Command::RemoveService(id) => remove_service(tx, &id),
         Command::RemoveNetwork(id) => remove_network(tx, &id),
         Command::SwitchEncryption { id, step } => switch_encryption(tx, &id, step),

@@ -10,7 +10,7 @@ use super::{AddressCommand, Command, ControlError, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
-use crate::objects::options::container::{ATTACHED, ENGINE_SOCKET, GPUS, NO_NETWORK};
+use crate::objects::options::container::{API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, NO_NETWORK};
 use crate::objects::options::cron::{Schedule, has_options};
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
@@ -124,6 +124,12 @@ const FEATURES: &[Feature] = &[
             matches!(command, Command::Address(AddressCommand::Create { .. }))
         })
     },
+    fourth("access by tokens", |_, command| {
+        matches!(command, Command::Token(_))
+    }),
+    fourth(API_ROLE, |_, command| {
+        has_container_label(command, API_ROLE)
+    }),
     fourth(GROUP, |_, command| has_label(command, GROUP)),
     fourth(FAILOVER, |_, command| has_label(command, FAILOVER)),
     fourth(GPUS, |_, command| has_container_label(command, GPUS)),
@@ -234,6 +240,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::RevertVolumes { .. }
         | Command::Volume(_)
         | Command::Address(_)
+        | Command::Token(_)
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)

@@ -4,6 +4,7 @@
 //! records changes, or returns an error and leaves nothing behind. There is one file for each kind
 //! of object. Nothing here decides what follows from a change: that is [`crate::reconcile`].
 
+mod access;
 mod add_on;
 mod artifact;
 mod attachment;
@@ -27,8 +28,10 @@ mod storage;
 mod task;
 #[cfg(test)]
 mod tests;
+mod token;
 mod volume;
 
+pub use access::{Actor, drop_short_aliases};
 pub use add_on::{login_warning, schedule_fault, schedule_warning};
 pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};
 pub use attachment::{
@@ -61,6 +64,7 @@ pub use service::{
 };
 pub use storage::VolumeCommand;
 pub use task::report_tasks;
+pub use token::{TokenCommand, find_token, is_use_due};
 pub use volume::{accept_volumes, revert_volumes};
 
 pub use crate::refusal::ControlError;

@@ -160,6 +160,7 @@ pub fn report_host(
             more_volumes: known.more_volumes.clone(),
             shared_volumes: known.shared_volumes.clone(),
             unchanged_volumes: known.unchanged_volumes.clone(),
+            volume_owners: known.volume_owners.clone(),
             ..reported
         };
         if description != known {
@@ -196,6 +197,7 @@ pub fn report_volumes(
         description.more_volumes = volumes.marks;
         description.shared_volumes = volumes.shared;
         description.unchanged_volumes = volumes.unchanged;
+        description.volume_owners = volumes.stacks;
     }
     if node != before {
         volumes::follow_report(tx, &before, &node);

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::task::LogDriver;
+use super::token::RemoteApi;
 use super::{ClusterOptions, Labels, Meta};
 use crate::ids::{ClusterId, NodeId};
 use crate::objects::Level;
@@ -47,6 +48,9 @@ pub struct Cluster {
     /// The level that every node has reached.
     #[serde(default)]
     pub level: Level,
+    /// The API over TLS, once it has been enabled. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_api: Option<Box<RemoteApi>>,
 }
 
 impl Cluster {

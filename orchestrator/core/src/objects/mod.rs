@@ -34,6 +34,7 @@ mod takeover;
 pub mod task;
 mod template_values;
 pub mod timetable;
+pub mod token;
 pub mod volume;
 mod volumes;
 
@@ -68,6 +69,7 @@ pub use stats::ServiceStats;
 pub use takeover::Takeover;
 pub use task::{SlotId, Task, TaskSpec};
 pub use template_values::template_values;
+pub use token::Token;
 pub use volume::Volume;
 pub use volumes::{HostVolumes, VolumeMark};
 

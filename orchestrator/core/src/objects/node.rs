@@ -312,6 +312,9 @@ pub struct NodeDescription {
     /// The marks of volumes that have only the files that orchd has put there.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unchanged_volumes: BTreeSet<VolumeMark>,
+    /// The stacks and Compose projects that have volumes on it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volume_owners: BTreeSet<String>,
     /// What distinguishes it from a copy of it.
     #[serde(default)]
     pub host: HostIdentity,

@@ -19,6 +19,8 @@ pub struct HostVolumes {
     pub shared: BTreeSet<VolumeMark>,
     /// The marks of volumes that have only the files that orchd has put there.
     pub unchanged: BTreeSet<VolumeMark>,
+    /// The stacks and Compose projects that have volumes here, even if they were removed.
+    pub stacks: BTreeSet<String>,
 }
 
 impl HostVolumes {
@@ -32,6 +34,7 @@ impl HostVolumes {
             names,
             shared: BTreeSet::new(),
             unchanged: BTreeSet::new(),
+            stacks: BTreeSet::new(),
             marks: others.iter().map(|name| VolumeMark::of(name)).collect(),
         }
     }

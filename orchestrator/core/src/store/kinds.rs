@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::tables::{Changed, changed, stored_kinds};
-use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
     Artifact, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation, Service, ServiceStats,
-    StoredFile, Task, Volume, VolumeClaim,
+    StoredFile, Task, Token, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -118,6 +118,14 @@ stored_kinds! {
         table: floating_ips,
         get: floating_ip,
         changed: changed_floating_ips,
+    }
+    /// An API token.
+    Token(Token) {
+        key: id as TokenId,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: tokens,
+        get: token,
+        changed: changed_tokens,
     }
 }
 

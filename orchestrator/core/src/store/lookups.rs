@@ -12,6 +12,7 @@ use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
 use crate::objects::options::placement;
+use crate::objects::token::{Scope, stack_of};
 use crate::objects::{
     Artifact, ClaimKey, FileKind, ImageRef, Network, Service, ServiceSpec, StoredFile, Task,
     Volume, VolumeClaim,
@@ -123,6 +124,14 @@ impl State {
     pub fn service_by_name(&self, name: &str) -> Option<&Arc<Service>> {
         let mut named = index::of(&self.index.services, name.to_owned(), ServiceId::LOWEST);
         self.service(named.next()?)
+    }
+
+    /// Whether a caller with this scope sees the service with this name.
+    pub fn is_service_in(&self, scope: &Scope, name: &str) -> bool {
+        let stack = self
+            .service_by_name(name)
+            .and_then(|it| stack_of(&it.spec.labels));
+        scope.has_stack(stack)
     }
 
     /// The network with this name.

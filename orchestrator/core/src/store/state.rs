@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kinds::{Object, ObjectKey, State};
 use crate::objects::Level;
+use crate::objects::token::RemoteApi;
 
 /// One step of a transaction: the unit of the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +46,12 @@ impl State {
     pub fn level(&self) -> Level {
         let cluster = self.cluster.as_ref();
         cluster.map_or(Level::FIRST, |cluster| cluster.level)
+    }
+
+    /// The API over TLS, if it is enabled.
+    pub fn remote_api(&self) -> Option<&RemoteApi> {
+        let api = self.cluster.as_ref()?.remote_api.as_deref();
+        api.filter(|api| api.is_enabled)
     }
 
     /// Applies one committed entry: all of it or, on an error, nothing.

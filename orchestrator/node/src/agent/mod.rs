@@ -55,7 +55,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::desired::Desired;
-use self::docker_socket::DockerSocket;
+pub use self::docker_socket::DockerSocket;
 use self::encryption::{BarrierFile, Keeper, KeyFile, Keys};
 use self::files::Files;
 use self::fitness::{EngineInfo, Status};
@@ -158,7 +158,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         node: node_id,
         networks,
         files: Files::below(&options.run_dir),
-        socket: docker_socket(&options),
+        socket: DockerSocket::of(&options),
         allows_privileges: options.allow_privileges,
         progress,
     };
@@ -178,13 +178,6 @@ fn create_folder(options: &Options) -> anyhow::Result<PathBuf> {
     let folder = folder(options);
     durable::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     Ok(folder)
-}
-
-fn docker_socket(options: &Options) -> DockerSocket {
-    DockerSocket {
-        engine: options.engine_socket.clone(),
-        api: options.api_socket(),
-    }
 }
 
 /// Opens the data plane, and starts the owners of its keys and its barriers.

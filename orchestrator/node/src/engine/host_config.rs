@@ -99,6 +99,7 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         security: _,
         // Becomes a mount.
         engine_socket: _,
+        api_role: _,
         gpus,
         // In `new_container`.
         attached: _,

@@ -8,11 +8,15 @@ use bollard::query_parameters::{
 };
 use orch_content::unpack::Directory;
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
+use orch_core::objects::token::OWNER_LABELS;
 use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};
 
 use super::error::found;
 use super::values::unsorted;
 use super::{CALL_TIMEOUT, Engine, EngineError};
+
+/// Owners of volumes that are reported. Every manager stores those of every node.
+const MAX_OWNERS: usize = 1000;
 
 /// A volume of the engine.
 #[derive(Debug, Clone)]
@@ -155,12 +159,17 @@ impl Engine {
         }
         let shared = volumes.iter().filter(|volume| is_shared(volume));
         let shared = shared.map(|volume| VolumeMark::of(&volume.name)).collect();
+        let owners = volumes
+            .iter()
+            .flat_map(|volume| OWNER_LABELS.map(|it| volume.labels.get(it)));
+        let stacks: BTreeSet<String> = owners.flatten().cloned().collect();
         let local = volumes
             .into_iter()
             .filter(|volume| volume.driver == "local");
         Ok(HostVolumes {
             shared,
             unchanged,
+            stacks: stacks.into_iter().take(MAX_OWNERS).collect(),
             ..HostVolumes::of(local.filter_map(named).collect())
         })
     }

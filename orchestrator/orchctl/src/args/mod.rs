@@ -5,6 +5,7 @@
     reason = "the comments are help texts"
 )]
 
+mod access;
 mod address;
 mod compose;
 mod connection;
@@ -36,6 +37,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
+pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate};
 pub use address::AddressCommand;
 pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeLogs, ComposeRun, ComposeUp, Process,
@@ -134,6 +136,14 @@ pub enum Command {
     /// Manage contexts (shared with docker)
     #[command(subcommand)]
     Context(ContextCommand),
+    /// Manage API tokens and their roles
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Manage the API over TLS, for remote clients
+    #[command(subcommand)]
+    Api(ApiCommand),
+    /// Show who has changed what, and what was refused
+    Audit(Audit),
     /// Execute a command in a task on any node
     Exec(Exec),
     /// Attach local standard input, output, and error streams to a task on any node

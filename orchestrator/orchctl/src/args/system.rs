@@ -55,6 +55,9 @@ pub struct Page {
     /// Login lifetime in days, at most 365 [default: 12 hours]
     #[arg(long, value_name = "DAYS", value_parser = parse_days)]
     pub days: Option<u16>,
+    /// Let the login restart, scale, roll back, promote, run and drain, as far as your role allows
+    #[arg(long)]
+    pub actions: bool,
 }
 
 fn parse_days(text: &str) -> Result<u16, &'static str> {

@@ -109,6 +109,11 @@ impl Error {
         matches!(self, Self::Daemon { status, .. } if *status == StatusCode::NOT_FOUND)
     }
 
+    /// Whether the daemon said that the caller's role does not allow it.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Daemon { status, .. } if *status == StatusCode::FORBIDDEN)
+    }
+
     /// The suggestion of another name, for callers that write the rest of the message themselves.
     pub fn hint(&self) -> &str {
         if let Self::Daemon { hint, .. } = self {

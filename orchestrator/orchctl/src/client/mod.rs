@@ -254,6 +254,11 @@ impl Call<'_> {
                 header::USER_AGENT,
                 concat!("orchctl/", env!("CARGO_PKG_VERSION")),
             );
+        for (name, value) in
+            custom_headers(&environment("DOCKER_CUSTOM_HEADERS").unwrap_or_default())
+        {
+            request = request.header(name, value);
+        }
         if let Some(credentials) = self.registry_auth {
             request = request.header("X-Registry-Auth", credentials);
         }
@@ -277,6 +282,14 @@ impl Call<'_> {
         };
         answered(transport, answer).await
     }
+}
+
+/// The `NAME=VALUE` pairs of docker's variable, by which users send a token.
+fn custom_headers(list: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = list
+        .split(',')
+        .filter_map(|pair| pair.trim().trim_matches('"').split_once('='));
+    pairs.map(|(name, value)| (name.trim(), value.trim()))
 }
 
 /// The whole body of an answer that is no stream.

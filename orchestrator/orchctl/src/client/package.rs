@@ -7,6 +7,7 @@ use std::{
     io::{self, Read as _},
 };
 
+use orch_api_types::orch::TokenContext;
 use serde_json::{Value, json};
 use tar::{Archive, Builder, EntryType, Header};
 use zip::ZipArchive;
@@ -44,6 +45,25 @@ impl Package {
         };
         package.set_endpoint(endpoint)?;
         Ok(package)
+    }
+
+    /// The context of a new token.
+    pub fn of_token(context: TokenContext, description: &str) -> Self {
+        let files = [
+            ("ca", context.ca),
+            ("cert", context.certificate),
+            ("key", context.key),
+        ];
+        Self {
+            meta: json!({
+                "Name": "",
+                "Metadata": { "Description": description },
+                "Endpoints": { DOCKER: { "Host": context.host, "SkipTLSVerify": false } },
+            }),
+            files: files
+                .map(|(name, pem)| (format!("{DOCKER}/{name}.pem"), pem.into()))
+                .into(),
+        }
     }
 
     /// A context from a `meta.json` and its TLS files.

@@ -1,5 +1,6 @@
 //! The verbs: ask the client, render, print. One file per noun.
 
+mod access;
 mod address;
 mod adopt;
 mod attach;
@@ -63,6 +64,9 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Image(command) => image::run(endpoint()?, command).await,
         Command::Secret(command) => file::run(&client()?, "/secrets", command).await,
         Command::Config(command) => file::run(&client()?, "/configs", command).await,
+        Command::Token(command) => access::token(&client()?, command).await,
+        Command::Api(command) => access::api(&client()?, command).await,
+        Command::Audit(args) => access::audit(&client()?, &args).await,
         Command::Exec(args) => exec::run(&client()?, &args).await,
         Command::Attach(args) => attach::run(&client()?, &args).await,
         Command::Cp(args) => cp::run(&client()?, &args).await,

@@ -103,7 +103,7 @@ pub async fn top(client: &Client, args: &Top) -> Result<()> {
 
 /// `page`
 pub async fn page(client: &Client, args: &Page) -> Result<()> {
-    let wish = serde_json::json!({"Days": args.days.unwrap_or_default()});
+    let wish = serde_json::json!({"Days": args.days.unwrap_or_default(), "Actions": args.actions});
     let call = client.post_orch("/page/links").body(&wish)?;
     let PageLink { link, seconds } = call.json().await?;
     output::line(&link)?;

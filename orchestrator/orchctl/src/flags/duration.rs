@@ -40,6 +40,23 @@ impl fmt::Display for GoDuration {
     }
 }
 
+/// Whole seconds, at least one. Unlike Go's durations, this may begin with weeks and days.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lifetime(pub u64);
+
+impl FromStr for Lifetime {
+    type Err = FlagError;
+
+    fn from_str(text: &str) -> Result<Self, FlagError> {
+        let seconds = orch_units::parse_long_duration(text).map(|span| span.as_secs());
+        let invalid = || FlagError::new("expected a duration of at least 1s, such as 12h or 90d");
+        seconds
+            .filter(|seconds| *seconds > 0)
+            .map(Self)
+            .ok_or_else(invalid)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

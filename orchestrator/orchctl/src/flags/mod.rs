@@ -16,7 +16,7 @@ mod words;
 pub use attach::{CredentialSpec, FileReference, NetworkAttachment, SpreadPreference};
 pub use detach_keys::DetachKeys;
 pub use docker_endpoint::DockerEndpoint;
-pub use duration::{GoDuration, nanos};
+pub use duration::{GoDuration, Lifetime, nanos};
 pub use external_ca::ExternalCa;
 pub use key_value::{Assignment, EnvEntry, HostMapping, LabelEntry, parse_env_file};
 pub use limits::{Bytes, GenericResource, NanoCpus, SwapBytes, Ulimit};

@@ -159,8 +159,9 @@ impl Service {
             take(&mut self.keys, "pull_policy"),
             take(&mut self.keys, "pull_refresh_after"),
         );
-        let every =
-            |text: &str| parse_interval(text).map_or(PullPolicy::Missing, PullPolicy::Every);
+        let every = |text: &str| {
+            orch_units::parse_long_duration(text).map_or(PullPolicy::Missing, PullPolicy::Every)
+        };
         self.pull_policy = match text(&policy) {
             "always" => PullPolicy::Every(Duration::ZERO),
             "daily" => PullPolicy::Every(DAY),
@@ -306,18 +307,4 @@ fn gpu_label(request: &Value) -> String {
     options.fold(which, |label, (key, value)| {
         format!("{label};{key}={value}")
     })
-}
-
-/// A Go duration, which may begin with weeks and days: `1w2d12h`.
-fn parse_interval(mut text: &str) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    for (unit, length) in [('w', 7 * DAY), ('d', DAY)] {
-        if let Some((number, rest)) = text.split_once(unit) {
-            (total, text) = (total + length.checked_mul(number.parse().ok()?)?, rest);
-        }
-    }
-    match text.is_empty() && !total.is_zero() {
-        true => Some(total),
-        false => Some(total + orch_units::parse_duration(text)?),
-    }
 }

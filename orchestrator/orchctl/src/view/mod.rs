@@ -1,5 +1,6 @@
 //! Turns models into the text that docker prints. Pure: the current time is a parameter.
 
+mod access;
 mod address;
 mod artifact;
 mod context;
@@ -31,6 +32,7 @@ mod waiting;
 
 use orch_api_types::{failure, image};
 
+pub use access::{AUDIT, TOKENS, audit_row, remote_api, token_rows};
 pub use address::{ADDRESSES, address_rows};
 pub use artifact::{IMAGES, image_rows};
 pub use context::{CONTEXTS, context_rows};

@@ -18,7 +18,7 @@ use super::chain::{Chain, Issued};
 use super::{Identity, PkiError, RootCertificate, parse_certificate, role_name};
 
 /// Lifetime of the root, the same as in Docker Swarm.
-const ROOT_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+pub(super) const ROOT_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 /// Certificates are valid from this long before they are issued, for hosts whose clock is behind.
 pub(super) const BACKDATE: Duration = Duration::from_secs(3600);
 
@@ -30,13 +30,17 @@ pub struct CertificateAuthority {
 
 /// Creates a root certificate and its key, as the cluster object stores them.
 pub fn new_root(now: SystemTime) -> Result<RootCa, PkiError> {
+    named_root("swarm-ca", now)
+}
+
+pub(super) fn named_root(name: &str, now: SystemTime) -> Result<RootCa, PkiError> {
     let key = new_key()?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     // A PrintableString, as Go writes it: CFSSL must write the same name when it signs this
     // authority's key.
-    let name = PrintableString::try_from("swarm-ca")
-        .map_err(|e| PkiError::crypto("cannot name the root", e))?;
+    let name =
+        PrintableString::try_from(name).map_err(|e| PkiError::crypto("cannot name the root", e))?;
     params
         .distinguished_name
         .push(DnType::CommonName, DnValue::PrintableString(name));

@@ -41,6 +41,7 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         },
         unlock_key: None,
         removed_nodes: Default::default(),
+        remote_api: None,
         level: Default::default(),
     }
 }

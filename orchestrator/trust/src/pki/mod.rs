@@ -4,6 +4,7 @@
 //! id, organisational unit = role, organisation = cluster id. Permissions are not decided here but
 //! in `rpc::access`.
 
+pub mod api;
 pub mod ca;
 pub mod cfssl;
 pub mod chain;

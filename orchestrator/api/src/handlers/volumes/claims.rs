@@ -7,6 +7,7 @@ use orch_core::store::State as Store;
 use orch_core::volumes;
 
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 
@@ -21,6 +22,7 @@ pub fn switches(state: &Store, service: &Service) -> Vec<String> {
 /// `POST /orch/services/{id}/volumes/accept?slot=N`. Without a slot, for all of them.
 pub async fn accept(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     params: Params,
 ) -> Result<(), ApiError> {
@@ -28,13 +30,16 @@ pub async fn accept(
     let id = find_service(&manager.state(), &id)?.id.clone();
     let slot = Some(params.text("slot")).filter(|text| !text.is_empty());
     let slot = slot.map(parse_slot).transpose()?;
-    manager.run(Command::AcceptVolumes { id, slot }).await?;
+    caller
+        .run(&manager, Command::AcceptVolumes { id, slot })
+        .await?;
     Ok(())
 }
 
 /// `POST /orch/services/{id}/volumes/revert?slot=N&node=NODE`.
 pub async fn revert(
     State(api): State<Api>,
+    caller: Caller,
     Path(id): Path,
     params: Params,
 ) -> Result<(), ApiError> {
@@ -45,7 +50,7 @@ pub async fn revert(
         slot: parse_slot(params.text("slot"))?,
         node: find_node(&state, params.text("node"))?.id.clone(),
     };
-    manager.run(revert).await?;
+    caller.run(&manager, revert).await?;
     Ok(())
 }
 

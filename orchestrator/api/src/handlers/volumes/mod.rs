@@ -21,6 +21,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 pub use claims::switches;
 pub use here::{node_routes, refuse_removal};
 
+use crate::access::caller::Caller;
 use crate::convert::volume as convert;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
@@ -37,7 +38,7 @@ pub fn routes() -> Router<Api> {
         .route("/orch/volumes", get(list))
         .route("/orch/volumes/{name}", get(inspect).delete(remove));
     for action in ACTIONS {
-        let handler = move |api, name, params| act(api, name, params, action);
+        let handler = move |api, caller, name, params| act(api, caller, name, params, action);
         router = router.route(
             &format!("/orch/volumes/{{name}}/{}", action.0),
             post(handler),
@@ -92,6 +93,7 @@ const ACTIONS: [Action; 6] = [
 /// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot` and `as`.
 async fn act(
     State(api): State<Api>,
+    caller: Caller,
     Path(name): Path,
     params: Params,
     Action(_, command): Action,
@@ -108,7 +110,7 @@ async fn act(
         new_name: given("as"),
     };
     let command = command(name, arguments).ok_or_else(|| ApiError::bad_request("name a node"))?;
-    let operation = manager.run(Command::Volume(command)).await?;
+    let operation = caller.run(&manager, Command::Volume(command)).await?;
     Ok(Json(orch::VolumeChanged { operation }))
 }
 
@@ -187,19 +189,26 @@ async fn collect(
 /// `DELETE /orch/volumes/{name}`: deletes it on all nodes. With `old=true`, only its old copies.
 async fn remove(
     State(api): State<Api>,
+    caller: Caller,
     Path(name): Path,
     params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
     let (manager, mut removed) = (api.manager()?, StackVolumes::default());
     if params.truth("old")? {
-        manager
-            .run(Command::Volume(VolumeCommand::RemoveOldCopies(name)))
+        caller
+            .run(
+                &manager,
+                Command::Volume(VolumeCommand::RemoveOldCopies(name)),
+            )
             .await?;
         return Ok(Json(removed));
     }
     let had_record = manager.state().volume(&name).is_some();
-    manager
-        .run(Command::Volume(VolumeCommand::Remove(name.clone())))
+    caller
+        .run(
+            &manager,
+            Command::Volume(VolumeCommand::Remove(name.clone())),
+        )
         .await?;
     for (node, response) in
         call::all(&manager, Method::DELETE, &node_path(&name), REMOVE_TIMEOUT).await

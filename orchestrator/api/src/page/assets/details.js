@@ -1,5 +1,6 @@
 // The details of one service or node, in a dialog beside the page.
 
+import { Actions } from "./actions.js";
 import { closeDetails, linkTo, useParameter } from "./address.js";
 import { UNKNOWN, count, duration, runs, size, whole } from "./format.js";
 import { Logs } from "./logs.js";
@@ -90,6 +91,7 @@ function OfService({ service, task, view }) {
   `;
   const Part = tab === "tasks" ? TaskTable : tab === "settings" ? Settings : null;
   return html`
+    <${Actions} path="services/${id}" name=${name} record=${record} />
     <div class="about">
       ${why && html`<p class="why ${tone}">${why}</p>`}
       ${view.ejected[id] && html`<p class="why bad">${view.ejected[id]}</p>`}
@@ -118,6 +120,7 @@ function OfNode({ host, view }) {
     ["Joined", record && `${duration(Date.now() - record.created)} ago`],
   ];
   return html`
+    <${Actions} path="nodes/${host.id}" name=${host.name} record=${record} />
     <div class="part">
       ${host.trouble && html`<p class="why bad">${host.trouble}</p>`}
       <${Facts} facts=${facts} />

@@ -23,7 +23,17 @@ import { html, useEffect, useState } from "./vendor/preact.js";
  * @property {number | null} memory
  */
 
-/** @typedef {{created: number, settings: [string, string[]][], tasks: TaskRow[], total: number}} Record */
+/**
+ * @typedef {object} Record
+ * @property {number} created
+ * @property {[string, string[]][]} settings
+ * @property {TaskRow[]} tasks
+ * @property {number} total
+ * @property {string[]} actions What the login can do to the object now.
+ * @property {string[]} warnings What a drain would leave behind.
+ * @property {number} revision
+ * @property {number | null} replicas
+ */
 
 const REFRESH_MS = 3000;
 

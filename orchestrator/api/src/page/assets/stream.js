@@ -66,9 +66,30 @@ export function backoff(failures) {
  * @param {AbortSignal} signal
  * @returns {Promise<Response>}
  */
-export async function get(path, signal) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem(TOKEN) ?? ""}` };
-  const response = await fetch(path, { headers, signal, cache: "no-store" });
+export function get(path, signal) {
+  return send(path, { signal });
+}
+
+/**
+ * The same for a change.
+ * @param {string} path
+ * @param {object} body
+ * @returns {Promise<Response>}
+ */
+export function post(path, body) {
+  const headers = { "Content-Type": "application/json" };
+  return send(path, { method: "POST", headers, body: JSON.stringify(body) });
+}
+
+/**
+ * @param {string} path
+ * @param {RequestInit} request
+ * @returns {Promise<Response>}
+ */
+async function send(path, request) {
+  const login = { Authorization: `Bearer ${localStorage.getItem(TOKEN) ?? ""}` };
+  const headers = { ...request.headers, ...login };
+  const response = await fetch(path, { ...request, headers, cache: "no-store" });
   if (!response.ok) throw await Refusal.of(response);
   return response;
 }

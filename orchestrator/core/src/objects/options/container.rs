@@ -5,6 +5,7 @@
 
 use super::{Labels, OptionError, options_of};
 use crate::objects::task::ContainerSpec;
+use crate::objects::token::Role;
 
 /// Whether containers may do everything that the host's root may.
 pub const PRIVILEGED: &str = "orch.privileged";
@@ -25,6 +26,8 @@ pub const GPUS: &str = "orch.gpus";
 pub const ATTACHED: &str = "orch.attached";
 /// Whether the container has only a loopback interface.
 pub const NO_NETWORK: &str = "orch.no-network";
+/// The role of the socket that a container gets where it mounts the engine's.
+pub const API_ROLE: &str = "orch.api-role";
 
 /// The options of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,6 +48,8 @@ pub struct ContainerOptions {
     pub attached: bool,
     /// See [`NO_NETWORK`].
     pub no_network: bool,
+    /// See [`API_ROLE`].
+    pub api_role: Option<Role>,
 }
 
 /// A request for GPUs, as in `docker run --gpus`.
@@ -92,6 +97,15 @@ impl ContainerOptions {
                 ENGINE_SOCKET => options.engine_socket = yes()?,
                 ATTACHED => options.attached = yes()?,
                 NO_NETWORK => options.no_network = yes()?,
+                API_ROLE if labels.get(ENGINE_SOCKET).is_some_and(|on| on == "true") => {
+                    return Err(refuse(
+                        "possible with the engine's own socket, which has no roles",
+                    ));
+                }
+                API_ROLE => {
+                    let invalid = || refuse("\"viewer\", \"deployer\", \"operator\" or \"admin\"");
+                    options.api_role = Some(Role::parse(value).ok_or_else(invalid)?);
+                }
                 GPUS => {
                     let invalid = || refuse("\"all\", a number or device=ID[,ID...]");
                     options.gpus = Some(parse_gpus(value).ok_or_else(invalid)?);
@@ -221,6 +235,7 @@ mod tests {
             (SHM_SIZE, "much"),
             (SHM_SIZE, "0"),
             (GPUS, "0"),
+            (API_ROLE, "reader"),
             (GPUS, "2;device=a"),
             ("orch.privilege", "true"),
         ] {

@@ -7,17 +7,18 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use super::balancing::{Algorithm, Locality};
-use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
+use super::cluster::host_loss_delay;
 use super::placement;
-use super::rebalance::{REBALANCE, is_automatic};
-use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
+use super::rebalance::is_automatic;
+use super::service::{ENDPOINT_PREFIX, ServiceLabel};
+use super::update::{canary_percent, progress_deadline};
 use super::volumes;
-use super::{Labels, OptionError, cron, options_of, parse_option_time};
+use super::{Labels, OptionError, options_of, parse_option_time};
 use crate::objects::net::{Protocol, Sources};
 use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
 
 /// What the key of every option begins with.
-pub const OPTION_PREFIX: &str = "orch.endpoint.";
+pub const OPTION_PREFIX: &str = ENDPOINT_PREFIX;
 /// How long a stopping task keeps its connections.
 pub(super) const DRAIN: &str = "orch.endpoint.drain";
 /// For how long the address of an ended task leads to another task.
@@ -49,7 +50,7 @@ pub struct EndpointOptions {
     /// How long a task that must stop continues for its connections.
     pub drain: Duration,
     /// The value of [`RETIRED`].
-    retired: Option<Duration>,
+    pub(crate) retired: Option<Duration>,
     /// Options of single ports, by the port inside the task.
     pub ports: BTreeMap<(u16, Protocol), PortOptions>,
 }
@@ -82,24 +83,19 @@ impl EndpointOptions {
     pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
-            match label.as_str() {
-                PROGRESS_DEADLINE => progress_deadline(labels).map(drop)?,
-                CANARY => canary_percent(labels).map(drop)?,
-                HOST_LOSS_DELAY => host_loss_delay(labels).map(drop)?,
-                REBALANCE => is_automatic(labels).map(drop)?,
-                placement::FAILOVER => placement::always_fails_over(labels).map(drop)?,
-                placement::GROUP => {}
-                name if volumes::LABELS.contains(&name) => {
-                    volumes::VolumeOptions::from_labels(labels).map(drop)?;
-                }
+            let unknown = || OptionError::UnknownOfService {
+                label: label.clone(),
+            };
+            match ServiceLabel::of(label).ok_or_else(unknown)? {
+                ServiceLabel::ProgressDeadline => progress_deadline(labels).map(drop)?,
+                ServiceLabel::Canary => canary_percent(labels).map(drop)?,
+                ServiceLabel::HostLossDelay => host_loss_delay(labels).map(drop)?,
+                ServiceLabel::Rebalance => is_automatic(labels).map(drop)?,
+                ServiceLabel::Failover => placement::always_fails_over(labels).map(drop)?,
+                ServiceLabel::Volumes => volumes::VolumeOptions::from_labels(labels).map(drop)?,
                 // A schedule depends on the service's mode too, so it is checked with the spec.
-                name if cron::LABELS.contains(&name) => {}
-                name if name.starts_with(OPTION_PREFIX) => options.set(label, value)?,
-                _ => {
-                    return Err(OptionError::UnknownOfService {
-                        label: label.clone(),
-                    });
-                }
+                ServiceLabel::Group | ServiceLabel::Schedule => {}
+                ServiceLabel::Endpoint => options.set(label, value)?,
             }
         }
         for ((target, protocol), port) in &options.ports {

@@ -16,6 +16,7 @@ pub mod files;
 pub mod node;
 pub mod placement;
 pub mod rebalance;
+pub mod service;
 pub mod update;
 pub mod volumes;
 
@@ -27,12 +28,13 @@ use super::Labels;
 use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 use container::{
-    ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT, SHM_SIZE,
+    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT,
+    SHM_SIZE,
 };
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
 /// Labels below this belong to orchd.
-const RESERVED: &str = "orch.";
+pub(crate) const RESERVED: &str = "orch.";
 const KNOWN: &str = "affinity, balance, dsr, drain, prefer, retired, \
                      publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
                      publish.PORT/PROTOCOL.deny";
@@ -85,7 +87,7 @@ pub enum OptionError {
     #[error(
         "label {label} is not known; a container's labels under \"orch.\" are: {PRIVILEGED}, \
          {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}, {GPUS}, {ATTACHED}, \
-         {NO_NETWORK}"
+         {NO_NETWORK}, {API_ROLE}"
     )]
     UnknownOfContainer {
         /// The label's key.

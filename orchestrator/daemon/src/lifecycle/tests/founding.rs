@@ -1,5 +1,7 @@
 //! Hosts that begin a cluster, or continue one from a backup.
 
+use orch_core::control::Actor;
+use orch_core::objects::token::Role::Admin;
 use std::fs;
 use std::net::TcpListener;
 
@@ -87,10 +89,13 @@ fn other_managers_are_not_needed_after_a_forced_new_cluster() {
     host.does(async |owner| owner.force_new_cluster(request).await)
         .unwrap();
     let control = host.control();
-    let removed = control.run(Change::RemoveNode {
-        id: node,
-        force: true,
-    });
+    let removed = control.run(
+        Actor::with_role(Admin),
+        Change::RemoveNode {
+            id: node,
+            force: true,
+        },
+    );
     host.does(async |_| removed.await).unwrap();
     assert_eq!(host.state().nodes().count(), 1);
 }

@@ -1,5 +1,7 @@
 //! The manager's part of a node: promotion, demotion, failures, a full disk and a useless log.
 
+use orch_core::control::Actor;
+use orch_core::objects::token::Role::Admin;
 use std::net::TcpListener;
 use std::sync::atomic::Ordering;
 
@@ -38,7 +40,8 @@ fn give_role(host: &mut TestHost, node: &NodeId, role: Role) {
             ..node.spec.clone()
         },
     };
-    host.does(async |_| control.run(change).await).unwrap();
+    host.does(async |_| control.run(Actor::with_role(Admin), change).await)
+        .unwrap();
 }
 
 /// A manager, and a worker that is to become one but has not done anything for that yet.

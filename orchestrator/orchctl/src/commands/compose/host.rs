@@ -34,7 +34,11 @@ pub async fn former_volumes(
         .get("/containers/json")
         .query("all", "1")
         .query("filters", &filters);
-    let mut containers: Vec<Value> = listed.json().await?;
+    let mut containers: Vec<Value> = match listed.json().await {
+        // A deployer has no containers outside of its tasks.
+        Err(error) if error.is_forbidden() => Vec::new(),
+        listed => listed?,
+    };
     // Images that Compose has built pass their labels on to tasks.
     containers.retain(|container| {
         container["Labels"][ONE_OFF].is_string()

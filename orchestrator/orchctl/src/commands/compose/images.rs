@@ -77,8 +77,11 @@ impl<'a> Images<'a> {
                 .iter()
                 .try_for_each(|name| output::line(&format!("Would build {name}")))?;
         } else if !to_build.is_empty() {
+            let engine = self.engines.first().context(
+                "building needs a Docker Engine on this machine: only operators build on a manager",
+            )?;
             tool.build(
-                &self.engines[0].endpoint,
+                &engine.endpoint,
                 self.wishes.build.unwrap_or_default(),
                 &to_build,
             )?;
@@ -114,11 +117,18 @@ impl<'a> Images<'a> {
         let is_pulled = matches!(service.pull_policy, PullPolicy::Every(_));
         let exists = async || {
             Ok::<_, anyhow::Error>(
-                self.named(&service.image).is_some()
-                    || self.engines[0].image(&service.image).await?.is_some(),
+                self.named(&service.image).is_some() || self.built(&service.image).await?.is_some(),
             )
         };
         Ok(service.is_built && (is_asked || !(is_pulled || exists().await?)))
+    }
+
+    /// An image of the engine that builds.
+    async fn built(&self, name: &str) -> Result<Option<Image>> {
+        match self.engines.first() {
+            Some(engine) => engine.image(name).await,
+            None => Ok(None),
+        }
     }
 
     fn named(&self, name: &str) -> Option<&Artifact> {
@@ -148,7 +158,7 @@ impl<'a> Images<'a> {
         let is_built = is_built && !is_pulled;
         let chosen = if let Some(known) = self.provided.get(name) {
             Some(known.clone())
-        } else if is_built && let Some(local) = self.engines[0].image(name).await? {
+        } else if is_built && let Some(local) = self.built(name).await? {
             match current
                 .clone()
                 .filter(|current| current.source_id == local.id && self.is_current(name, current))
@@ -186,7 +196,7 @@ impl<'a> Images<'a> {
         service: &Service,
         current: Option<PinnedImage>,
     ) -> Result<Option<PinnedImage>> {
-        let (name, manager) = (&service.image, self.engines.len() - 1);
+        let name = &service.image;
         let mut found = None;
         for (index, engine) in self.engines.iter().enumerate().rev() {
             found = engine
@@ -223,14 +233,34 @@ impl<'a> Images<'a> {
         if self.wishes.dry_run {
             return Ok(output::line(&format!("Would pull {name}")).map(|()| None)?);
         }
-        self.engines[manager].pull(name, &service.platform).await?;
-        let image = self.engines[manager]
+        let Some(engine) = self.engines.last() else {
+            return self.resolve(name).await.map(Some);
+        };
+        engine.pull(name, &service.platform).await?;
+        let image = engine
             .image(name)
             .await?
             .context("it is gone after the pull")?;
         by_digest(name, &image)
             .context("the registry sent no digest")
             .map(Some)
+    }
+
+    /// An image by the digest that its registry names. Without an engine, its volumes are unknown.
+    async fn resolve(&self, name: &str) -> Result<PinnedImage> {
+        let call = self.client.get(&format!("/distribution/{name}/json"));
+        let found: serde_json::Value = call.registry_auth(credentials(name)?).json().await?;
+        let digest = found["Descriptor"]["digest"]
+            .as_str()
+            .context("the registry sent no digest")?;
+        output::diagnostic(&format!(
+            "This machine has no Docker Engine to inspect {name}: its data is kept only in volumes \
+             that the Compose file declares"
+        ));
+        Ok(PinnedImage {
+            reference: format!("{}@{digest}", name.split('@').next().unwrap_or(name)),
+            ..PinnedImage::default()
+        })
     }
 
     /// A local image by its digest, if a registry has it. containerd's store has such digests for

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use orch_api_types::orch::Caller;
 use orch_content::Digest;
 use serde::Deserialize;
 use serde_json::Value;
@@ -75,7 +76,8 @@ impl Image {
 }
 
 impl Engine {
-    /// This machine's engine, if the manager is elsewhere and there is one; then the manager's.
+    /// This machine's engine, if the manager is elsewhere and there is one; then the manager's,
+    /// unless the caller's role does not allow that. So there may be none.
     pub async fn candidates(endpoint: Endpoint) -> Result<Vec<Self>> {
         let mut engines = Vec::new();
         let is_remote = !matches!(endpoint.host, Host::Unix(_));
@@ -98,7 +100,12 @@ impl Engine {
                 break;
             }
         }
-        engines.push(Self::new(endpoint, true)?);
+        let managers = Self::new(endpoint, true)?;
+        // Older daemons have no roles.
+        let caller = managers.client.get_orch("/caller").json::<Caller>().await;
+        if caller.map_or(true, |caller| caller.may_use_engine) {
+            engines.push(managers);
+        }
         Ok(engines)
     }
 

@@ -13,6 +13,9 @@ services:
     ports: ["80:80", "443:443"]
     networks: [proxy]
     volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]
+    labels:
+      # The socket only lists services, tasks, networks and nodes, without their passwords.
+      orch.api-role: viewer
     secrets: [certificate, key]
     configs:
       - source: tls

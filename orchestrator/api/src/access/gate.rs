@@ -1,0 +1,240 @@
+//! The one layer in front of the API and the web UI: it identifies the caller, checks its role
+//! against the table of routes, limits what it gets to see, and writes the audit log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
+use http::{Method, Request, StatusCode};
+use orch_api_types::orch::AuditRecord;
+use orch_core::control::{find_container, task_name};
+use tokio_util::task::AbortOnDropHandle;
+use tower::ServiceExt as _;
+
+use crate::Api;
+use crate::access::caller::Caller;
+use crate::access::identify::{Credentials, Entrance, identify, revocation};
+use crate::access::table::{self, Effect, Match, Target};
+use crate::access::{fields, target};
+use crate::audit::{AuditLog, Outcome};
+use crate::error::{ApiError, RefusedField};
+use crate::server::client::Client;
+use crate::server::connections::UnderWay;
+
+/// Lets a request that has revoked its own token get its response.
+const REVOCATION_DELAY: Duration = Duration::from_millis(250);
+/// Delay of each response to a client that keeps failing to log in.
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
+
+struct Gate {
+    api: Api,
+    entrance: Entrance,
+    routes: Router,
+}
+
+/// Puts the gate in front of `routes`. It comes before the routing, because it rewrites paths.
+pub fn guard(api: Api, entrance: Entrance, routes: Router) -> Router {
+    let gate = Gate {
+        api,
+        entrance,
+        routes,
+    };
+    Router::new().fallback(pass).with_state(Arc::new(gate))
+}
+
+async fn pass(State(gate): State<Arc<Gate>>, request: Request<Body>) -> Response {
+    let (mut head, body) = request.into_parts();
+    let under_way = head.extensions.get::<UnderWay>().cloned();
+    let client = under_way.as_ref().map(UnderWay::peer);
+    let credentials = Credentials {
+        client,
+        certificate: under_way.as_ref().and_then(UnderWay::certificate),
+        headers: &head.headers,
+    };
+    let caller = match identify(&gate.api, &gate.entrance, &credentials).await {
+        Ok(identity) => Caller::new(identity),
+        Err(error) => return gate.reject(error, client).await,
+    };
+    if let Some(under_way) = &under_way {
+        gate.admit(&caller, under_way);
+    }
+    head.headers.remove(AUTHORIZATION);
+    head.extensions.insert(caller.clone());
+    let found = match gate.entrance {
+        Entrance::WebUi => table::find(table::web_ui(), &head.method, head.uri.path()),
+        Entrance::Socket(_) | Entrance::Host(_) | Entrance::Remote => {
+            table::find(table::api(), &head.method, head.uri.path())
+        }
+    };
+    let mut entry = Entry {
+        api: &gate.api,
+        caller: &caller,
+        found: found.as_ref(),
+        request: (head.method.clone(), head.uri.clone()),
+        client,
+        response: None,
+    };
+    let responded = gate.respond(&caller, found.as_ref(), Request::from_parts(head, body));
+    let response = responded.await.into_response();
+    entry.response = Some((response.status(), response.extensions().get().cloned()));
+    response
+}
+
+impl Gate {
+    /// Responds to a request without valid credentials.
+    async fn reject(&self, error: ApiError, client: Option<Client>) -> Response {
+        if error.status() != StatusCode::UNAUTHORIZED {
+            return error.into_response();
+        }
+        if self.api.attempts.fail(client) {
+            self.api.audit.login(None, client);
+        } else {
+            tokio::time::sleep(FAILURE_DELAY).await;
+            // A browser has to learn that it is logged out.
+            if !matches!(self.entrance, Entrance::WebUi) {
+                let message = format!("too many failed logins from this address: {error}");
+                let error = ApiError::new(StatusCode::TOO_MANY_REQUESTS, message);
+                return ([(RETRY_AFTER, "60")], error).into_response();
+            }
+        }
+        ([(WWW_AUTHENTICATE, "Bearer")], error).into_response()
+    }
+
+    /// Records a login, and ends the request's connection when its token ends.
+    fn admit(&self, caller: &Caller, under_way: &UnderWay) {
+        let (identity, client) = (caller.identity(), Some(under_way.peer()));
+        if matches!(self.entrance, Entrance::Host(_) | Entrance::Remote)
+            && self.api.attempts.is_login(&identity.name, client)
+        {
+            self.api
+                .audit
+                .login(Some((&identity.name, identity.role())), client);
+        }
+        if let Some(revoked) = revocation(&self.api, &self.entrance, identity) {
+            let connection = under_way.connection();
+            under_way.keep(AbortOnDropHandle::new(tokio::spawn(async move {
+                revoked.await;
+                tokio::time::sleep(REVOCATION_DELAY).await;
+                connection.disconnect();
+            })));
+        }
+    }
+
+    async fn respond(
+        &self,
+        caller: &Caller,
+        found: Option<&Match>,
+        mut request: Request<Body>,
+    ) -> Result<Response, ApiError> {
+        let route = found.map(|found| found.route);
+        // After an upgrade, nothing on the connection is checked.
+        let is_tunnel = request.headers().contains_key(UPGRADE)
+            && !caller.may_use_engine()
+            && route.is_none_or(|route| route.effect != Effect::Shell);
+        let tunnel = || is_tunnel.then(|| "with Upgrade needs the role operator".to_owned());
+        if let Some(objection) = caller.identity().objection(route).or_else(tunnel) {
+            let (method, path) = (request.method(), request.uri().path());
+            return Err(ApiError::forbidden(format!("{method} {path} {objection}")));
+        }
+        if let Some(found) = found {
+            request = target::confine(&self.api, caller, found, request).await?;
+        }
+        let Ok(response) = self.routes.clone().oneshot(request).await;
+        let is_limited = |(_, full): &(_, _)| !caller.identity().role().includes(*full);
+        Ok(
+            match route.and_then(|route| route.fields).filter(is_limited) {
+                Some((kind, _)) => fields::keep_listed(kind, response),
+                None => response,
+            },
+        )
+    }
+}
+
+/// A request's line in the audit log. It is written when this is dropped, so also if the client
+/// leaves before the response.
+struct Entry<'a> {
+    api: &'a Api,
+    caller: &'a Caller,
+    found: Option<&'a Match>,
+    request: (Method, http::Uri),
+    client: Option<Client>,
+    response: Option<(StatusCode, Option<RefusedField>)>,
+}
+
+impl Entry<'_> {
+    fn effect(&self) -> Effect {
+        match self.found {
+            Some(found) => found.route.effect,
+            None if self.request.0.is_safe() => Effect::Read,
+            None => Effect::Change,
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        match &self.response {
+            Some((StatusCode::FORBIDDEN, _)) => Outcome::Refused,
+            Some((status, _)) if status.as_u16() >= 400 => Outcome::Failed,
+            Some(_) => Outcome::Ok,
+            // A shell without an upgrade takes the connection over, and never returns.
+            None if self.effect() == Effect::Shell => Outcome::Ok,
+            None => Outcome::Interrupted,
+        }
+    }
+
+    /// The object in the path. A task's container gets the task's name.
+    fn object(&self) -> String {
+        let Some(found) = self.found else {
+            return self.request.1.path().to_owned();
+        };
+        let name = found.name();
+        let container = match found.route.target {
+            Some(Target::Container) => Some(&*name),
+            Some(Target::Exec) => name.get(64..),
+            Some(_) | None => None,
+        };
+        let state = self.api.manager().ok().map(|manager| manager.state());
+        let task = state
+            .as_ref()
+            .zip(container)
+            .and_then(|(state, container)| {
+                Some(task_name(state, find_container(state, container)?.task))
+            });
+        task.unwrap_or_else(|| name.into_owned())
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let outcome = self.outcome();
+        if self.effect() == Effect::Read && outcome != Outcome::Refused {
+            return;
+        }
+        let (identity, change) = (
+            self.caller.identity(),
+            std::mem::take(&mut *self.caller.change()),
+        );
+        let (status, refused) = self.response.take().unzip();
+        let action = self.found.map(|found| found.route.action);
+        let record = AuditRecord {
+            action: change
+                .action
+                .or(action)
+                .unwrap_or(self.request.0.as_str())
+                .to_owned(),
+            object: match change.objects.is_empty() {
+                true => self.object(),
+                false => change.objects.join(","),
+            },
+            fields: refused
+                .flatten()
+                .map_or(change.fields, |field| vec![field.0]),
+            status: status.map(|status| status.as_u16()),
+            ..AuditLog::record_of(Some((&identity.name, identity.role())), self.client)
+        };
+        self.api.audit.add(record, outcome);
+    }
+}

@@ -1,0 +1,91 @@
+// The buttons that change a service or node. Each asks before it acts.
+
+import { messageOf, post } from "./stream.js";
+import { html, useLayoutEffect, useRef, useState } from "./vendor/preact.js";
+
+/** @import { Markup } from "./vendor/preact.js" */
+/** @import { Record } from "./record.js" */
+
+/**
+ * The label of each action, and its question for the name of an object.
+ * @type {{[action: string]: [string, (name: string) => string]}}
+ */
+const ACTIONS = {
+  restart: ["Restart", (name) => `Replace all tasks of ${name} in a rolling update?`],
+  scale: ["Scale", (name) => `Scale ${name} to this number of tasks?`],
+  promote: ["Promote canary", (name) => `Update all tasks of ${name} to the canary's version?`],
+  rollback: ["Roll back", (name) => `Return ${name} to its previous spec?`],
+  run: ["Run now", (name) => `Start a run of ${name} now?`],
+  drain: ["Drain", (name) => `Move all tasks off ${name}?`],
+  activate: ["Activate", (name) => `Let ${name} run tasks again?`],
+};
+
+/** @typedef {{action: string, record: Record}} Question The record as it was when it was asked. */
+
+/**
+ * @param {{path: string, name: string, record: Record | null}} props
+ * @returns {Markup}
+ */
+export function Actions({ path, name, record }) {
+  const [question, setQuestion] = useState(/** @type {Question | null} */ (null));
+  const [done, setDone] = useState(/** @type {number | null} */ (null));
+  if (question) {
+    /** @type {(isDone: boolean) => void} */
+    const onEnd = (isDone) => {
+      setDone(isDone && question.action !== "run" ? question.record.revision : null);
+      setQuestion(null);
+    };
+    return html`<${Confirm} path=${path} name=${name} question=${question} onEnd=${onEnd} />`;
+  }
+  if (!record?.actions.length) return html``;
+  // Until the next record arrives, an action would be refused as outdated.
+  const buttons = record.actions.map((action) => html`
+    <button key=${action} data-action=${action} disabled=${done === record.revision}
+      onClick=${() => setQuestion({ action, record })}>${ACTIONS[action][0]}</button>
+  `);
+  return html`<div class="actions">${buttons}</div>`;
+}
+
+/**
+ * @param {{path: string, name: string, question: Question, onEnd: (isDone: boolean) => void}} props
+ * @returns {Markup}
+ */
+function Confirm({ path, name, question: { action, record }, onEnd }) {
+  const [replicas, setReplicas] = useState(String(record.replicas));
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState("");
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
+  // A second click or key press on the button must not confirm.
+  useLayoutEffect(() => {
+    const first = form.current?.querySelector("input, [data-cancel]");
+    if (first instanceof HTMLElement) first.focus();
+  }, []);
+  /** @type {(event: Event) => Promise<void>} */
+  const onSubmit = async (event) => {
+    event.preventDefault();
+    setBusy(true);
+    try {
+      await post(`${path}/${action}`, { revision: record.revision, replicas: Number(replicas) });
+      onEnd(true);
+    } catch (thrown) {
+      const isOutdated = messageOf(thrown) === "update out of sequence";
+      setError(isOutdated ? `${name} has changed meanwhile. Cancel, and look again.` : messageOf(thrown));
+      setBusy(false);
+    }
+  };
+  /** @type {(event: Event) => void} */
+  const onInput = (event) => setReplicas(/** @type {HTMLInputElement} */ (event.target).value);
+  const [label, ask] = ACTIONS[action];
+  const warnings = [...(action === "drain" ? record.warnings : []), error].filter(Boolean);
+  return html`
+    <form class="actions asking" ref=${form} onSubmit=${onSubmit}>
+      <b>${ask(name)}</b>
+      ${action === "scale" && html`
+        <input type="number" min="0" required aria-label="Tasks" value=${replicas} onInput=${onInput} />
+      `}
+      <button type="button" data-cancel onClick=${() => onEnd(false)}>Cancel</button>
+      <button type="submit" data-confirm disabled=${isBusy}>${label}</button>
+      ${warnings.map((text) => html`<p class="why bad" role="alert">${text}</p>`)}
+    </form>
+  `;
+}

@@ -1,0 +1,267 @@
+//! Decides whether a caller's rights allow a command.
+//!
+//! The leader decides in the transaction that runs the command, so neither the token nor the
+//! object can change in between. A deployer may touch an object only if it could have created it
+//! both as it is and as it will be.
+
+mod container;
+mod service;
+mod stack;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+
+pub use service::drop_short_aliases;
+use stack::Deployer;
+
+use super::{Command, ControlError, VolumeCommand};
+use crate::ids::{ServiceId, TokenId};
+use crate::objects::task::TaskOwner;
+use crate::objects::token::{Rights, Role};
+use crate::objects::{Artifact, ImageRef, Service, ServiceSpec, Task};
+use crate::store::State;
+use crate::time::Timestamp;
+
+type Verdict = Result<(), ControlError>;
+
+/// On whose behalf a command runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actor {
+    /// The token that must still be valid.
+    pub token: Option<TokenId>,
+    /// What the caller may do.
+    pub rights: Rights,
+}
+
+impl Actor {
+    /// A caller without a token.
+    pub fn with_role(role: Role) -> Self {
+        Self {
+            token: None,
+            rights: Rights::of(role),
+        }
+    }
+
+    /// Whether there is nothing to check, so that a leader of any release can run its commands.
+    pub fn is_unrestricted(&self) -> bool {
+        self.token.is_none() && self.rights.role == Role::Admin
+    }
+
+    /// Fails unless the caller may run this command.
+    pub fn authorize(&self, state: &State, now: Timestamp, command: &Command) -> Verdict {
+        let is_valid = |id: &TokenId| state.token(id).is_some_and(|it| !it.is_expired(now));
+        if !self.token.iter().all(is_valid) {
+            let reason = "the token was revoked or has expired";
+            return Err(ControlError::PermissionDenied(reason.to_owned()));
+        }
+        let (role, needed) = (self.rights.role, lowest_role(state, command));
+        if !role.includes(needed) {
+            let field = if let Command::UpdateNode { .. } = command {
+                "Role"
+            } else {
+                "Command"
+            };
+            return Err(forbidden(
+                field,
+                format!("this change needs the role {needed}"),
+            ));
+        }
+        self.as_deployer(state, |deployer| deployer.check_command(command))
+    }
+
+    /// Fails if the caller could not deploy a spec, whatever its networks.
+    pub fn authorize_draft(&self, state: &State, spec: &ServiceSpec) -> Verdict {
+        self.as_deployer(state, |deployer| {
+            deployer.of(&spec.labels)?.check_draft(spec)
+        })
+    }
+
+    /// Fails unless the caller may run processes in a task. A task keeps the spec that it was made
+    /// from, which may allow more than its service's current one.
+    pub fn authorize_shell(&self, state: &State, task: &Task) -> Verdict {
+        self.as_deployer(state, |deployer| {
+            let TaskOwner::Service { id, .. } = &task.owner else {
+                return Err(needs_operator("Task", "a standalone container"));
+            };
+            let mut spec = service(state, id)?.spec.clone();
+            spec.task = (*task.spec).clone();
+            deployer.check_service(&spec)
+        })
+    }
+
+    /// Fails unless the caller may list or remove a volume of a stack.
+    pub fn authorize_volume(&self, state: &State, stack: &str, name: &str) -> Verdict {
+        self.as_deployer(state, |deployer| {
+            deployer.stack(Some(stack))?.check_volume("names", name)
+        })
+    }
+
+    /// Whether an image or an archive is among those that the caller may list.
+    pub fn owns_artifact(&self, state: &State, artifact: &Artifact) -> bool {
+        let owned = self.as_deployer(state, |deployer| {
+            let is_own = |name: &String| deployer.check_image_name(name).is_ok();
+            let is_used = |service: &Service| {
+                let container = &service.spec.task.container;
+                let mut used = container.archives().chain(container.pinned_digest());
+                deployer.of(&service.spec.labels).is_ok() && used.any(|id| id == artifact.id)
+            };
+            let owns = artifact.names.iter().any(is_own) || state.services().any(|it| is_used(it));
+            owns.then_some(())
+                .ok_or_else(|| needs_operator("Image", "this image"))
+        });
+        owned.is_ok()
+    }
+
+    /// Whether a service's stored registry login may be used for the image of a new spec. A
+    /// deployer could otherwise send it to its own registry, or pull other images with it.
+    pub fn may_reuse_login(&self, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+        self.rights.role != Role::Deployer || has_same_repository(old, new)
+    }
+
+    fn as_deployer(&self, state: &State, check: impl FnOnce(&Deployer<'_>) -> Verdict) -> Verdict {
+        match self.rights.role == Role::Deployer {
+            true => check(&Deployer::new(state, &self.rights)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The lowest role that may run a command on any object.
+fn lowest_role(state: &State, command: &Command) -> Role {
+    match command {
+        Command::CreateService { .. }
+        | Command::UpdateService { .. }
+        | Command::RollbackService { .. }
+        | Command::PromoteService { .. }
+        | Command::RunService(_)
+        | Command::StartService(_)
+        | Command::AcceptVolumes { .. }
+        | Command::RevertVolumes { .. }
+        | Command::RemoveService(_)
+        | Command::CreateNetwork(_)
+        | Command::RemoveNetwork(_)
+        | Command::CreateFile { .. }
+        | Command::LabelFile { .. }
+        | Command::ReplaceFile { .. }
+        | Command::RemoveFile(_)
+        | Command::PutArtifact(_)
+        | Command::RemoveImage(_)
+        | Command::Volume(VolumeCommand::Remove(_)) => Role::Deployer,
+        // A manager has all keys.
+        Command::UpdateNode { id, spec, .. }
+            if state
+                .node(id)
+                .is_some_and(|node| node.spec.role != spec.role) =>
+        {
+            Role::Admin
+        }
+        Command::Rebalance(_)
+        | Command::Volume(_)
+        | Command::Address(_)
+        | Command::SwitchEncryption { .. }
+        | Command::UpdateNode { .. }
+        | Command::RemoveNode { .. } => Role::Operator,
+        Command::UpdateCluster { .. } | Command::Token(_) => Role::Admin,
+    }
+}
+
+impl Deployer<'_> {
+    fn check_command(&self, command: &Command) -> Verdict {
+        let state = self.state;
+        match command {
+            Command::CreateService { spec, .. } => self.check_change(None, spec, true),
+            Command::UpdateService {
+                id,
+                spec,
+                credentials,
+                ..
+            } => self.check_change(Some(service(state, id)?), spec, credentials.is_some()),
+            Command::RollbackService { id, .. } => {
+                let old = service(state, id)?;
+                let previous = old.previous_spec.as_deref();
+                self.check_change(Some(old), previous.unwrap_or(&old.spec), false)
+            }
+            Command::PromoteService { id, .. }
+            | Command::RunService(id)
+            | Command::StartService(id)
+            | Command::AcceptVolumes { id, .. }
+            | Command::RevertVolumes { id, .. }
+            | Command::RemoveService(id) => self.check_existing(service(state, id)?),
+            Command::CreateNetwork(spec) => self.check_network(spec),
+            Command::RemoveNetwork(id) => {
+                let network = state.network(id);
+                network.map_or(Ok(()), |network| self.check_network(&network.spec))
+            }
+            Command::CreateFile { spec, .. } => self.check_file(&spec.name, &spec.labels),
+            Command::LabelFile { id, labels, .. } => self.check_file_change(id, Some(labels)),
+            Command::ReplaceFile { id, spec, .. } => self.check_file_change(id, Some(&spec.labels)),
+            Command::RemoveFile(id) => self.check_file_change(id, None),
+            Command::PutArtifact(upload) => {
+                upload.name.iter().try_for_each(|it| self.check_push(it))
+            }
+            Command::RemoveImage(name) => self.check_push(name),
+            Command::Volume(VolumeCommand::Remove(name)) => self.check_any_volume(name),
+            Command::Volume(_)
+            | Command::Rebalance(_)
+            | Command::Address(_)
+            | Command::SwitchEncryption { .. }
+            | Command::UpdateNode { .. }
+            | Command::RemoveNode { .. }
+            | Command::UpdateCluster { .. }
+            | Command::Token(_) => Err(needs_operator("Command", "this change")),
+        }
+    }
+
+    fn check_change(&self, old: Option<&Service>, new: &ServiceSpec, has_login: bool) -> Verdict {
+        old.map_or(Ok(()), |old| self.check_existing(old))?;
+        self.check_service(new)?;
+        self.of(&new.labels)?.check_new_aliases(old, new)?;
+        let kept = old.filter(|old| old.credentials.is_some() && !has_login);
+        match kept.is_none_or(|old| has_same_repository(&old.spec, new)) {
+            true => Ok(()),
+            false => Err(forbidden(
+                container::field("Image"),
+                "using the service's stored registry login for another repository needs the role \
+                 operator: send a login with --with-registry-auth",
+            )),
+        }
+    }
+}
+
+fn has_same_repository(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let [old, new] = [old, new].map(|spec| ImageRef::parse(&spec.task.container.image));
+    old.repository == new.repository
+}
+
+fn service<'a>(state: &'a State, id: &ServiceId) -> Result<&'a Service, ControlError> {
+    let found = state.service(id).map(AsRef::as_ref);
+    found.ok_or_else(|| ControlError::not_found("service", id))
+}
+
+fn forbidden(field: impl Into<String>, reason: impl Into<String>) -> ControlError {
+    ControlError::Forbidden {
+        field: field.into(),
+        reason: reason.into(),
+    }
+}
+
+fn needs_operator(field: impl Into<String>, what: impl std::fmt::Display) -> ControlError {
+    forbidden(field, format!("{what} needs the role operator"))
+}
+
+/// Refuses `what`, which a token could use if it had been created with `flag`.
+fn needs_grant(field: impl Into<String>, what: &str, flag: &str) -> ControlError {
+    forbidden(
+        field,
+        format!("{what} needs a token with {flag}, or the role operator"),
+    )
+}
+
+/// Refuses a field if it is used.
+fn refuse_if(is_used: bool, field: impl Into<String>, what: impl std::fmt::Display) -> Verdict {
+    match is_used {
+        true => Err(needs_operator(field, what)),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,320 @@
+//! The fields and labels of a service that a deployer may set.
+//!
+//! Structs are taken apart without `..`, so that the compiler asks about each new field.
+
+use std::ops::RangeInclusive;
+
+use super::stack::Stack;
+use super::{Verdict, needs_grant, needs_operator, refuse_if};
+use crate::allocate::AUTOMATIC_PORTS;
+use crate::ids::NetworkId;
+use crate::objects::network::INGRESS;
+use crate::objects::options::cron::is_add_on;
+use crate::objects::options::endpoint::PortOptions;
+use crate::objects::options::service::ServiceLabel;
+use crate::objects::options::volumes::{BackupMethod, REPOSITORY, VolumeOptions};
+use crate::objects::service::{EndpointSpec, PortConfig};
+use crate::objects::task::{LogDriver, NetworkAttachmentConfig, Placement, Resources};
+use crate::objects::token::{Rights, Role, stack_of};
+use crate::objects::{EndpointOptions, Labels, Service, ServiceSpec, TaskSpec};
+use crate::store::State;
+
+/// Log drivers that write only to the container's own log. The others open sockets and files of
+/// the host as root.
+const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+const NETWORKS: &str = "TaskTemplate.Networks";
+const ALIASES: &str = "TaskTemplate.Networks.Aliases";
+
+impl Stack<'_> {
+    /// Checks everything except the networks.
+    pub(super) fn check_draft(&self, spec: &ServiceSpec) -> Verdict {
+        let ServiceSpec {
+            name,
+            labels,
+            task,
+            endpoint: EndpointSpec { mode: _, ports },
+            // In `check_networks`.
+            networks: _,
+            mode: _,
+            update: _,
+            rollback: _,
+        } = spec;
+        self.check_name("Name", name)?;
+        self.check_labels("Labels", labels)?;
+        labels
+            .keys()
+            .try_for_each(|key| self.check_option(key, labels))?;
+        self.check_task(name, task)?;
+        // orchd leaves the add-on's schedules of all stacks to such a service.
+        refuse_if(
+            is_add_on(spec),
+            super::container::field("Image"),
+            "swarm-cronjob",
+        )?;
+        ports.iter().try_for_each(|port| self.check_port(port))
+    }
+
+    fn check_task(&self, service: &str, task: &TaskSpec) -> Verdict {
+        let TaskSpec {
+            container,
+            log_driver,
+            resources:
+                Resources {
+                    limits: _,
+                    reservations: _,
+                    generic: _,
+                    swap_bytes: _,
+                    memory_swappiness: _,
+                },
+            placement:
+                Placement {
+                    constraints: _,
+                    preferences: _,
+                    max_replicas: _,
+                    platforms: _,
+                },
+            // In `check_networks`.
+            networks: _,
+            restart: _,
+            force_update: _,
+        } = task;
+        refuse_if(task.is_on_host(), NETWORKS, "the host network")?;
+        if let Some(LogDriver { name, options: _ }) = log_driver {
+            let is_local = LOG_DRIVERS.contains(&name.as_str());
+            refuse_if(
+                !is_local,
+                "TaskTemplate.LogDriver",
+                format!("the log driver {name}"),
+            )?;
+        }
+        self.check_container(service, container)
+    }
+
+    fn check_option(&self, key: &str, labels: &Labels) -> Verdict {
+        match ServiceLabel::of(key) {
+            // The members of a group follow each other to one node.
+            Some(ServiceLabel::Group) => self.check_name(&format!("Labels.{key}"), &labels[key]),
+            Some(ServiceLabel::Volumes) => self.check_backups(labels),
+            Some(ServiceLabel::Endpoint) => {
+                let EndpointOptions {
+                    affinity: _,
+                    balance: _,
+                    prefer: _,
+                    direct_return: _,
+                    drain: _,
+                    retired: _,
+                    ports,
+                } = EndpointOptions::from_store(labels);
+                // These only narrow a port, which needs a grant itself.
+                for PortOptions {
+                    address: _,
+                    sources: _,
+                } in ports.values()
+                {}
+                Ok(())
+            }
+            Some(
+                ServiceLabel::ProgressDeadline
+                | ServiceLabel::Canary
+                | ServiceLabel::HostLossDelay
+                | ServiceLabel::Rebalance
+                | ServiceLabel::Failover
+                | ServiceLabel::Schedule,
+            ) => Ok(()),
+            // The user's own label, or one that validation refuses.
+            None => Ok(()),
+        }
+    }
+
+    /// Nodes run restic as root with the settings in the repository's secret.
+    fn check_backups(&self, labels: &Labels) -> Verdict {
+        let VolumeOptions {
+            method:
+                BackupMethod {
+                    repository,
+                    consistency: _,
+                    max_pause: _,
+                    keep: _,
+                },
+            // Runs in the task.
+            hook: _,
+            policy: _,
+            schedule: _,
+        } = VolumeOptions::from_store(labels);
+        let field = format!("Labels.{REPOSITORY}");
+        if repository.is_empty() {
+            return Ok(());
+        }
+        let is_writable = self.check_name("", &repository).is_ok();
+        refuse_if(
+            is_writable,
+            &field,
+            "a backup repository in a secret of the stack",
+        )?;
+        match self.deployer.grants.secrets.contains(&repository) {
+            true => Ok(()),
+            false => Err(needs_grant(
+                field,
+                "this repository",
+                &format!("--secret {repository}"),
+            )),
+        }
+    }
+
+    fn check_port(&self, port: &PortConfig) -> Verdict {
+        let PortConfig {
+            protocol,
+            published,
+            name: _,
+            target: _,
+            mode: _,
+        } = port;
+        let (what, needed): (_, RangeInclusive<u16>) = match published {
+            Some(port) => (port.to_string(), *port..=*port),
+            None => (
+                format!("{}-{}", AUTOMATIC_PORTS.start(), AUTOMATIC_PORTS.end()),
+                AUTOMATIC_PORTS,
+            ),
+        };
+        let mut granted = self.deployer.grants.ports.iter();
+        match granted.any(|range| range.covers(*protocol, &needed)) {
+            true => Ok(()),
+            false => Err(needs_grant(
+                "EndpointSpec.Ports",
+                "publishing this port",
+                &format!("--port {what}/{protocol}"),
+            )),
+        }
+    }
+
+    pub(super) fn check_networks(&self, spec: &ServiceSpec) -> Verdict {
+        let state = self.deployer.state;
+        if spec.needs_network() && spec.networks().is_empty() {
+            self.check_grant(state.ingress().map_or(INGRESS, |it| &it.spec.name))?;
+        }
+        for config in spec.task.networks.iter().chain(&spec.networks) {
+            let NetworkAttachmentConfig {
+                target,
+                aliases,
+                // Only sysctls of the task's own interface have an effect.
+                driver_options: _,
+            } = config;
+            let Some(network) = state.network(target).filter(|_| self.is_shared(target)) else {
+                continue;
+            };
+            self.check_grant(&network.spec.name)?;
+            let mut aliases = aliases
+                .iter()
+                .filter(|it| Some(it.as_str()) != short_name(spec));
+            aliases.try_for_each(|alias| self.check_dns_name(ALIASES, alias))?;
+            if let Some(hostname) = &spec.task.container.hostname {
+                let hostname = super::container::expand(hostname, &spec.name);
+                self.check_dns_name(&super::container::field("Hostname"), &hostname)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A service keeps a short alias that an operator has given it on a shared network, but cannot
+    /// get one from a deployer.
+    pub(super) fn check_new_aliases(&self, old: Option<&Service>, new: &ServiceSpec) -> Verdict {
+        let mut configs = new.task.networks.iter().chain(&new.networks);
+        let is_new = configs.any(|config| {
+            self.is_shared(&config.target)
+                && config
+                    .aliases
+                    .iter()
+                    .any(|it| is_new_short_alias(old, new, &config.target, it))
+        });
+        refuse_if(
+            is_new,
+            ALIASES,
+            "an alias without the stack's name on a shared network",
+        )
+    }
+
+    fn is_shared(&self, id: &NetworkId) -> bool {
+        let network = self.deployer.state.network(id);
+        network.is_some_and(|network| !self.deployer.owns(&network.spec.labels))
+    }
+
+    fn check_grant(&self, network: &str) -> Verdict {
+        match self.deployer.grants.networks.contains(network) {
+            true => Ok(()),
+            false => Err(needs_grant(
+                NETWORKS,
+                &format!("the shared network {network}"),
+                &format!("--network {network}"),
+            )),
+        }
+    }
+
+    /// Every task on a network resolves its names before those of other networks and the Internet.
+    fn check_dns_name(&self, field: &str, name: &str) -> Verdict {
+        let plain = [
+            "{{.Task.Slot}}",
+            "{{.Task.ID}}",
+            "{{.Node.ID}}",
+            "{{.Node.Hostname}}",
+        ];
+        let rest = plain
+            .iter()
+            .fold(name.to_owned(), |name, it| name.replace(it, ""));
+        if rest.contains(['.', '{']) {
+            return Err(needs_operator(
+                field,
+                format!("the name {name} on a shared network"),
+            ));
+        }
+        self.check_prefix(field, name, "_-")
+    }
+}
+
+/// A service's name without that of its stack.
+fn short_name(spec: &ServiceSpec) -> Option<&str> {
+    let rest = spec.name.strip_prefix(stack_of(&spec.labels)?)?;
+    rest.strip_prefix('_')
+}
+
+fn is_new_short_alias(
+    old: Option<&Service>,
+    new: &ServiceSpec,
+    network: &NetworkId,
+    alias: &str,
+) -> bool {
+    let specs = old
+        .iter()
+        .flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]);
+    let mut configs = specs.flatten().flat_map(ServiceSpec::networks);
+    Some(alias) == short_name(new)
+        && !configs.any(|it| it.target == *network && it.aliases.iter().any(|known| known == alias))
+}
+
+/// Removes the alias that `docker stack deploy` always adds, such as `db` for `shop_db`, from the
+/// shared networks of a deployer's spec. There it would answer for the `db` of other stacks too.
+/// Returns a warning for each network.
+pub fn drop_short_aliases(
+    (state, rights): (&State, &Rights),
+    old: Option<&Service>,
+    spec: &mut ServiceSpec,
+) -> Vec<String> {
+    if rights.role != Role::Deployer {
+        return Vec::new();
+    }
+    let (posted, scope, mut warnings) = (spec.clone(), rights.scope(), Vec::new());
+    for config in spec.task.networks.iter_mut().chain(&mut spec.networks) {
+        let shared = state
+            .network(&config.target)
+            .filter(|it| !scope.has(&it.spec.labels));
+        let Some(network) = shared else { continue };
+        let is_dropped = |alias: &mut String| is_new_short_alias(old, &posted, &network.id, alias);
+        warnings.extend(config.aliases.extract_if(.., is_dropped).map(|alias| {
+            format!(
+                "on the shared network {}, this service is {} but not {alias}",
+                network.spec.name, posted.name
+            )
+        }));
+    }
+    warnings.dedup();
+    warnings
+}

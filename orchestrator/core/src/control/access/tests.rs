@@ -1,0 +1,592 @@
+//! What a deployer of the stack `shop` can and cannot do beside the stacks `blog` and `shop_eu`.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::control::{self, TokenCommand, Upload};
+use crate::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
+use crate::ids::{FileId, NetworkId};
+use crate::objects::artifact::{Blob, Digest, Platform};
+use crate::objects::mount::{Mount, MountSource};
+use crate::objects::net::Protocol;
+use crate::objects::service::{PortConfig, PublishMode};
+use crate::objects::task::{AppArmor, LogDriver, Seccomp, Ulimit};
+use crate::objects::token::{Grants, STACK};
+use crate::objects::{
+    Content, FileKind, FileMount, FileSpec, Labels, Meta, RegistryCredentials, Token,
+};
+
+struct Scene {
+    world: Bench,
+    actor: Actor,
+    /// The spec of `shop_web`, which the deployer may create.
+    web: ServiceSpec,
+}
+
+fn labels(stack: &str) -> Labels {
+    [(STACK.to_owned(), stack.to_owned())].into()
+}
+
+fn file(stack: &str, name: &str) -> FileSpec {
+    FileSpec {
+        name: name.to_owned(),
+        labels: labels(stack),
+        data: Content(name.into()),
+        is_template: false,
+    }
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut world = Bench::with_nodes(1).upgraded();
+        let mut network = |name: &str, stack| {
+            let mut spec = network_spec(name, None);
+            spec.labels = labels(stack);
+            world.write(|tx| control::create_network(tx, spec)).unwrap()
+        };
+        let own = network("shop_default", "shop");
+        network("blog_default", "blog");
+        network("proxy", "traefik");
+        for (stack, name) in [("shop", "shop_key"), ("blog", "blog_key"), ("", "backups")] {
+            world
+                .write(|tx| control::create_file(tx, FileKind::Secret, file(stack, name)))
+                .unwrap();
+        }
+        let mut other = with_labels(service_spec("shop_eu_web", 0), &[(STACK, "shop_eu")]);
+        other.task.container.mounts = vec![volume("shop_custom", labels("shop_eu"))];
+        world.create(other);
+        let rights = Rights {
+            role: Role::Deployer,
+            stacks: ["shop".to_owned()].into(),
+            grants: Grants {
+                networks: ["proxy".to_owned()].into(),
+                secrets: ["backups".to_owned()].into(),
+                ports: vec!["8000-8010".parse().unwrap()],
+                ..Grants::default()
+            },
+        };
+        let web = with_labels(
+            on_network(service_spec("shop_web", 1), &own),
+            &[(STACK, "shop")],
+        );
+        let actor = Actor {
+            token: None,
+            rights,
+        };
+        Self { world, actor, web }
+    }
+
+    fn network(&self, name: &str) -> NetworkId {
+        self.world.state.network_by_name(name).unwrap().id.clone()
+    }
+
+    fn secret(&self, name: &str) -> FileId {
+        self.world
+            .state
+            .file_by_name(FileKind::Secret, name)
+            .unwrap()
+            .id
+            .clone()
+    }
+
+    /// The field that is refused; empty if none is.
+    fn refused(&self, command: &Command) -> String {
+        match self
+            .actor
+            .authorize(&self.world.state, self.world.now, command)
+        {
+            Ok(()) => String::new(),
+            Err(ControlError::Forbidden { field, reason }) => {
+                assert!(reason.contains("role"), "{reason}");
+                field
+                    .replace("TaskTemplate.", "")
+                    .replace("ContainerSpec.", "")
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    fn creating(&self, change: impl FnOnce(&mut ServiceSpec)) -> String {
+        let mut spec = Box::new(self.web.clone());
+        change(&mut spec);
+        self.refused(&Command::CreateService {
+            spec,
+            credentials: None,
+        })
+    }
+
+    fn updating(&self, id: &ServiceId, spec: ServiceSpec) -> String {
+        let (id, spec) = (id.clone(), Box::new(spec));
+        self.refused(&Command::UpdateService {
+            id,
+            version: 0,
+            spec,
+            credentials: None,
+        })
+    }
+
+    fn upload(&self, name: &str) -> Upload {
+        Upload {
+            node: self.world.node(0),
+            blobs: vec![Blob {
+                digest: Digest([7; 32]),
+                size: 1,
+            }],
+            platform: Some(Platform {
+                os: "linux".to_owned(),
+                architecture: "amd64".to_owned(),
+            }),
+            volumes: Vec::new(),
+            name: Some(name.to_owned()),
+        }
+    }
+}
+
+fn mount(source: MountSource) -> Mount {
+    Mount {
+        target: "/data".to_owned(),
+        source,
+        read_only: false,
+    }
+}
+
+fn volume(name: &str, labels: Labels) -> Mount {
+    mount(MountSource::Volume {
+        name: Some(name.to_owned()),
+        labels,
+        driver: None,
+        options: Labels::new(),
+        no_copy: false,
+        subpath: None,
+    })
+}
+
+fn secret_mount(file: FileId) -> FileMount {
+    FileMount {
+        file,
+        kind: FileKind::Secret,
+        source: "shop_key".to_owned(),
+        target: "key".to_owned(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    }
+}
+
+#[test]
+fn deployer_cannot_weaken_the_isolation_of_a_container() {
+    type Change = fn(&mut crate::objects::task::ContainerSpec);
+    let cases: [(&str, Change); 12] = [
+        ("", |it| {
+            it.capability_add = vec!["cap_net_bind_service".to_owned()]
+        }),
+        ("CapabilityAdd", |it| {
+            it.capability_add = vec!["CAP_SYS_ADMIN".to_owned()]
+        }),
+        ("CapabilityAdd", |it| {
+            it.capability_add = vec!["ALL".to_owned()]
+        }),
+        ("Mounts", |it| {
+            it.mounts = vec![mount(MountSource::bind("/".to_owned()))]
+        }),
+        ("Privileges.Seccomp", |it| {
+            it.seccomp = Some(Seccomp::Custom("{}".to_owned()))
+        }),
+        ("Privileges.AppArmor", |it| {
+            it.apparmor = Some(AppArmor::Disabled)
+        }),
+        ("Privileges.SELinuxContext", |it| {
+            it.selinux.kind = Some("spc_t".to_owned())
+        }),
+        ("OomScoreAdj", |it| it.oom_score_adj = -1),
+        ("Ulimits", |it| {
+            it.ulimits = vec![Ulimit {
+                name: "rtprio".to_owned(),
+                soft: 9,
+                hard: 9,
+            }]
+        }),
+        ("Image", |it| it.image = "4f2a".to_owned()),
+        ("Image", |it| it.image = "orchd.internal/web:00".to_owned()),
+        ("Image", |it| it.image = "crazymax/swarm-cronjob".to_owned()),
+    ];
+    let scene = Scene::new();
+    for (field, change) in cases {
+        assert_eq!(
+            scene.creating(|spec| change(&mut spec.task.container)),
+            field
+        );
+    }
+    for (label, value, is_allowed) in [
+        ("orch.privileged", "true", false),
+        ("orch.devices", "/dev/sda", false),
+        ("orch.gpus", "all", false),
+        (
+            "orch.security-opt",
+            "no-new-privileges,seccomp=unconfined",
+            false,
+        ),
+        ("orch.security-opt", "no-new-privileges:true", true),
+        ("orch.api-role", "viewer", false),
+        ("orch.engine-socket", "true", false),
+        ("orch.shm-size", "1g", true),
+        (STACK, "blog", false),
+    ] {
+        let refused =
+            scene.creating(|it| drop(it.task.container.labels.insert(label.into(), value.into())));
+        assert_eq!(
+            refused,
+            if is_allowed {
+                String::new()
+            } else {
+                format!("Labels.{label}")
+            }
+        );
+    }
+    let syslog = LogDriver {
+        name: "syslog".to_owned(),
+        options: Labels::new(),
+    };
+    assert_eq!(
+        scene.creating(|it| it.task.log_driver = Some(syslog)),
+        "LogDriver"
+    );
+}
+
+#[test]
+fn deployer_mounts_only_plain_volumes_of_its_stack() {
+    let mut scene = Scene::new();
+    let owners = crate::objects::HostVolumes {
+        stacks: ["shop_old".to_owned()].into(),
+        ..Default::default()
+    };
+    let node = scene.world.node(0);
+    scene
+        .world
+        .write(|tx| control::report_volumes(tx, &node, owners))
+        .unwrap();
+    let mounting = |mount| scene.creating(|spec| spec.task.container.mounts = vec![mount]);
+    for name in [
+        "shop_db_data",
+        "shop_db_{{.Task.Slot}}",
+        "{{.Service.Name}}_{{.Task.Slot}}",
+    ] {
+        assert_eq!(mounting(volume(name, labels("shop"))), "", "{name}");
+    }
+    for name in [
+        "blog_data",
+        "shopping",
+        "shop_eu_data",
+        "shop_EU_data",
+        "shop_old_data",
+        "shop_custom",
+        "shop_e{{\"u\"}}_data",
+        "shop_{{.Service.Labels.x}}",
+        "{{\"blog\"}}_data",
+    ] {
+        assert_eq!(
+            mounting(volume(name, labels("shop"))),
+            "Mounts.Source",
+            "{name}"
+        );
+    }
+    let mut device = volume("shop_root", Labels::new());
+    if let MountSource::Volume { options, .. } = &mut device.source {
+        options.insert("device".to_owned(), "/".to_owned());
+    }
+    assert_eq!(mounting(device), "Mounts.VolumeOptions.DriverConfig");
+    let removing = |name: &str| scene.refused(&Command::Volume(VolumeCommand::Remove(name.into())));
+    assert_eq!(
+        [removing("shop_data"), removing("shop_eu_data")],
+        ["", "Name"]
+    );
+}
+
+#[test]
+fn shared_networks_secrets_and_ports_need_a_grant() {
+    let scene = Scene::new();
+    for (network, field) in [("proxy", ""), ("blog_default", "Networks")] {
+        assert_eq!(
+            scene.creating(|it| it.task.networks[0].target = scene.network(network)),
+            field
+        );
+    }
+    assert_eq!(
+        scene.creating(|it| it.task.networks[0].target = NetworkId::HOST),
+        "Networks"
+    );
+    assert_eq!(
+        scene.creating(|it| it.task.networks.clear()),
+        "Networks",
+        "ingress is shared"
+    );
+    for (name, field) in [("shop_key", ""), ("backups", ""), ("blog_key", "Secrets")] {
+        let files = vec![secret_mount(scene.secret(name))];
+        assert_eq!(scene.creating(|it| it.task.container.files = files), field);
+    }
+    for (published, protocol, field) in [
+        (Some(8010), Protocol::Tcp, ""),
+        (Some(8010), Protocol::Udp, "EndpointSpec.Ports"),
+        (Some(22), Protocol::Tcp, "EndpointSpec.Ports"),
+        (None, Protocol::Tcp, "EndpointSpec.Ports"),
+    ] {
+        let port = PortConfig {
+            name: String::new(),
+            protocol,
+            target: 80,
+            published,
+            mode: PublishMode::Host,
+        };
+        assert_eq!(scene.creating(|it| it.endpoint.ports = vec![port]), field);
+    }
+    for (label, value, is_allowed) in [
+        ("orch.volumes.backup.to", "backups", true),
+        ("orch.volumes.backup.to", "shop_key", false),
+        ("orch.volumes.backup.to", "blog_key", false),
+        ("orch.placement.group", "shop_data", true),
+        ("orch.placement.group", "blog_data", false),
+        (STACK, "blog", false),
+    ] {
+        let refused = scene.creating(|it| drop(it.labels.insert(label.into(), value.into())));
+        assert_eq!(refused.is_empty(), is_allowed, "{label}={value}: {refused}");
+    }
+}
+
+#[test]
+fn deployer_takes_no_dns_name_of_others_on_a_shared_network() {
+    let mut scene = Scene::new();
+    let with_alias = |scene: &Scene, alias: &str| {
+        scene.creating(|it| it.task.networks[0].aliases = vec![alias.into()])
+    };
+    assert_eq!(
+        with_alias(&scene, "api.example.com"),
+        "",
+        "on its own network"
+    );
+    scene.web.task.networks[0].target = scene.network("proxy");
+    assert_eq!(with_alias(&scene, "shop-web-1"), "");
+    for alias in ["web", "blog_db", "shop_eu_web", "shop-api.example.com"] {
+        assert_eq!(with_alias(&scene, alias), "Networks.Aliases", "{alias}");
+    }
+    for (name, field) in [("db", "Hostname"), ("{{.Service.Name}}-{{.Task.Slot}}", "")] {
+        assert_eq!(
+            scene.creating(|it| it.task.container.hostname = Some(name.into())),
+            field
+        );
+    }
+    assert_eq!(scene.creating(|it| it.name = "blog_db".to_owned()), "Name");
+    scene.web.task.networks[0].aliases = vec!["web".to_owned()];
+    let dropping = |scene: &Scene, old: Option<&Service>| {
+        let mut spec = scene.web.clone();
+        let warnings =
+            drop_short_aliases((&scene.world.state, &scene.actor.rights), old, &mut spec);
+        (warnings.len(), spec.task.networks[0].aliases.len())
+    };
+    assert_eq!(dropping(&scene, None), (1, 0));
+    let of_admin = scene.world.create(scene.web.clone());
+    assert_eq!(
+        dropping(&scene, Some(&scene.world.service(&of_admin))),
+        (0, 1)
+    );
+    assert_eq!(scene.updating(&of_admin, scene.web.clone()), "");
+}
+
+#[test]
+fn spec_that_the_deployer_could_not_create_is_closed_to_it_in_every_way() {
+    let mut scene = Scene::new();
+    let (key, mut rooted) = (scene.secret("shop_key"), scene.web.clone());
+    rooted.task.container.mounts = vec![mount(MountSource::bind("/".to_owned()))];
+    rooted.task.container.files = vec![secret_mount(key.clone())];
+    rooted.task.container.image = "shop-web".to_owned();
+    let id = scene.world.create(rooted);
+    let task = scene.world.tasks(&id).remove(0);
+    assert_eq!(scene.updating(&id, scene.web.clone()), "Mounts");
+    for command in [
+        Command::RemoveService(id.clone()),
+        Command::StartService(id.clone()),
+    ] {
+        assert_eq!(scene.refused(&command), "Mounts");
+    }
+    let (spec, except) = (file("shop", "shop_key"), BTreeSet::new());
+    assert_eq!(
+        scene.refused(&Command::ReplaceFile {
+            id: key,
+            version: 0,
+            spec,
+            except
+        }),
+        "Data"
+    );
+    assert_eq!(
+        scene.refused(&Command::PutArtifact(scene.upload("shop-web"))),
+        "Image"
+    );
+
+    let plain = scene.web.clone();
+    scene.world.update(&id, |spec| *spec = plain).unwrap();
+    scene.world.run_for(60);
+    assert_eq!(scene.updating(&id, scene.web.clone()), "");
+    assert_eq!(
+        scene.refused(&Command::RollbackService {
+            id: id.clone(),
+            version: 0
+        }),
+        "Mounts"
+    );
+    let state = &scene.world.state;
+    assert!(
+        scene.actor.authorize_shell(state, &task).is_err(),
+        "the old task keeps its mount"
+    );
+    assert_eq!(
+        scene
+            .actor
+            .authorize_shell(state, &scene.world.wanted(&id)[0]),
+        Ok(())
+    );
+}
+
+#[test]
+fn stored_registry_login_is_not_sent_to_another_repository() {
+    let mut scene = Scene::new();
+    let id = scene.world.create(scene.web.clone());
+    let login = RegistryCredentials("secret".to_owned());
+    scene
+        .world
+        .write(|tx| control::give_credentials(tx, &id, login))
+        .unwrap();
+    let mut spec = scene.web.clone();
+    assert_eq!(scene.updating(&id, spec.clone()), "");
+    spec.task.container.image = "evil.example/web".to_owned();
+    assert_eq!(scene.updating(&id, spec), "Image");
+}
+
+#[test]
+fn deployer_pushes_and_runs_only_its_own_images() {
+    let mut scene = Scene::new();
+    for (name, field) in [
+        ("shop-web:1", ""),
+        ("shop/web", ""),
+        ("postgres:16", "Image"),
+        ("shop", "Image"),
+        ("shop_eu-web", "Image"),
+        ("shop-registry.example/base", "Image"),
+    ] {
+        assert_eq!(
+            scene.refused(&Command::PutArtifact(scene.upload(name))),
+            field,
+            "{name}"
+        );
+        assert_eq!(
+            scene.refused(&Command::RemoveImage(name.to_owned())),
+            field,
+            "{name}"
+        );
+    }
+    let upload = scene.upload("blog-web");
+    scene
+        .world
+        .write(|tx| control::put_artifact(tx, upload))
+        .unwrap();
+    for image in [
+        "blog-web".to_owned(),
+        format!("shop-web@{}", Digest([7; 32])),
+    ] {
+        assert_eq!(
+            scene.creating(|it| it.task.container.image = image),
+            "Image"
+        );
+    }
+    scene
+        .actor
+        .rights
+        .grants
+        .images
+        .insert("blog-web".to_owned());
+    assert_eq!(
+        scene.creating(|it| it.task.container.image = "blog-web".to_owned()),
+        ""
+    );
+}
+
+#[test]
+fn networks_and_secrets_stay_within_the_stack() {
+    let scene = Scene::new();
+    let network = |name: &str, subnet| {
+        let mut spec = Box::new(network_spec(name, subnet));
+        spec.labels = labels("shop");
+        scene.refused(&Command::CreateNetwork(spec))
+    };
+    assert_eq!(network("shop_back", None), "");
+    assert_eq!(network("blog_back", None), "Name");
+    assert_eq!(network("shop_lan", Some("192.168.1.0/24")), "IPAM.Config");
+    let label = format!("Labels.{STACK}");
+    assert_eq!(
+        scene.refused(&Command::RemoveNetwork(scene.network("proxy"))),
+        label
+    );
+    assert_eq!(
+        scene.refused(&Command::RemoveFile(scene.secret("backups"))),
+        label
+    );
+    for (name, stack) in [("blog_key", "shop"), ("shop_key", "blog")] {
+        let relabel = Command::LabelFile {
+            id: scene.secret(name),
+            version: 0,
+            labels: labels(stack),
+        };
+        assert_eq!(scene.refused(&relabel), label);
+    }
+}
+
+#[test]
+fn leader_refuses_a_revoked_token_and_changes_above_the_role() {
+    let mut scene = Scene::new();
+    let id = TokenId::from_random(1);
+    scene.actor.token = Some(id.clone());
+    assert!(scene.creating(|_| ()).contains("revoked"));
+    let token = Token {
+        id: id.clone(),
+        meta: Meta::default(),
+        name: "ci".to_owned(),
+        rights: scene.actor.rights.clone(),
+        secret: Digest::LOWEST,
+        certificate: None,
+        expires_at: Some(scene.world.now + std::time::Duration::from_secs(9)),
+        last_used: None,
+    };
+    scene
+        .world
+        .write(|tx| control::token::run(tx, TokenCommand::Create(Box::new(token))))
+        .unwrap();
+    assert_eq!(scene.creating(|_| ()), "");
+    scene.world.advance(std::time::Duration::from_secs(9));
+    assert!(scene.creating(|_| ()).contains("expired"));
+
+    scene.actor = Actor::with_role(Role::Viewer);
+    assert_eq!(scene.creating(|_| ()), "Command");
+    scene.actor = Actor::with_role(Role::Operator);
+    assert_eq!(
+        scene.refused(&Command::Token(TokenCommand::Remove(id))),
+        "Command"
+    );
+    let node = scene.world.state.node(&scene.world.node(0)).unwrap();
+    let (id, mut spec) = (node.id.clone(), node.spec.clone());
+    assert_eq!(
+        scene.refused(&Command::UpdateNode {
+            id: id.clone(),
+            version: 0,
+            spec: spec.clone()
+        }),
+        ""
+    );
+    spec.role = crate::objects::node::Role::Worker;
+    assert_eq!(
+        scene.refused(&Command::UpdateNode {
+            id,
+            version: 0,
+            spec
+        }),
+        "Role"
+    );
+}

@@ -1,0 +1,185 @@
+//! API tokens, and the switch of the API over TLS.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::ControlError;
+use crate::ids::TokenId;
+use crate::objects::net::Protocol;
+use crate::objects::token::{Grants, RemoteApi, Rights, Role};
+use crate::objects::{Cluster, Token};
+use crate::store::{ObjectKey, State, Tx};
+use crate::time::Timestamp;
+use crate::validate::is_dns_name;
+
+/// Tokens that a cluster can have.
+const MAX_TOKENS: usize = 1000;
+/// Entries of each list in a token, and names of the API.
+const MAX_ENTRIES: usize = 100;
+const MAX_NAME_LEN: usize = 64;
+/// A use is recorded only if the last one is older, so that reads rarely write to the log.
+const USE_PRECISION: Duration = Duration::from_secs(300);
+
+/// A change of who can call the API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TokenCommand {
+    /// Stores a token. The manager that was asked has made its secret, and keeps no copy.
+    Create(Box<Token>),
+    /// Revokes a token.
+    Remove(TokenId),
+    /// Records that a token is in use.
+    RecordUse(TokenId),
+    /// Replaces the settings of the API over TLS, if these are still the `previous` ones.
+    SetRemoteApi {
+        /// What the user has changed.
+        previous: Option<Box<RemoteApi>>,
+        /// The result.
+        next: Box<RemoteApi>,
+    },
+}
+
+pub(super) fn run(tx: &mut Tx<'_>, command: TokenCommand) -> Result<(), ControlError> {
+    match command {
+        TokenCommand::Create(token) => create(tx, *token)?,
+        TokenCommand::Remove(id) => {
+            let missing = || ControlError::not_found("token", &id);
+            tx.token(&id).ok_or_else(missing)?;
+            tx.remove(ObjectKey::Token(id));
+        }
+        TokenCommand::RecordUse(id) => {
+            if let Some(token) = tx.token(&id).filter(|it| is_use_due(it, tx.now())) {
+                tx.put(Token {
+                    last_used: Some(tx.now()),
+                    ..Token::clone(token)
+                });
+            }
+        }
+        TokenCommand::SetRemoteApi { previous, next } => set_remote_api(tx, previous, next)?,
+    }
+    Ok(())
+}
+
+/// Whether a use of the token at this time is worth recording.
+pub fn is_use_due(token: &Token, now: Timestamp) -> bool {
+    let last = token.last_used;
+    last.is_none_or(|last| last.awaited(USE_PRECISION, now).is_none())
+}
+
+/// The token with this name or id.
+pub fn find_token<'a>(state: &'a State, text: &str) -> Result<&'a Token, ControlError> {
+    let mut tokens = state.tokens().map(AsRef::as_ref);
+    let found = tokens.find(|token| token.name == text || token.id.as_str() == text);
+    found.ok_or_else(|| ControlError::not_found("token", text))
+}
+
+fn create(tx: &mut Tx<'_>, token: Token) -> Result<(), ControlError> {
+    check_name("token", &token.name)?;
+    check_rights(&token.rights)?;
+    if find_token(tx, &token.name).is_ok() {
+        return Err(ControlError::AlreadyExists {
+            kind: "token".into(),
+            name: token.name,
+        });
+    }
+    if tx.tokens().count() >= MAX_TOKENS {
+        return Err(ControlError::FailedPrecondition(format!(
+            "the cluster has reached its limit of {MAX_TOKENS} tokens: remove unused or expired ones"
+        )));
+    }
+    tx.put(token);
+    Ok(())
+}
+
+fn check_name(kind: &str, name: &str) -> Result<(), ControlError> {
+    let is_valid = name.len() <= MAX_NAME_LEN
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+    is_valid.then_some(()).ok_or_else(|| {
+        ControlError::invalid(format!(
+            "invalid {kind} name {name:?}: use up to {MAX_NAME_LEN} letters, digits and _.-, \
+             beginning with a letter or digit"
+        ))
+    })
+}
+
+fn check_rights(rights: &Rights) -> Result<(), ControlError> {
+    let (role, grants) = (rights.role, &rights.grants);
+    if !rights.stacks.is_empty() && !matches!(role, Role::Viewer | Role::Deployer) {
+        return Err(ControlError::invalid(format!(
+            "the role {role} cannot be limited to stacks: use viewer or deployer"
+        )));
+    }
+    if *grants != Grants::default() && role != Role::Deployer {
+        return Err(ControlError::invalid(format!(
+            "the role {role} cannot have grants: they are for deployers"
+        )));
+    }
+    let named = [
+        ("stack", &rights.stacks),
+        ("network", &grants.networks),
+        ("secret", &grants.secrets),
+        ("config", &grants.configs),
+    ];
+    let lengths = named.iter().map(|(_, names)| names.len());
+    if lengths
+        .chain([grants.images.len(), grants.ports.len()])
+        .any(|n| n > MAX_ENTRIES)
+    {
+        return Err(ControlError::invalid(format!(
+            "a token can have at most {MAX_ENTRIES} stacks, and as many grants of each kind"
+        )));
+    }
+    for image in &grants.images {
+        if super::pushed_name(image)? != format!("{image}:latest") {
+            return Err(ControlError::invalid(format!(
+                "invalid image grant {image:?}: give a repository such as team/app, without a tag \
+                 and without docker.io/"
+            )));
+        }
+    }
+    let mut names = named
+        .iter()
+        .flat_map(|(kind, names)| names.iter().map(move |it| (kind, it)));
+    names.try_for_each(|(kind, name)| check_name(kind, name))
+}
+
+fn set_remote_api(
+    tx: &mut Tx<'_>,
+    previous: Option<Box<RemoteApi>>,
+    next: Box<RemoteApi>,
+) -> Result<(), ControlError> {
+    let cluster = tx.cluster().filter(|it| it.remote_api == previous);
+    let mut cluster = Cluster::clone(cluster.ok_or(ControlError::OutOfSequence)?);
+    let is_valid = |name: &&String| is_dns_name(name) || name.parse::<IpAddr>().is_ok();
+    if let Some(name) = next.names.iter().find(|name| !is_valid(name)) {
+        return Err(ControlError::invalid(format!(
+            "invalid name {name:?}: expected a DNS name or an IP address, without a port"
+        )));
+    }
+    if next.names.len() > MAX_ENTRIES {
+        return Err(ControlError::invalid(format!(
+            "the API can have at most {MAX_ENTRIES} names"
+        )));
+    }
+    let port = next.port;
+    let is_of_swarm = tx
+        .nodes()
+        .flat_map(|node| &node.manager)
+        .any(|it| it.address.port() == port);
+    let user = match tx.publishers(Protocol::Tcp, port).next() {
+        Some(service) => Some(format!("service {}", service.spec.name)),
+        None => is_of_swarm.then(|| "the swarm".to_owned()),
+    };
+    if let Some(user) = user.filter(|_| next.is_enabled) {
+        return Err(ControlError::FailedPrecondition(format!(
+            "port {port} is in use by {user}: choose another one with --port"
+        )));
+    }
+    cluster.remote_api = Some(next);
+    tx.put(cluster);
+    Ok(())
+}
