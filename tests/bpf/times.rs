@@ -22,7 +22,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use aya::programs::{TestRun, TestRunOptions};
-use orch_ebpf_common::{Address, Endpoint, EndpointKey, FrontendKey, MacAddress, Phase};
+use orch_ebpf_common::policy::{Ban, FROM, Id, Identity, RuleKey, TO};
+use orch_ebpf_common::service::mix;
+use orch_ebpf_common::{Address, Be16, Endpoint, EndpointKey, FrontendKey, MacAddress, Phase};
 use serde_json::json;
 
 use frames::{FROM_CLIENT, Link, arp, neighbour, ping, syn, udp};
@@ -84,6 +86,8 @@ const fn path(
 const TASK: &str = "task_ingress";
 const UPLINK: &str = "uplink_ingress";
 
+/// The number of first paths that are also measured with network policy and bans.
+const WITH_POLICY: usize = 9;
 const PATHS: &[Path] = &[
     path(CHEAPEST, UPLINK, true, |_| {
         frames::segment(FROM_OUTSIDE, (OUTSIDE, 40_000), (NODE, 22), b"x")
@@ -170,29 +174,89 @@ fn question() -> Vec<u8> {
 }
 
 fn main() {
+    let mut paths = measure(&mut build(), PATHS, "");
     let mut world = build();
+    restrict(&mut world);
+    paths.extend(measure(
+        &mut world,
+        &PATHS[..WITH_POLICY],
+        ", with rules and bans",
+    ));
+    println!("{}", json!(paths));
+}
+
+/// Adds 10,000 rules and 100,000 bans. Both ends of each path are restricted, and allow it by their
+/// stack, which takes the second look-up.
+fn restrict(world: &mut World) {
+    const STACK: Id = Id::new(3);
+    let mut addresses = vec![CLIENT, LOCAL, REMOTE, VIP];
+    addresses.extend(LOCAL_PAIR.into_iter().chain(REMOTE_PAIR));
+    for number in 0..1000 {
+        let owner = Id::new(mix(number));
+        if let Some(address) = addresses.get(number as usize) {
+            let key = EndpointKey {
+                vni: VNI,
+                address: (*address).into(),
+            };
+            world.set(
+                "IDENTITIES",
+                key,
+                Identity {
+                    service: owner,
+                    stack: STACK,
+                },
+            );
+        }
+        world.set("POLICIES", owner, u32::from(FROM | TO));
+        let peers = (1..5)
+            .map(|it| Id::new(mix(number + it * 100)))
+            .chain([STACK]);
+        for (peer, direction) in peers.flat_map(|peer| [(peer, FROM), (peer, TO)]) {
+            let key = RuleKey {
+                owner,
+                peer,
+                direction,
+                protocol: 6,
+                port: Be16::new(80),
+            };
+            world.set_prefix("RULES", RuleKey::FULL, key, 1_u32);
+        }
+    }
+    for number in 0..100_000 {
+        let client = Address::from(Ipv4Addr::from(mix(number) as u32));
+        let ban = Ban {
+            until: u64::MAX,
+            bits: Address::BITS,
+            reserved: 0,
+        };
+        world.set_prefix("BANS", Address::BITS, client, ban);
+    }
+    world.change_config(|config| config.flags |= orch_ebpf_common::Config::POLICY);
+}
+
+fn measure(world: &mut World, paths: &[Path], suffix: &str) -> Vec<serde_json::Value> {
     let mut samples: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
     let cheapest = &PATHS[0];
     for round in 0..ROUNDS {
         let first = 10_000 + round * COLD;
-        let overhead = cold(&mut world, cheapest, first) - warm(&mut world, cheapest);
-        for path in PATHS {
+        let overhead = cold(world, cheapest, first) - warm(world, cheapest);
+        for path in paths {
             let nanoseconds = if path.warm {
-                warm(&mut world, path)
+                warm(world, path)
             } else {
-                (cold(&mut world, path, first) - overhead).max(0.0)
+                (cold(world, path, first) - overhead).max(0.0)
             };
             samples.entry(path.name).or_default().push(nanoseconds);
         }
     }
-    let paths: Vec<_> = PATHS
+    paths
         .iter()
         .map(|path| {
             let way = if path.warm { "warm" } else { "cold" };
-            json!({"path": path.name, "way": way, "nanoseconds": samples[path.name]})
+            let name = format!("{}{suffix}", path.name);
+            json!({"path": name, "way": way, "nanoseconds": samples[path.name]})
         })
-        .collect();
-    println!("{}", json!(paths));
+        .collect()
 }
 
 fn build() -> World {

@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 30] = [
+const PAGES: [&str; 32] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -55,6 +55,8 @@ const PAGES: [&str; 30] = [
     "daemon.md",
     "orch-api.md",
     "access.md",
+    "network-policy.md",
+    "bans.md",
     "security.md",
     "encrypted-networks.md",
     "external-authorities.md",

@@ -41,6 +41,7 @@ mod monitoring;
 mod names;
 mod observability;
 mod page;
+mod policy;
 mod real_hosts;
 mod registry;
 mod remote;

@@ -18,7 +18,7 @@ use xtask_base::wait;
 use crate::harness::in_swarm;
 
 /// The address with which the host's resolver answers for every name.
-const OUTSIDE: [u8; 4] = [192, 0, 2, 7];
+pub const OUTSIDE: [u8; 4] = [192, 0, 2, 7];
 /// Sets firewall rules like those of `ufw enable`. They drop incoming packets, except for those
 /// from `lo` and `eth0` and those of connections that already exist.
 const FIREWALL: &str = "iptables -A INPUT -i lo -j ACCEPT && \

@@ -149,7 +149,15 @@ impl Visit<'_> {
         let open = ".arrow[data-from=shop][data-to=web]";
         self.shows("that shop calls web", open, &["shop to web"])?;
         let refused = ".arrow.refused[data-from=shop][data-to=cache] text";
-        self.shows("that cache refuses shop", refused, &["refused"])
+        self.shows("that cache refuses shop", refused, &["refused"])?;
+        let update = |words| {
+            self.stage
+                .orchctl(self.page.host, &format!("service update -d {words} cache"))
+        };
+        update("--label-add orch.policy.from=none")?;
+        self.shows("that policy denies it", refused, &["denied"])?;
+        self.photograph("denied")?;
+        update("--label-rm orch.policy.from").map(drop)
     }
 
     fn follows_logs(&self) -> Result<()> {

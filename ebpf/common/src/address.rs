@@ -15,6 +15,9 @@ impl Vni {
 
     /// The network of [`Address::NAME_SERVER`]. Overlay networks have numbers from 4096 on.
     pub const NAME_SERVER: Self = Self::new(1);
+    /// The network of the container from which `orchctl doctor` tests paths. Users' networks have
+    /// higher numbers.
+    pub const TRIAL: Self = Self::new(2);
 
     /// The identifier with this number.
     #[inline(always)]

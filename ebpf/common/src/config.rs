@@ -9,6 +9,8 @@ pub struct Config {
     /// `SO_NETNS_COOKIE` of the host's network namespace. The socket hooks run for every process of
     /// the kernel, but act only on sockets of this namespace.
     pub netns_cookie: u64,
+    /// The Unix time at which `CLOCK_MONOTONIC` was zero, in seconds.
+    pub boot_time: u64,
     /// The host's underlay address, of either family. Other hosts send their tunnel packets to it.
     pub node: Address,
     /// The host's IPv4 address with which tasks reach published ports and the outside; the route to
@@ -61,6 +63,8 @@ impl Config {
     /// Flag: encrypted networks may exist. Without it, the programs treat every network as plain,
     /// and save the look-up.
     pub const ENCRYPTS: u32 = 4;
+    /// Flag: a network policy exists. Without it, the programs check nothing.
+    pub const POLICY: u32 = 8;
 
     /// The first port that processes without privileges may use.
     const UNPRIVILEGED: u16 = 1024;

@@ -103,6 +103,12 @@ drop_reasons! {
     NoKey = "no-key",
     /// A packet of an encrypted network that arrived in plain text.
     NotEncrypted = "not-encrypted",
+    /// Network policy denies the connection. The sender gets a refusal, if possible.
+    Policy = "policy",
+    /// To a published port, from a banned client.
+    Banned = "banned",
+    /// The client opens connections faster than the published port allows.
+    RateLimited = "rate-limited",
 }
 
 #[cfg(test)]

@@ -32,6 +32,15 @@
 //! | `REVERSE_NAMES` | hash | [`NameKey`] → [`WireName`] | loader: `DesiredNetwork::reverse_names` |
 //! | `SUFFIXES` | hash | [`Vni`] → [`WireName`] | loader: names of `DesiredNetwork::networks`, which may follow the names in these networks |
 //! | `RESOLVERS` | hash | `u64` cookie of a container's namespace → [`Address`] of a gateway | loader: one per container |
+//! | `IDENTITIES` | hash | [`EndpointKey`] → [`policy::Identity`] | loader: `DesiredNetwork::identities` |
+//! | `POLICIES` | hash | [`policy::Id`] of a service or network → `u32` flags | loader: see [`policy`] for the order |
+//! | `RULES` | LPM trie | [`policy::RuleKey`] → `u32` 1 | loader: see [`policy`] |
+//! | `RANGES` | LPM trie | [`policy::OutsideKey`] → [`policy::Range`] | loader: the address ranges in rules |
+//! | `LEARNED` | hash | [`policy::OutsideKey`] → [`policy::Learned`] | loader: before a task gets a DNS response |
+//! | `BANS` | LPM trie | [`Address`] → [`policy::Ban`] | loader: `DesiredNetwork::bans` |
+//! | `CONVERSATIONS` | LRU hash | [`FlowKey`] from the client → `u32` second of its last packet | programs: all protocols but TCP; loader: denied connections |
+//! | `OBSERVED` | LRU hash | [`policy::ObservedKey`] → [`policy::Observed`] | programs; the loader reads |
+//! | `CLIENT_RATES` | LRU hash | [`SourceKey`] → `u64` nanosecond from which the client has a full burst | programs |
 //! | `FLOWS` | LRU hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |
 //! | `OPENING` | LRU hash | [`FlowKey`] → [`Flow`] | programs |
 //! | `AFFINITY` | LRU hash | [`AffinityKey`] → [`Affinity`] | programs |
@@ -62,8 +71,12 @@
 //! | `TARGETS` | 32768 | the same; such a target counts as idle and healthy |
 //! | `FRAGMENTS` | 8192 | the same; later fragments of such a datagram are dropped |
 //! | `ORIGINAL_DESTINATIONS` | 65536 | the same; such a socket sees the mesh address as its peer |
-//! | `BACKENDS`, `MEMBERS` | 262144 | the loader's change fails; the loader reports that and tries again |
-//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
+//! | `CONVERSATIONS` | 65536 | the same; replies are checked like requests until the client sends again |
+//! | `OBSERVED`, `CLIENT_RATES` | 32768 | the same; a count is lost, or a client gets a full burst |
+//! | `RULES`, `RANGES` | 1048576 | as for `BACKENDS`; missing rules deny |
+//! | `IDENTITIES`, `LEARNED` | 131072 | as for `RULES` |
+//! | `BACKENDS`, `BANS`, `MEMBERS` | 262144 | the loader's change fails; the loader reports that and tries again |
+//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
 //! | `INNER_ADDRESSES` | 8192 | as for `BACKENDS` |
@@ -75,10 +88,10 @@
 //! own address needs no entry.
 //!
 //! Maps that evict entries allocate all their memory at the start: `FLOWS` 50 MB, `OPENING` 13,
-//! `AFFINITY` 8, `ORIGINAL_DESTINATIONS` 5, `TARGETS` 3, `FRAGMENTS` 1. The loader can be
-//! configured to use other sizes, except for `ORIGINAL_DESTINATIONS` and `TARGETS`. Each of these
-//! maps has at least 256 entries for each processor that the host may have. A published port takes
-//! 32 KiB of `MAGLEV` while it has a backend.
+//! `AFFINITY` 8, `CONVERSATIONS` 8, `ORIGINAL_DESTINATIONS` 5, `OBSERVED` 4, `CLIENT_RATES` 4,
+//! `TARGETS` 3, `FRAGMENTS` 1. The loader can be configured to use other sizes for `FLOWS`,
+//! `OPENING`, `AFFINITY` and `FRAGMENTS`. Each of these has at least 256 entries for each processor
+//! that the host may have. A published port takes 32 KiB of `MAGLEV` while it has a backend.
 #![no_std]
 
 pub mod address;
@@ -96,6 +109,7 @@ pub mod headers;
 pub mod names;
 #[cfg(feature = "user")]
 mod pod;
+pub mod policy;
 pub mod service;
 pub mod share;
 pub mod socket;
@@ -114,7 +128,7 @@ pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phas
 pub use names::{NameAddresses, NameKey, WireName};
 pub use service::{
     Affinity, AffinityKey, Algorithm, Backend, BackendKey, Frontend, FrontendKey, Group, Maglev,
-    MaglevKey, MemberKey, ServiceCounters, SourceKey,
+    MaglevKey, MemberKey, Rate, ServiceCounters, SourceKey,
 };
 pub use share::{Opened, Sharing};
 pub use socket::{OriginalDestination, SocketKey};
@@ -135,7 +149,7 @@ mod tests {
     /// There must be no padding, because the kernel compares and hashes all bytes of a key.
     #[test]
     fn map_keys_and_values_have_no_padding_bytes() {
-        assert_eq!(size_of::<Config>(), 8 + 3 * 16 + 8 * 4 + 6 + 5 * 2);
+        assert_eq!(size_of::<Config>(), 2 * 8 + 3 * 16 + 8 * 4 + 6 + 5 * 2);
         assert_eq!(size_of::<EncryptedPath>(), 3 * 4);
         assert_eq!(size_of::<InnerHost>(), 16 + 4);
         assert_eq!(size_of::<Network>(), 4);
@@ -150,7 +164,15 @@ mod tests {
         assert_eq!(size_of::<SandboxAddressKey>(), 8 + 16);
         assert_eq!(size_of::<Sandbox>(), 4 + 8 * 4);
         assert_eq!(size_of::<FrontendKey>(), 4 + 16 + 2 + 1 + 1);
-        assert_eq!(size_of::<Frontend>(), 9 * 4);
+        assert_eq!(size_of::<Frontend>(), 11 * 4);
+        assert_eq!(size_of::<policy::Identity>(), 2 * 8);
+        assert_eq!(size_of::<policy::RuleKey>(), 2 * 8 + 1 + 1 + 2);
+        assert_eq!(size_of::<policy::OutsideKey>(), 8 + 4 + 16);
+        assert_eq!(size_of::<policy::Range>(), 8 + 4);
+        assert_eq!(size_of::<policy::Learned>(), 8 * 8 + 4);
+        assert_eq!(size_of::<policy::ObservedKey>(), 2 * 8 + 16 + 2 + 1 + 1);
+        assert_eq!(size_of::<policy::Observed>(), 2 * 8);
+        assert_eq!(size_of::<policy::Ban>(), 8 + 4 + 4);
         assert_eq!(size_of::<Target>(), 8 + 4 + 2 + 1 + 1);
         assert_eq!(size_of::<BackendKey>(), 24 + 4 + 4);
         assert_eq!(size_of::<Backend>(), 4 + 16 + 2 + 2);

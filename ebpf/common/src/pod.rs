@@ -6,7 +6,7 @@ use crate::{
     Endpoint, EndpointKey, EntranceKey, Floating, Flow, FlowEvent, FlowKey, FragmentKey,
     FragmentPorts, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey, NameAddresses,
     NameKey, Network, Opened, OriginalDestination, Sandbox, SandboxAddressKey, ServiceCounters,
-    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName,
+    Sharing, SocketKey, SourceKey, Subnet, SubnetKey, Target, Uplink, Vni, WireName, policy,
 };
 
 macro_rules! plain_data {
@@ -62,4 +62,13 @@ plain_data!(
     Uplink,
     Vni,
     WireName,
+    policy::Ban,
+    policy::Id,
+    policy::Identity,
+    policy::Learned,
+    policy::Observed,
+    policy::ObservedKey,
+    policy::OutsideKey,
+    policy::Range,
+    policy::RuleKey,
 );

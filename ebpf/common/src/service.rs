@@ -97,6 +97,26 @@ pub struct Frontend {
     /// The backends in the next slots, which are near this node. The remaining backends have the
     /// remaining weight.
     pub near: Group,
+    /// How fast each outside client may open connections.
+    pub rate: Rate,
+}
+
+/// A rate limit; all zero for none.
+#[repr(C)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rate {
+    /// The number of connections that are allowed at once.
+    pub burst: u32,
+    /// The microseconds after which one more is allowed.
+    pub interval: u32,
+}
+
+impl Rate {
+    /// No limit.
+    pub const NONE: Self = Self {
+        burst: 0,
+        interval: 0,
+    };
 }
 
 /// Backends of a frontend that share a fixed part of its new connections.

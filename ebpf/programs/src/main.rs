@@ -47,6 +47,7 @@ mod entry;
 mod kernel;
 mod lb;
 mod parse;
+mod policy;
 mod respond;
 mod rewrite;
 mod route;

@@ -12,6 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
+use crate::handlers::bans;
 use crate::handlers::{
     addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
     nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
@@ -134,6 +135,8 @@ pub fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
         .merge(addresses::routes())
+        .merge(bans::routes())
+        .merge(net::policy::routes())
         .merge(tokens::routes())
         .merge(volumes::routes())
         .merge(files::routes(FileKind::Secret))

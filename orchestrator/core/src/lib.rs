@@ -8,6 +8,7 @@ pub mod agent;
 mod alarm;
 pub mod allocate;
 pub mod artifacts;
+mod bans;
 pub mod consensus;
 pub mod control;
 pub mod difference;

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::alarm::{Alarms, Clockwork};
+use crate::bans;
 use crate::difference::Listed as _;
 use crate::ids::ServiceId;
 use crate::scope::{Scope, Unit};
@@ -68,7 +69,7 @@ struct Pass {
     changes: Vec<Change>,
     /// The state after these changes, but for versions.
     after: State,
-    /// When a node or a volume needs another complete pass.
+    /// When a node, a volume or a ban needs another complete pass.
     complete_at: Option<Timestamp>,
     alarms: Alarms,
     shortages: Shortages,
@@ -86,7 +87,10 @@ impl Pass {
         // Every change of a node leads to a complete pass.
         let outage_at = (*scope == Scope::All).then(|| outage::age(&mut tx));
         let storage_at = storage::run(&mut tx, scope, clockwork);
-        let complete_at = outage_at.flatten().into_iter().chain(storage_at).min();
+        let bans_at =
+            (*scope == Scope::All).then(|| bans::delete_expired(&mut tx, COMPLETE_PERIOD));
+        let times = [outage_at.flatten(), storage_at, bans_at.flatten()];
+        let complete_at = times.into_iter().flatten().min();
         orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
         // Again, for the new tasks.
         storage::track(&mut tx, scope);

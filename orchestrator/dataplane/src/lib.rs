@@ -16,6 +16,7 @@
 //! | `diagnose` | what a host lacks, what the maps hold, what happened to packets, and what would happen to one |
 //! | `floating` | announces floating IPs, and hands their connections to a new holder |
 //! | `lost`, `sockets`, `challenge` | ends connections whose other end was on a host that is lost |
+//! | `policy` | learns the addresses of DNS names, ends denied connections, and reads the counts |
 //! | `datagrams` | leads UDP sockets to ports that were published after they had connected |
 //! | `attachment`, `sandbox` | a container's endpoint, and its network namespace |
 
@@ -31,6 +32,7 @@ mod lost;
 mod maps;
 mod netlink;
 mod plane;
+mod policy;
 mod programs;
 mod sandbox;
 mod sockets;
@@ -54,6 +56,7 @@ pub use maps::targets::{Ejection, Targets};
 pub use netlink::{AddressKind, Changes, HostAddress, host_addresses};
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
 pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
+pub use policy::observed::Observer;
 pub use sandbox::Namespace;
 pub use sockets::socket_address;
 

@@ -8,6 +8,7 @@ mod host;
 mod lost;
 mod name_server;
 mod own_container;
+mod policy;
 mod readings;
 mod sync;
 mod trial;
@@ -38,6 +39,8 @@ use crate::maps::services::{Names, ServiceNumbers};
 use crate::maps::tables::Tables;
 use crate::maps::targets::Targets;
 use crate::netlink::{Changes, Netlink};
+use crate::policy::resolved::Resolved;
+use crate::policy::revoke::Revoker;
 use crate::programs::links::Links;
 use crate::programs::{Programs, realtime};
 use crate::sandbox::{Cookies, Namespace, NamespaceNumbers};
@@ -112,6 +115,11 @@ pub struct DataPlane {
     /// The latest handover of connections, which the next one ends.
     handover: Option<handover::Running>,
     address_reports: watch::Sender<AddressReports>,
+    /// The Unix time of the boot in seconds, by which the programs expire bans.
+    boot_time: u64,
+    /// The outside addresses that tasks have resolved.
+    resolved: Resolved,
+    revoker: Revoker,
     /// Whether the programs send events of single connections.
     sends_events: bool,
     /// Whether this daemon's programs handle the packets, and not those of an earlier one.
@@ -149,6 +157,9 @@ impl DataPlane {
         let mut plane = Self {
             encryption: Encryption::found(&config.encryption, &netlink, &held).await?,
             encrypted_before: maps.config()?.flags & HostConfig::ENCRYPTS != 0,
+            boot_time: 0,
+            resolved: Resolved::open(&pins.maps())?,
+            revoker: Revoker::default(),
             node,
             vxlan_port: config.vxlan_port,
             pins,
@@ -193,6 +204,7 @@ impl DataPlane {
         // until the first `apply` has filled the new ones.
         let took_over_maps = self.held != Tables::default() && self.pins.other_maps()?.is_empty();
         let wait = !took_over_maps && !self.pins.all_link_names()?.is_empty();
+        self.follow_clock();
         self.configure()?;
         self.sync()?;
         if !wait {
@@ -211,6 +223,14 @@ impl DataPlane {
     /// When a map refuses a change, for instance because it is full. Earlier changes stay, and the
     /// next call continues from there.
     pub async fn apply(&mut self, desired: &DesiredNetwork) -> Result<(), Error> {
+        let before = self.desired.clone().unwrap_or_default();
+        self.revoker.is_due |= desired.revokes_since(&before);
+        let learned = self.resolved.follow(&before, desired);
+        self.apply_state(desired).await?;
+        self.revoke().and(learned)
+    }
+
+    async fn apply_state(&mut self, desired: &DesiredNetwork) -> Result<(), Error> {
         let mut desired = desired.clone();
         // No host sends tunnel packets to itself.
         desired.peers.remove(&self.node);
@@ -269,6 +289,7 @@ impl DataPlane {
         self.host = host;
         self.show_barriers();
         has_changed |= self.restore_encryption().await;
+        self.follow_clock();
         self.configure()?;
         // A container's devices disappear with its namespace, even without a detach. Its attachment
         // must then be removed, because it would hide that another host has the address by now.
@@ -317,6 +338,7 @@ impl DataPlane {
     /// As for [`Self::refresh`].
     pub async fn repair(&mut self) -> Result<Vec<String>, Error> {
         let mut again = self.refresh().await?;
+        self.forget_resolved()?;
         if self.in_charge {
             let programs = self.attach_task_programs().await?;
             log_repairs(&programs);

@@ -1,5 +1,6 @@
 //! Reads the kernel's tables of TCP sockets: `proc_net_tcp` in its documentation.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -7,7 +8,8 @@ use std::path::Path;
 
 /// States of sockets that are no end of a connection (`include/net/tcp_states.h`): `SYN_SENT`,
 /// `TIME_WAIT`, `CLOSE`, `LISTEN` and `NEW_SYN_RECV`.
-const NOT_CONNECTED: [&str; 5] = ["02", "06", "07", "0A", "0C"];
+const NOT_CONNECTED: [&str; 5] = ["02", "06", "07", LISTEN, "0C"];
+const LISTEN: &str = "0A";
 
 /// One end of a TCP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +22,16 @@ pub(crate) struct Connection {
 
 /// The connections of the calling thread's network namespace.
 pub(crate) fn connections() -> io::Result<Vec<Connection>> {
+    sockets(|state| !NOT_CONNECTED.contains(&state))
+}
+
+/// The ports on which its sockets listen.
+pub(crate) fn listening_ports() -> io::Result<BTreeSet<u16>> {
+    let listeners = sockets(|state| state == LISTEN)?;
+    Ok(listeners.iter().map(|it| it.local.port()).collect())
+}
+
+fn sockets(is_wanted: fn(&str) -> bool) -> io::Result<Vec<Connection>> {
     let mut found = Vec::new();
     for table in ["tcp", "tcp6"] {
         let file = match File::open(Path::new("/proc/thread-self/net").join(table)) {
@@ -28,16 +40,16 @@ pub(crate) fn connections() -> io::Result<Vec<Connection>> {
             file => file?,
         };
         for line in BufReader::new(file).lines().skip(1) {
-            found.extend(connection(&line?));
+            found.extend(connection(&line?, is_wanted));
         }
     }
     Ok(found)
 }
 
-fn connection(line: &str) -> Option<Connection> {
+fn connection(line: &str, is_wanted: fn(&str) -> bool) -> Option<Connection> {
     let mut fields = line.split_whitespace().skip(1);
     let (local, peer, state) = (fields.next()?, fields.next()?, fields.next()?);
-    if NOT_CONNECTED.contains(&state) {
+    if !is_wanted(state) {
         return None;
     }
     Some(Connection {

@@ -177,8 +177,8 @@ impl Options {
     }
 
     /// The sockets for tasks with `orch.api-role`. An admin gets the API's own socket.
-    pub fn role_sockets(&self) -> [(Role, PathBuf); 3] {
-        [Role::Viewer, Role::Deployer, Role::Operator]
+    pub fn role_sockets(&self) -> [(Role, PathBuf); 4] {
+        [Role::Viewer, Role::Deployer, Role::Operator, Role::Bouncer]
             .map(|role| (role, self.role_socket_dir().join(format!("{role}.sock"))))
     }
 

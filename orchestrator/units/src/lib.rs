@@ -2,11 +2,13 @@
 //! all use these parsers, so a value that works in one place works in the others.
 
 mod digest;
+mod range;
 mod size;
 
 use std::time::Duration;
 
 pub use digest::{Blob, Digest, InvalidDigest};
+pub use range::{is_bannable, parse_ban_range, parse_range, show_range};
 pub use size::{bytes_size, decimal_size};
 
 /// Nanoseconds per unit.

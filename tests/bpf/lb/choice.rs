@@ -19,6 +19,7 @@ const NODE_SIDE: (Ipv4Addr, u16) = (NODE, 8080);
 const BACKENDS: [(Ipv4Addr, Option<u16>); 3] =
     [(CLIENT, Some(80)), (LOCAL, Some(80)), (REMOTE, Some(80))];
 const BY_TABLE: Frontend = Frontend {
+    rate: orch_ebpf_common::Rate::NONE,
     generation: 0,
     count: 0,
     flags: Frontend::MAGLEV | Frontend::HASH,

@@ -15,6 +15,7 @@ impl World {
     pub(super) fn configure(&mut self) {
         self.set_config(Config {
             netns_cookie: 1,
+            boot_time: 0,
             node: NODE.into(),
             outside_v4: NODE.into(),
             outside_v6: NODE_V6.into(),

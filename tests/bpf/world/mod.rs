@@ -208,6 +208,12 @@ impl World {
         map.insert(key, value, 0).unwrap();
     }
 
+    /// Writes one entry of a trie.
+    pub fn set_prefix<K: Pod, V: Pod>(&mut self, map: &str, bits: u32, key: K, value: V) {
+        let mut trie = LpmTrie::try_from(self.ebpf.map_mut(map).unwrap()).unwrap();
+        trie.insert(&Key::new(bits, key), value, 0).unwrap();
+    }
+
     /// Reads one entry of a hash map.
     pub fn get<K: Pod, V: Pod>(&self, map: &str, key: K) -> Option<V> {
         let map: HashMap<_, K, V> = self.ebpf.map(map).unwrap().try_into().unwrap();
@@ -406,11 +412,9 @@ impl World {
     /// [`SourceKey::ALLOW`] or [`SourceKey::DENY`]. The rule has an effect only if the frontend has
     /// the flag [`Frontend::SOURCES`].
     pub fn range(&mut self, frontend: FrontendKey, client: Ipv4Addr, prefix: u8, value: u32) {
-        let mut sources = LpmTrie::try_from(self.ebpf.map_mut("SOURCES").unwrap()).unwrap();
         let client = client.into();
         let bits = SourceKey::prefix_len(true, prefix);
-        let key = Key::new(bits, SourceKey { frontend, client });
-        sources.insert(&key, value, 0).unwrap();
+        self.set_prefix("SOURCES", bits, SourceKey { frontend, client }, value);
     }
 
     /// The counters of a service.

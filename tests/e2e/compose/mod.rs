@@ -4,6 +4,7 @@
 mod data;
 mod images;
 mod laptop;
+mod policy;
 
 use std::fs;
 use std::thread;
@@ -77,8 +78,13 @@ fn compare(names: &[&str]) -> Result<()> {
 }
 
 fn play(host: Host, name: &str, command: &str) -> Result<String> {
+    play_with(host, name, command, "")
+}
+
+/// Like [`play`], with shell `functions` that the command may use.
+fn play_with(host: Host, name: &str, command: &str, functions: &str) -> Result<String> {
     let prelude = fs::read_to_string(workspace::root().join(PROJECTS).join("prelude.sh"))?;
-    let script = format!("COMPOSE='{command}'\n{prelude}\n. ./story.sh");
+    let script = format!("COMPOSE='{command}'\n{prelude}\n{functions}\n. ./story.sh");
     let output = project(host, name)?.shell(&script)?.output()?;
     ensure!(output.success(), "{name} failed: {}", output.shown());
     Ok(output.stdout)

@@ -103,8 +103,9 @@ const VOLUMES: &[Need] = &[
     program("setfacl", &["acl"]),
 ];
 
-/// Needed by tests: the programs that move addresses and announce routes.
-const FLOATING: &[Need] = &[
+/// Needed by tests: the programs that move addresses, announce routes and ban clients.
+const NETWORK_DAEMONS: &[Need] = &[
+    program("fail2ban-client", &["fail2ban"]),
     program("keepalived", &["keepalived"]),
     program("bird", &["bird2"]),
 ];
@@ -205,7 +206,7 @@ pub fn run() -> Result<()> {
             .chain(SSH)
             .chain(PROJECTS)
             .chain(VOLUMES)
-            .chain(FLOATING)
+            .chain(NETWORK_DAEMONS)
             .chain(COMPILERS),
     )?;
     compose::bring()?;

@@ -21,6 +21,7 @@ pub const SMOKE: &[&str] = &[
     "modes::completed_job",
     "observability::net_trace",
     "page::",
+    "policy::",
     "real_hosts::packages::",
     "registry::tags::",
     "remote::docker_cli",

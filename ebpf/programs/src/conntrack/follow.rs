@@ -10,6 +10,7 @@ use crate::conntrack::recent::Way;
 use crate::kernel::clock::now;
 use crate::lb::{frontend, refusal, targets};
 use crate::parse::packet::{Headers, Kind, Packet};
+use crate::policy::clients;
 use crate::rewrite::{family, icmp_error};
 use crate::route::decision::Outcome;
 use crate::route::{deliver, egress};
@@ -156,10 +157,10 @@ extern "C" fn update_flows(
 /// is. Once a second is enough if the conversation is `proven`: both sides are known to take part,
 /// and its flows are in the table `FLOWS`.
 ///
-/// `false` if the packet needs a new decision. There are three reasons: the packet must not leave
-/// by the old way any more, see [`egress::keeps_way`]; the client's address has another owner;
-/// or the packet is the client's, and the flow for its replies is gone or belongs to another
-/// conversation.
+/// `false` if the packet needs a new decision. There are four reasons: the packet must not leave
+/// by the old way any more, see [`egress::keeps_way`]; the client's address has another owner; a
+/// published port has shut the client out; or the packet is the client's, and the flow for its
+/// replies is gone or belongs to another conversation.
 ///
 /// Both flows expire together, so a conversation without replies keeps its source port.
 ///
@@ -168,7 +169,9 @@ extern "C" fn update_flows(
 /// flag is lost, because [`Flow::ENDED`] is the only flag that ever changes.
 #[inline(always)]
 fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: bool) -> bool {
-    if has_other_client(packet, &scratch.forward) {
+    if has_other_client(packet, &scratch.forward)
+        || (scratch.forward.origin == PUBLISHED && clients::is_in_doubt(scratch))
+    {
         return false;
     }
     if scratch.forward.delivery == UPLINK

@@ -12,6 +12,7 @@ use crate::conntrack::{asked_address, follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
 use crate::lb::{refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
+use crate::policy;
 use crate::respond::{arp, dns as names, ndp};
 use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
 use crate::route::exit::ReplyPath;
@@ -67,6 +68,9 @@ fn send(mut packet: Packet) -> Outcome {
             fragment::follow_first(&mut packet, vni);
             packet.note_key(&mut scratch.key, vni);
             asked_address::correct_key(&mut packet, scratch, attachment);
+            if let Some(denial) = policy::tasks::denial(&packet, scratch) {
+                return settle::settle(&packet, denial);
+            }
         }
     }
     let outcome = match follow::follow(&packet, scratch, way) {

@@ -8,6 +8,7 @@ use orch_ebpf_common::{Address, DropReason, EndpointKey, Vni};
 use crate::conntrack::{follow, fragment, ingress, learn};
 use crate::kernel::skb::Skb;
 use crate::parse::packet::{Headers, Packet};
+use crate::policy;
 use crate::route::decision::{FORWARD, Outcome, verdict};
 use crate::route::{cut, deliver, settle};
 use crate::state::maps;
@@ -117,5 +118,6 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome
     if packet.has_flow() && maps::endpoint(&from).is_none() {
         return Ok(ingress::enter(packet, scratch, node));
     }
+    policy::tasks::note_arrival(packet, scratch);
     deliver::unchanged(packet, vni, endpoint)
 }

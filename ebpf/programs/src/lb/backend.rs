@@ -4,7 +4,6 @@
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{
     Address, Affinity, Algorithm, Be16, DropReason, Frontend, Maglev, MaglevKey, MemberKey,
-    SourceKey,
 };
 
 use crate::kernel::clock::now;
@@ -148,24 +147,4 @@ fn by_hash(scratch: &mut Scratch) -> bool {
         .0
         .get(entry)
         .is_some_and(|slot| search::take(scratch, (*slot).into()))
-}
-
-/// Whether the frontend's rules for source addresses allow the client `scratch.client`. `true` if
-/// the frontend has no such rules. `scratch.frontend` is the frontend's key.
-#[inline(always)]
-pub fn takes(scratch: &Scratch, frontend: &Frontend) -> bool {
-    frontend.flags & Frontend::SOURCES == 0 || names(scratch, frontend)
-}
-
-#[inline(never)]
-fn names(scratch: &Scratch, frontend: &Frontend) -> bool {
-    let found = maps::source(SourceKey {
-        frontend: scratch.frontend,
-        client: scratch.client,
-    });
-    match found {
-        Some(SourceKey::ALLOW) => true,
-        Some(_) => false,
-        None => frontend.flags & Frontend::SOURCES_ONLY == 0,
-    }
 }

@@ -1,14 +1,14 @@
 //! Handles packets to frontends, that is, to services' virtual addresses and to published ports.
 
 use orch_ebpf_common::{
-    Address, Delivery, DropReason, Endpoint, EndpointKey, Flow, Frontend, FrontendKey, Origin,
-    Phase, Tag,
+    Address, Delivery, Endpoint, EndpointKey, Flow, Frontend, FrontendKey, Origin, Phase, Tag,
 };
 
 use crate::conntrack::floating;
 use crate::lb::backend;
 use crate::lb::refusal::{can_be_served, count_refused, refuse};
 use crate::parse::packet::{Kind, Packet};
+use crate::policy::clients;
 use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, verdict};
 use crate::route::{deliver, egress};
 use crate::state::maps;
@@ -112,12 +112,10 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     } else {
         scratch.key.source
     };
-    if !backend::takes(scratch, frontend) {
-        count_refused(frontend.service);
-        return Err(DropReason::SourceDenied);
-    }
-    let is_mid_stream = packet.is_stateful() && !packet.opens();
     let is_outside = scratch.reply_path.delivery == Delivery::Uplink as u8 && !is_hidden;
+    clients::admit(packet, scratch, frontend, is_outside)
+        .inspect_err(|_| count_refused(frontend.service))?;
+    let is_mid_stream = packet.is_stateful() && !packet.opens();
     let is_known = is_mid_stream && keep_backend(scratch);
     if !is_known && !backend::choose(packet, scratch, frontend)? {
         // The connection may be one of a draining task.

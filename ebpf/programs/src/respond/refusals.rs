@@ -12,6 +12,7 @@ use orch_ebpf_common::Address;
 use crate::kernel::clock::nanoseconds;
 use crate::parse::packet::Packet;
 use crate::route::decision::Decision;
+use crate::state::limit::Limit;
 use crate::state::shared::{Shared, field};
 
 /// A sender of packets. It is identified by its address together with the device by which its
@@ -42,13 +43,6 @@ struct Had {
 #[map]
 static SENDERS: LruHashMap<Sender, Had> = LruHashMap::with_max_entries(8192, 0);
 
-/// A limit of refusals: at first `burst` of them at once, and after that one in every `interval`
-/// nanoseconds.
-struct Limit {
-    burst: u64,
-    interval: u64,
-}
-
 /// The limit for ICMP errors about other packets than TCP and SCTP, except "packet too big". It is
 /// the one that Linux has (`inet_peer_xrlim_allow`, `icmp_ratelimit`).
 const ERRORS: Limit = Limit {
@@ -62,21 +56,6 @@ const ANSWERS: Limit = Limit {
     burst: 1_000,
     interval: 1_000_000,
 };
-
-impl Limit {
-    /// Whether the limit allows one more refusal now. If so, the refusal is counted.
-    #[inline(always)]
-    fn takes(&self, had: Shared<u64>, now: u64) -> bool {
-        let until = had.get();
-        if until > now + (self.burst - 1) * self.interval {
-            return false;
-        }
-        // Another CPU may write the same field at the same time. Then one refusal is not counted,
-        // and the sender gets a few more than the limit allows.
-        had.set(until.max(now) + self.interval);
-        true
-    }
-}
 
 /// Whether the sender of a refused packet may get an answer. If so, the answer is counted against
 /// the sender's limit of refusals; the caller sends it. `false` if the limit is reached, or if the

@@ -22,7 +22,7 @@ use crate::state::shared::{Shared, field};
 
 /// Numbers of entries, which are the sizes of most maps. If such a number is changed here, the
 /// loader replaces the pinned maps of the old size by new ones, as if the layout had changed.
-const MANY: u32 = 65_536;
+pub const MANY: u32 = 65_536;
 const SOME: u32 = 4_096;
 const RING_BYTES: u32 = 256 * 1024;
 
@@ -136,6 +136,7 @@ macro_rules! lookups {
         )*
     };
 }
+pub(crate) use lookups;
 
 lookups! {
     /// Has a value if the address belongs to this host, or is a floating IP.
@@ -330,10 +331,17 @@ pub fn path_size(address: Address) -> Option<&'static u32> {
 /// Whether a published port accepts a client: [`SourceKey::ALLOW`] or [`SourceKey::DENY`]. `None`
 /// if the port has no rule for a range of addresses that contains the client.
 #[inline(always)]
-pub fn source(key: SourceKey) -> Option<u32> {
-    SOURCES
-        .get(lpm_trie::Key::new(SourceKey::FULL, key))
-        .copied()
+pub fn source(key: &SourcePrefix) -> Option<u32> {
+    // SAFETY: both types are a `u32` and a `SourceKey` without padding, and the second one is packed.
+    let key = unsafe { &*core::ptr::from_ref(key).cast::<lpm_trie::Key<SourceKey>>() };
+    SOURCES.get(key).copied()
+}
+
+/// A key of `SOURCES`. Unlike aya's, it is aligned, so that it can be filled in place.
+#[repr(C)]
+pub struct SourcePrefix {
+    pub bits: u32,
+    pub key: SourceKey,
 }
 
 /// Remembers the backend of a client. If the map does not accept the entry, the client may get

@@ -6,6 +6,7 @@ use aya_ebpf::bindings::{bpf_fib_lookup as FibLookup, bpf_sock_tuple as SocketTu
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::PerCpuArray;
 use orch_ebpf_common::headers::{IcmpHeader, TunnelHeaders};
+use orch_ebpf_common::policy::{Identity, ObservedKey};
 use orch_ebpf_common::{
     Address, Affinity, AffinityKey, Backend, BackendKey, Be16, DropReason, EncryptedPath, Flow,
     FlowKey, Frontend, FrontendKey, MaglevKey, MemberKey, NameKey, Sharing, Tag, Vni,
@@ -13,6 +14,7 @@ use orch_ebpf_common::{
 
 use crate::parse::quoted::{ErrorV4, ErrorV6, QUOTED_MAX};
 use crate::route::exit::{ReplyPath, Way};
+use crate::state::maps::SourcePrefix;
 use crate::tunnel::order::Queue;
 
 /// Working memory for a program. Each CPU has one, and only one program uses it at a time, from the
@@ -62,6 +64,10 @@ pub struct Scratch {
     pub socket: SocketTuple,
     /// Keys and values of the maps that are used to choose a backend.
     pub choice: Choice,
+    /// The key for the allowlist and denylist of a published port.
+    pub source: SourcePrefix,
+    /// The connection that network policy is asked about.
+    pub attempt: Attempt,
     /// The DNS name that a task asks for.
     pub name: NameKey,
     /// Length of the name in the DNS query, in bytes. This field and `answers` are in a map and not
@@ -77,6 +83,18 @@ pub struct Scratch {
     pub splitter_queue: Queue,
     /// Buffer for a part of a packet that is read or written.
     pub packet: [u8; Self::PACKET],
+}
+
+/// A connection as network policy sees it.
+#[repr(C)]
+pub struct Attempt {
+    /// The key of the client's packets.
+    pub key: FlowKey,
+    pub client: Identity,
+    /// All zero for an outside address.
+    pub server: Identity,
+    /// The protocol, the port and the outside address.
+    pub seen: ObservedKey,
 }
 
 /// Keys and values of the maps that are used to choose a backend.

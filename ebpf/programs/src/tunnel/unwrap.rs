@@ -17,6 +17,7 @@ use crate::conntrack::recent::Way;
 use crate::conntrack::{flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
 use crate::parse::packet::{Headers, Kind, L3, Packet};
+use crate::policy;
 use crate::rewrite::{family, nat};
 use crate::route::decision::{Outcome, PASS, verdict};
 use crate::route::deliver;
@@ -211,6 +212,7 @@ fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoin
     let Some((entry, proven)) = flow::look_up(scratch) else {
         endpoint(vni, &packet.ip.source)?;
         let task = attached(vni, &packet.ip.destination)?;
+        policy::tasks::note_arrival(packet, scratch);
         recent::remember(packet, vni, task);
         return Some((task, false));
     };

@@ -9,6 +9,7 @@ mod artifact;
 mod cluster;
 mod net;
 mod plan;
+mod policy;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use net::{
     ServiceCounters, Tables, Trace,
 };
 pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
+pub use policy::{Ban, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{

@@ -65,6 +65,8 @@ impl Identity {
             Limit::ReadOnly if route.is_none_or(|route| route.effect != Effect::Read) => {
                 Some("needs a login from `orchctl ui --actions`".to_owned())
             }
+            // Clients of every role begin with a ping.
+            Limit::None if route.is_some_and(|route| route.action == "ping") => None,
             Limit::None | Limit::ReadToken | Limit::ReadOnly => (!self.role().includes(needed))
                 .then(|| format!("needs the role {needed}; {} is {}", self.name, self.role())),
         }

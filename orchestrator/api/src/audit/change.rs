@@ -1,9 +1,11 @@
 //! What the audit log says about a command: its object, and the names of the fields that it changes.
 
+use orch_api_types::text::short_list;
 use orch_core::control::{AddressCommand, Command, TokenCommand, VolumeCommand};
 use orch_core::ids::{FileId, NetworkId, NodeId, ServiceId};
 use orch_core::objects::ServiceSpec;
 use orch_core::store::State;
+use orch_units::show_range;
 use serde_json::{Value, json};
 
 use crate::convert::{cluster, node, service};
@@ -59,7 +61,12 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         | Command::RevertVolumes { id, .. }
         | Command::RemoveService(id) => service(id),
         Command::CreateNetwork(spec) => Some(spec.name.clone()),
-        Command::RemoveNetwork(id) | Command::SwitchEncryption { id, .. } => network(id),
+        Command::RemoveNetwork(id)
+        | Command::SwitchEncryption { id, .. }
+        | Command::RestrictNetwork { id, .. } => network(id),
+        Command::Ban(command) => Some(short_list(
+            command.ranges().iter().map(|it| show_range(*it)),
+        )),
         Command::CreateFile { spec, .. } => Some(spec.name.clone()),
         Command::LabelFile { id, .. }
         | Command::ReplaceFile { id, .. }

@@ -12,6 +12,7 @@ use orch_api_types::text::short_list;
 use orch_core::control::find_service;
 use orch_core::ids::{NodeId, ServiceId};
 use orch_core::network::Vni;
+use orch_core::network::policy::Peer;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskOwner;
 use orch_core::objects::token::Scope;
@@ -25,7 +26,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::upstream::exchange;
 use crate::handlers::net::ejections::{self, Ejection};
-use crate::handlers::net::traffic::{Counts, Link, PATH, PERIOD, REMEMBERED, Rates, Report};
+use crate::handlers::net::traffic::{
+    Counts, Denial, Link, PATH, PERIOD, REMEMBERED, Rates, Report,
+};
 
 /// Links are counted in this many spans of time, of which the oldest is dropped.
 const SPANS: u32 = 5;
@@ -184,6 +187,7 @@ impl Traffic {
         };
         for (node, report) in reports {
             count(&mut links, report.links);
+            add_denials(&mut links, state, report.denied);
             if let Some(reported) = report.still_open {
                 let mut open = Links::new();
                 count(&mut open, reported);
@@ -241,18 +245,14 @@ impl Traffic {
             counts.connections = counts.connections.max(open.connections);
         }
         let mut links: Vec<_> = links.into_iter().collect();
-        links.sort_by_key(|(_, counts)| Reverse((counts.refused > 0, counts.connections)));
-        let links = links.into_iter().take(LINKS).map(
-            |(
-                (from, to),
-                Counts {
-                    connections,
-                    refused,
-                },
-            )| {
-                json!({ "from": from, "to": to, "connections": connections, "refused": refused })
-            },
-        );
+        links.sort_by_key(|(_, counts)| {
+            Reverse((counts.refused > 0 || counts.denied > 0, counts.connections))
+        });
+        let links = links.into_iter().take(LINKS).map(|((from, to), counts)| {
+            let mut link = json!(counts);
+            (link["from"], link["to"]) = (json!(from), json!(to));
+            link
+        });
         let covered = self.spans.back().map(|(began, _)| at - *began);
         let silent = state
             .nodes()
@@ -268,9 +268,33 @@ impl Traffic {
     }
 }
 
+fn add_denials(links: &mut Links, state: &State, denials: Vec<(Denial, u64)>) {
+    let name = |peer| match peer {
+        Peer::Service(name) => state.service_by_name(&name).is_some().then_some(name),
+        Peer::Containers => Some("(container)".to_owned()),
+        Peer::Any | Peer::Stack(_) | Peer::Range(_) | Peer::Domain(_) => {
+            Some("(outside)".to_owned())
+        }
+    };
+    for ((client, server), denied) in denials {
+        if let Some(names) = name(client).zip(name(server))
+            && (links.len() < LINKS || links.contains_key(&names))
+        {
+            add(
+                links.entry(names).or_default(),
+                Counts {
+                    denied,
+                    ..Counts::default()
+                },
+            );
+        }
+    }
+}
+
 fn add(sum: &mut Counts, counts: Counts) {
     sum.connections = sum.connections.saturating_add(counts.connections);
     sum.refused = sum.refused.saturating_add(counts.refused);
+    sum.denied = sum.denied.saturating_add(counts.denied);
 }
 
 /// The name of the service that has each address, or had it last.
@@ -310,6 +334,7 @@ mod tests {
             (
                 Link { client, service },
                 Counts {
+                    denied: 0,
                     connections,
                     refused,
                 },

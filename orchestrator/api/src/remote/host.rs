@@ -72,6 +72,7 @@ pub(super) fn router(api: Api) -> Router {
     let router = Router::new()
         .route(net::traffic::PATH, get(net::traffic::report))
         .route(net::ejections::PATH, get(net::ejections::report))
+        .route(net::policy::NODE_PATH, get(net::policy::observed))
         .route(audit_log::NODE_PATH, get(audit_log::read_here))
         .route(remote_api::NODE_PATH, get(remote_api::check_listener))
         .route(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{AddressCommand, TokenCommand, VolumeCommand, features, floating, storage, token};
+use super::{BanCommand, ban, policy};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -63,6 +64,10 @@ pub enum Command {
     Address(AddressCommand),
     /// A change of the tokens, or of the API over TLS.
     Token(TokenCommand),
+    /// A change of the bans.
+    Ban(BanCommand),
+    /// Sets or removes the label `orch.only`.
+    RestrictNetwork { id: NetworkId, only: Option<String> },
     /// [`remove_service`]
     RemoveService(ServiceId),
     /// [`create_network`]
@@ -176,6 +181,8 @@ pub fn run(
         Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
         Command::Token(command) => token::run(tx, command),
+        Command::Ban(command) => ban::run(tx, &command),
+        Command::RestrictNetwork { id, only } => policy::restrict_network(tx, &id, only),
         Command::RemoveService(id) => remove_service(tx, &id),
         Command::RemoveNetwork(id) => remove_network(tx, &id),
         Command::SwitchEncryption { id, step } => switch_encryption(tx, &id, step),

@@ -17,7 +17,7 @@ use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
-use crate::objects::options::volumes;
+use crate::objects::options::{policy, volumes};
 use crate::objects::{EndpointOptions, Node, ServiceSpec};
 use crate::orchestrate::cron;
 use crate::store::State;
@@ -124,6 +124,19 @@ const FEATURES: &[Feature] = &[
             matches!(command, Command::Address(AddressCommand::Create { .. }))
         })
     },
+    // An older node enforces none of these.
+    Feature {
+        concerns_all_nodes: true,
+        ..fourth("network policy", |_, command| asks_for_policy(command))
+    },
+    Feature {
+        concerns_all_nodes: true,
+        ..fourth("a ban or rate limit", |_, command| {
+            let options = spec_of(command).map(|spec| EndpointOptions::from_store(&spec.labels));
+            let mut ports = options.iter().flat_map(|options| options.ports.values());
+            matches!(command, Command::Ban(_)) || ports.any(|port| port.sources.rate.is_some())
+        })
+    },
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),
@@ -201,6 +214,14 @@ fn asks_for_schedule(command: &Command) -> bool {
         || spec_of(command).is_some_and(|spec| has_options(&spec.labels))
 }
 
+fn asks_for_policy(command: &Command) -> bool {
+    if let Command::CreateNetwork(spec) = command {
+        return spec.labels.contains_key(policy::ONLY);
+    }
+    matches!(command, Command::RestrictNetwork { .. })
+        || policy::LABELS.iter().any(|it| has_label(command, it))
+}
+
 fn asks_for_volumes(command: &Command) -> bool {
     if let Command::UpdateCluster { spec, .. } = command {
         return volumes::has_options(&spec.labels);
@@ -241,6 +262,8 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Volume(_)
         | Command::Address(_)
         | Command::Token(_)
+        | Command::Ban(_)
+        | Command::RestrictNetwork { .. }
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)

@@ -9,6 +9,7 @@ mod add_on;
 mod artifact;
 mod attachment;
 mod balancing;
+mod ban;
 mod canary;
 mod cluster;
 mod command;
@@ -22,6 +23,7 @@ mod image;
 mod manager;
 mod network;
 mod node;
+mod policy;
 mod preflight;
 mod service;
 mod storage;
@@ -37,6 +39,7 @@ pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_imag
 pub use attachment::{
     AttachRequest, AttachmentNames, attach, detach, name_attachment, sync_attachments,
 };
+pub use ban::BanCommand;
 pub use canary::promote_service;
 pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster};
 pub use command::{Command, run};
@@ -57,6 +60,7 @@ pub use node::{
     admit_node, open_session, record_finding, remove_node, report_certificate, report_host,
     report_ports, report_ranges, report_tls, report_volumes, update_node,
 };
+pub use policy::only_warnings;
 pub use preflight::check_service;
 pub use service::{
     create_service, give_credentials, is_unchanged, rebalance, remove_service, rollback_service,

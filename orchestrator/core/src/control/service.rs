@@ -319,6 +319,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
         .chain(super::balancing::warnings(state, spec))
+        .chain(super::policy::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))
         .chain(volume_warnings(spec))
         .chain(hosts.into_iter().flatten())

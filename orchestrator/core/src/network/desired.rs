@@ -4,6 +4,7 @@
 mod follow;
 mod hosts;
 mod names;
+mod policies;
 mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 pub use follow::CommonNetwork;
 use hosts::is_down;
+pub use policies::of_service as identity_of;
 use pools::{pool, siblings};
 
 use super::{
@@ -21,6 +23,7 @@ use super::{
 };
 use crate::ids::{NetworkId, NodeId, ServiceId};
 use crate::objects::options::endpoint::rest_of_addresses;
+use crate::objects::options::policy::LABELS;
 use crate::objects::service::{EndpointMode, PublishMode};
 use crate::objects::task::{RemovedService, TaskOwner};
 use crate::objects::{EndpointOptions, Network, Service, Task};
@@ -50,9 +53,14 @@ pub fn common(state: &State) -> DesiredNetwork {
     hosts::set_zones(&mut view.out, state);
     for network in state.networks() {
         add_network(&mut view.out, network);
+        policies::set_network(&mut view.out, state, network);
     }
     view.out.note_encryption();
     view.add_objects();
+    if view.out.uses_policy() {
+        view.add_identities();
+    }
+    view.out.bans = state.bans().map(|ban| (ban.range, ban.until)).collect();
     view.out
 }
 
@@ -82,11 +90,14 @@ pub(crate) fn removed_service(state: &State, service: &Service) -> RemovedServic
         let published = view.published(service, &options, mode).into_iter();
         published.map(|port| port.frontend).collect()
     };
+    let mut policy = service.spec.labels.clone();
+    policy.retain(|label, _| LABELS.contains(&label.as_str()));
     RemovedService {
         ingress_ports: ports(PublishMode::Ingress),
         host_ports: ports(PublishMode::Host),
         drain: options.drain,
         mode: service.endpoint.spec.mode,
+        policy,
     }
 }
 
@@ -174,6 +185,7 @@ impl<'a> View<'a> {
         self.add_container_names();
         self.add_draining();
         self.add_reverse_names();
+        self.add_policies();
     }
 
     fn vni(&self, network: &NetworkId) -> Option<Vni> {

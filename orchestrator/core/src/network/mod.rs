@@ -8,6 +8,8 @@
 mod desired;
 mod groups;
 mod names;
+pub mod policy;
+pub mod suggest;
 #[cfg(test)]
 mod tests;
 
@@ -16,9 +18,10 @@ use std::net::IpAddr;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-pub use desired::{CommonNetwork, common, desired, published_here};
+pub use desired::{CommonNetwork, common, desired, identity_of, published_here};
 pub(crate) use desired::{drain_time, endpoint_mode, is_on_down_node, removed_service};
 
 pub use groups::{Group, GroupKind};
@@ -26,10 +29,12 @@ pub use names::{Known, reverse_name};
 
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
+pub use crate::objects::ban::Until;
 use crate::objects::encryption::{Encryption, HostKeys};
 pub use crate::objects::floating::Announce;
-pub use crate::objects::net::{Family, Frontend, Protocol, Sources, Subnet, Vni};
+pub use crate::objects::net::{Family, Frontend, Protocol, Rate, Sources, Subnet, Vni};
 pub use crate::objects::options::balancing::{Algorithm, Locality};
+use policy::{Identity, Owner, Policy};
 
 /// An overlay network as a data plane sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,6 +187,15 @@ pub struct DesiredNetwork {
     /// The floating IPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub floating: BTreeMap<IpAddr, Floating>,
+    /// The policies, with the full names of services in their rules.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub policies: OrdMap<Owner, Policy>,
+    /// Whose each task address, virtual IP and retired address is. Empty if there is no policy.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub identities: OrdMap<(Vni, IpAddr), Identity>,
+    /// The clients that may not use published ports.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub bans: OrdMap<IpNet, Until>,
 }
 
 impl DesiredNetwork {
@@ -196,8 +210,8 @@ impl DesiredNetwork {
         self.floating.get(&address).filter(|ip| ip.is_verified)
     }
 
-    /// Whether going back to the state `before` would send a network in plain text, or accept a key
-    /// that is no longer valid.
+    /// Whether going back to the state `before` would send a network in plain text, accept a key
+    /// that is no longer valid, or allow a connection that policy denies.
     pub fn is_stricter_than(&self, before: &Self) -> bool {
         let is_encrypted = |change: DiffItem<'_, '_, Vni, OverlayNetwork>| match change {
             DiffItem::Add(vni, _) | DiffItem::Update { new: (vni, _), .. } => {
@@ -205,9 +219,10 @@ impl DesiredNetwork {
             }
             DiffItem::Remove(..) => false,
         };
-        self.uses_encryption
+        let encrypts_more = self.uses_encryption
             && (self.encrypting != before.encrypting
-                || before.networks.diff(&self.networks).any(is_encrypted))
+                || before.networks.diff(&self.networks).any(is_encrypted));
+        encrypts_more || self.revokes_since(before)
     }
 
     /// Sets [`Self::uses_encryption`] after networks have changed.
@@ -241,6 +256,9 @@ impl DesiredNetwork {
 impl Whole for OverlayNetwork {}
 impl Whole for EncryptingHost {}
 impl Whole for Floating {}
+impl Whole for Policy {}
+impl Whole for Identity {}
+impl Whole for Until {}
 impl Whole for Sources {}
 impl Whole for Option<Algorithm> {}
 impl Whole for Option<Locality> {}
@@ -266,6 +284,9 @@ differences! {
         encrypting: BTreeMap<IpAddr, EncryptingHost>,
         zones: OrdMap<String, BTreeMap<IpAddr, String>>,
         floating: BTreeMap<IpAddr, Floating>,
+        policies: OrdMap<Owner, Policy>,
+        identities: OrdMap<(Vni, IpAddr), Identity>,
+        bans: OrdMap<IpNet, Until>,
     }
 }
 

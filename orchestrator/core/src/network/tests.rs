@@ -3,6 +3,7 @@
 mod encryption;
 mod groups;
 mod names;
+mod policy;
 mod retired;
 
 use std::collections::BTreeSet;

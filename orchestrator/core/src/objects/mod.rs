@@ -7,6 +7,7 @@
 pub mod artifact;
 mod attachment;
 mod balance;
+pub mod ban;
 mod claim;
 pub mod cluster;
 mod container;
@@ -44,6 +45,7 @@ use serde::{Deserialize, Serialize};
 
 pub use artifact::Artifact;
 pub use balance::{Balance, Move};
+pub use ban::Ban;
 pub use claim::{ClaimKey, EarlierCopy, VolumeClaim, VolumeCopy};
 pub use cluster::{Cluster, ClusterSpec};
 pub use credentials::RegistryCredentials;

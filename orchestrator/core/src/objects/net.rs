@@ -119,6 +119,18 @@ pub struct Sources {
     pub allow: BTreeSet<IpNet>,
     /// Ranges whose clients are refused, host bits zero.
     pub deny: BTreeSet<IpNet>,
+    /// How fast each outside client may open connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<Rate>,
+}
+
+/// A number of connections per period. A client may open all of them at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rate {
+    /// The connections; at least 1.
+    pub count: u32,
+    /// The period.
+    pub seconds: u32,
 }
 
 /// Whether two ranges share an address. If they do, one contains the other.

@@ -90,6 +90,9 @@ pub struct RemovedService {
     pub drain: Duration,
     /// How clients found it.
     pub mode: EndpointMode,
+    /// Its labels of network policy, which hold until its last task has ended.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub policy: Labels,
 }
 
 impl Task {

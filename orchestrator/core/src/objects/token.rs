@@ -56,6 +56,8 @@ impl Token {
 /// What a caller is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
+    /// Bans clients, and nothing else.
+    Bouncer,
     /// Reads objects, without the values that are often passwords.
     Viewer,
     /// Runs stacks, without access to hosts or to other stacks.
@@ -68,11 +70,18 @@ pub enum Role {
 
 impl Role {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Deployer, Self::Operator, Self::Admin];
+    pub const ALL: [Self; 5] = [
+        Self::Viewer,
+        Self::Deployer,
+        Self::Operator,
+        Self::Admin,
+        Self::Bouncer,
+    ];
 
     /// The name that users give.
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Bouncer => "bouncer",
             Self::Viewer => "viewer",
             Self::Deployer => "deployer",
             Self::Operator => "operator",
@@ -88,7 +97,10 @@ impl Role {
 
     /// Whether it may do all that `other` may.
     pub fn includes(self, other: Self) -> bool {
-        self >= other
+        match other {
+            Self::Bouncer => self == other || self >= Self::Operator,
+            Self::Viewer | Self::Deployer | Self::Operator | Self::Admin => self >= other,
+        }
     }
 }
 
@@ -233,6 +245,7 @@ pub struct RemoteApi {
 }
 
 impl RemoteApi {
-    /// Follows the swarm's port. Docker's 2376 stays free for the engine and for `--host`.
+    /// Docker's 2376 stays free for the engine and for `--host`, and 2378 for a cluster that runs
+    /// beside a Docker Swarm.
     pub const DEFAULT_PORT: u16 = 2374;
 }

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::index::Index;
@@ -18,8 +19,8 @@ use super::tables::{Changed, changed, stored_kinds};
 use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation, Service, ServiceStats,
-    StoredFile, Task, Token, Volume, VolumeClaim,
+    Artifact, Ban, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation, Service,
+    ServiceStats, StoredFile, Task, Token, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -126,6 +127,14 @@ stored_kinds! {
         table: tokens,
         get: token,
         changed: changed_tokens,
+    }
+    /// A ban of clients.
+    Ban(Ban) {
+        key: range as IpNet,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: bans,
+        get: ban,
+        changed: changed_bans,
     }
 }
 

@@ -142,10 +142,7 @@ impl State {
 
     /// The networks that a service's tasks are attached to, with its aliases there: those it names,
     /// or the ingress network. Tasks on their host's own network have none.
-    pub(crate) fn networks_of<'a>(
-        &'a self,
-        spec: &'a ServiceSpec,
-    ) -> Vec<(&'a NetworkId, &'a [String])> {
+    pub fn networks_of<'a>(&'a self, spec: &'a ServiceSpec) -> Vec<(&'a NetworkId, &'a [String])> {
         let named = spec.networks();
         if !spec.needs_network() {
             return Vec::new();

@@ -48,6 +48,11 @@ impl State {
         cluster.map_or(Level::FIRST, |cluster| cluster.level)
     }
 
+    /// The number of bans, including those that have expired recently.
+    pub fn ban_count(&self) -> usize {
+        self.bans.len()
+    }
+
     /// The API over TLS, if it is enabled.
     pub fn remote_api(&self) -> Option<&RemoteApi> {
         let api = self.cluster.as_ref()?.remote_api.as_deref();

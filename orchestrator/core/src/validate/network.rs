@@ -8,6 +8,7 @@ use super::{Verdict, invalid};
 use crate::objects::NetworkSpec;
 use crate::objects::net;
 use crate::objects::network::IpamConfig;
+use crate::objects::options::policy;
 use crate::refusal::ControlError;
 
 /// A longer prefix leaves no address beside the gateway.
@@ -40,6 +41,7 @@ const PREDEFINED: [&str; 4] = ["bridge", "default", "host", "none"];
 /// Checks a network before it is created.
 pub fn network_spec(spec: &NetworkSpec) -> Verdict {
     name(&spec.name)?;
+    policy::rules(&spec.labels, policy::ONLY).or_else(|error| invalid(error.to_string()))?;
     if spec.ingress && spec.attachable {
         return invalid("ingress network cannot be attachable");
     }

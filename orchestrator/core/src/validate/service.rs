@@ -6,6 +6,7 @@ use super::{Verdict, container, invalid, unimplemented};
 use crate::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self, Schedule};
+use crate::objects::options::policy;
 use crate::objects::options::update::CANARY;
 use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
@@ -254,6 +255,15 @@ fn update_config(config: &UpdateConfig) -> Verdict {
 }
 
 fn endpoint(spec: &ServiceSpec) -> Verdict {
+    if spec.is_on_host()
+        && policy::LABELS
+            .iter()
+            .any(|it| spec.labels.contains_key(*it))
+    {
+        return invalid(
+            "network policy does not apply to the host network: use an overlay network",
+        );
+    }
     let options = EndpointOptions::from_labels(&spec.labels);
     let options = options.or_else(|error| invalid(error.to_string()))?;
     if let Err(error) = options.check_ports(&spec.endpoint) {

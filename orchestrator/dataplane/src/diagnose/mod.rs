@@ -6,4 +6,5 @@ pub mod flows;
 pub mod inspect;
 pub mod probe;
 pub mod shown;
+mod shown_policy;
 pub mod trace;

@@ -314,8 +314,12 @@ impl Shown for Frontend {
             0 => String::new(),
             seconds => format!(" affinity {seconds}s"),
         };
+        let rate = match self.rate.burst {
+            0 => String::new(),
+            burst => format!(" rate {burst}, then 1 per {}us", self.rate.interval),
+        };
         format!(
-            "{} backends, generation {} service {}{affinity}{}{groups}",
+            "{} backends, generation {} service {}{affinity}{rate}{}{groups}",
             self.count,
             self.generation,
             self.service,

@@ -53,6 +53,9 @@ impl ChangedEntries {
             uses_encryption,
             zones,
             floating,
+            policies,
+            identities,
+            bans,
             // The caller follows these by itself.
             encrypting: _,
             // The maps do not have these.
@@ -85,6 +88,9 @@ impl ChangedEntries {
         (old.frontends, new.frontends) = differing(&before.frontends, frontends);
         (old.names, new.names) = differing(&before.names, names);
         (old.reverse_names, new.reverse_names) = differing(&before.reverse_names, reverse_names);
+        (old.policies, new.policies) = differing(&before.policies, policies);
+        (old.identities, new.identities) = differing(&before.identities, identities);
+        (old.bans, new.bans) = differing(&before.bans, bans);
         // The maps have the names of addresses with the name of their network.
         for vni in old_networks.keys().chain(new_networks.keys()) {
             for (all, changed) in [(before, &mut old), (now, &mut new)] {
@@ -245,6 +251,15 @@ fn copy_entries(held: &Tables, wanted: &Wanted, to: &mut Tables) {
     copy(&held.names, tables.names.keys(), &mut to.names);
     copy(&held.reverse, tables.reverse.keys(), &mut to.reverse);
     copy(&held.sources, tables.sources.keys(), &mut to.sources);
+    copy(&held.rules, tables.rules.keys(), &mut to.rules);
+    copy(&held.ranges, tables.ranges.keys(), &mut to.ranges);
+    copy(&held.policies, tables.policies.keys(), &mut to.policies);
+    copy(
+        &held.identities,
+        tables.identities.keys(),
+        &mut to.identities,
+    );
+    copy(&held.bans, tables.bans.keys(), &mut to.bans);
     copy(&held.frontends, sets.keys(), &mut to.frontends);
     for frontend in sets.keys().copied() {
         let first = BackendKey {

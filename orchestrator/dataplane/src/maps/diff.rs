@@ -54,8 +54,21 @@ pub(crate) fn diff(held: &Tables, wanted: &Wanted) -> Vec<Operation> {
     let Services {
         steps: services, ..
     } = services;
-    let puts = [places.puts, services.puts, names.puts];
-    let deletes = [names.deletes, services.deletes, places.deletes];
+    // An address has its identity, and that its policy, before it can be reached.
+    let mut policy = Steps::default();
+    policy.table(&held.rules, &tables.rules, Operation::Rule);
+    policy.table(&held.ranges, &tables.ranges, Operation::Range);
+    policy.table(&held.policies, &tables.policies, Operation::Policy);
+    policy.table(&held.identities, &tables.identities, Operation::Identity);
+    policy.table(&held.bans, &tables.bans, Operation::Ban);
+    policy.deletes.reverse();
+    let puts = [policy.puts, places.puts, services.puts, names.puts];
+    let deletes = [
+        names.deletes,
+        services.deletes,
+        places.deletes,
+        policy.deletes,
+    ];
     puts.into_iter().chain(deletes).flatten().collect()
 }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 use aya::Pod;
 use aya::maps::{HashMap, MapData, MapError, MapInfo};
 use aya_obj::generated::BPF_NOEXIST;
+use orch_ebpf_common::policy::{Learned, Observed, ObservedKey, OutsideKey};
 use orch_ebpf_common::{
     Affinity, AffinityKey, Backend, Flow, FlowKey, OriginalDestination, SocketKey, Target,
 };
@@ -32,6 +33,9 @@ pub(crate) fn carry(from: &Path, to: &Path) -> Result<usize, Error> {
     carried +=
         copy_equal::<SocketKey, OriginalDestination>(from, to, "ORIGINAL_DESTINATIONS", |_| 0)?;
     carried += copy_equal::<Backend, Target>(from, to, "TARGETS", |_| 0)?;
+    carried += copy_equal::<FlowKey, u32>(from, to, "CONVERSATIONS", |seen| *seen)?;
+    carried += copy_equal::<OutsideKey, Learned>(from, to, "LEARNED", |_| 0)?;
+    carried += copy_equal::<ObservedKey, Observed>(from, to, "OBSERVED", |_| 0)?;
     Ok(carried)
 }
 

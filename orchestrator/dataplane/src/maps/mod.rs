@@ -7,6 +7,7 @@ pub(crate) mod keys;
 pub(crate) mod maglev;
 pub(crate) mod migrate;
 pub(crate) mod pins;
+pub(crate) mod policy;
 pub(crate) mod services;
 pub(crate) mod sets;
 pub(crate) mod shares;
@@ -21,6 +22,7 @@ use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray, PerCpuValues};
 use aya::util::nr_cpus;
 use aya::{Ebpf, Pod};
+use orch_ebpf_common::policy::{Ban, Id, Identity, OutsideKey, Range, RuleKey};
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, Config, DropReason, EncryptedPath, Endpoint,
     EndpointKey, EntranceKey, Floating, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey,
@@ -30,7 +32,9 @@ use orch_ebpf_common::{
 
 use crate::Error;
 use crate::devices::RangePrefix;
-use crate::maps::tables::{Change, Operation, SourcePrefix, SubnetPrefix, Tables, with_maps};
+use crate::maps::tables::{
+    Change, Operation, OutsidePrefix, RulePrefix, SourcePrefix, SubnetPrefix, Tables, with_maps,
+};
 
 /// What the loader needs of maps of every kind.
 trait Table<K, V>: Sized {
@@ -120,6 +124,8 @@ macro_rules! kernel_map {
     (SubnetTrie, $key:ty, $value:ty) => { LpmTrie<MapData, SubnetKey, $value> };
     (RangeTrie, $key:ty, $value:ty) => { LpmTrie<MapData, Address, $value> };
     (SourceTrie, $key:ty, $value:ty) => { LpmTrie<MapData, SourceKey, $value> };
+    (RuleTrie, $key:ty, $value:ty) => { LpmTrie<MapData, RuleKey, $value> };
+    (OutsideTrie, $key:ty, $value:ty) => { LpmTrie<MapData, OutsideKey, $value> };
 }
 
 macro_rules! define_maps {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orch_core::network::{self, Algorithm, GroupKind, Pool};
-use orch_ebpf_common::{Backend, Be16, Frontend, FrontendKey, Group, Vni};
+use orch_ebpf_common::{Backend, Be16, Frontend, FrontendKey, Group, Rate, Vni};
 
 use crate::maps::keys::common_vni;
 
@@ -80,6 +80,10 @@ pub(crate) fn options(pool: &Pool, is_published: bool, is_v4: bool) -> Frontend 
             | flag(is_published, sources)
             | flag(pool.retired, Frontend::RETIRED),
         affinity: pool.affinity.unwrap_or_default(),
+        rate: pool.sources.rate.map_or(Rate::NONE, |rate| Rate {
+            burst: rate.count,
+            interval: rate.seconds.saturating_mul(1_000_000) / rate.count.max(1),
+        }),
         ..Frontend::default()
     }
 }

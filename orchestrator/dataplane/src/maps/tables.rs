@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_ebpf_common::policy::{Ban, Id, Identity, OutsideKey, Range, RuleKey};
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, EncryptedPath, Endpoint, EndpointKey,
     EntranceKey, Floating, Frontend, FrontendKey, InnerHost, Maglev, MaglevKey, MemberKey,
@@ -47,12 +48,21 @@ impl<K: Ord + Clone, V: Clone> Change<K, V> {
 pub(crate) type SubnetPrefix = (u32, SubnetKey);
 /// The same for the `SOURCES` trie.
 pub(crate) type SourcePrefix = (u32, SourceKey);
+/// The same for the `RULES` trie.
+pub(crate) type RulePrefix = (u32, RuleKey);
+/// The same for the `RANGES` trie.
+pub(crate) type OutsidePrefix = (u32, OutsideKey);
 
 /// Calls the macro `$then` with the list of maps that the loader fills:
 /// field of [`Tables`], variant of [`Operation`], name of the map, its kind, key and value.
 macro_rules! with_maps {
     ($then:path) => {
         $then! {
+            rules, Rule, "RULES", RuleTrie, RulePrefix => u32;
+            ranges, Range, "RANGES", OutsideTrie, OutsidePrefix => Range;
+            identities, Identity, "IDENTITIES", HashMap, EndpointKey => Identity;
+            policies, Policy, "POLICIES", HashMap, Id => u32;
+            bans, Ban, "BANS", RangeTrie, RangePrefix => Ban;
             floating, Floating, "FLOATING", HashMap, u32 => Floating;
             local_addresses, LocalAddress, "LOCAL_ADDRESSES", HashMap, EndpointKey => u32;
             uplinks, Uplink, "UPLINKS", HashMap, u32 => Uplink;

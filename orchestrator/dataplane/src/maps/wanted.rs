@@ -19,6 +19,7 @@ use crate::attachment;
 use crate::devices::Paths;
 use crate::devices::outside::Outside;
 use crate::maps::keys::{common_vni, frontend_key};
+use crate::maps::policy;
 use crate::maps::services::ServiceNumbers;
 use crate::maps::sets::Set;
 use crate::maps::tables::{SourcePrefix, SubnetPrefix, Tables};
@@ -117,8 +118,9 @@ impl Wanted {
         Self { tables, ..self }
     }
 
-    /// Computes only what follows from the endpoints, frontends and names of `desired`. Each entry
-    /// follows from one of them alone, with the name of its network. So `desired` may lack others.
+    /// Computes only what follows from the endpoints, frontends, names, policies and bans of
+    /// `desired`. Each entry follows from one of them alone, with the name of its network. So
+    /// `desired` may lack others.
     pub fn of_entries(
         desired: &DesiredNetwork,
         lost: &BTreeSet<IpAddr>,
@@ -136,6 +138,7 @@ impl Wanted {
                 .collect(),
             ..Tables::default()
         };
+        policy::add_entries(&mut tables, desired);
         let mut sets = BTreeMap::new();
         for (frontend, pool) in &desired.frontends {
             let key = frontend_key(frontend);

@@ -217,6 +217,7 @@ impl DataPlane {
             encrypted_mtu: self.encrypted_mtu(),
             encryption_port: self.encryption.open_port(),
             reserved: 0,
+            boot_time: self.boot_time,
             netns_cookie: kernel::netns_cookie()
                 .map_err(Error::io("read the cookie of the network namespace"))?,
             node: self.node.into(),
@@ -242,6 +243,7 @@ impl DataPlane {
             || self.held.encrypted_networks().next().is_some();
         let flags = [
             (encrypts, HostConfig::ENCRYPTS),
+            (self.checks_policy(), HostConfig::POLICY),
             (self.sends_events, HostConfig::EVENTS),
             (changes_family, HostConfig::CHANGES_FAMILY),
         ];
@@ -267,6 +269,7 @@ impl DataPlane {
         self.carry_conversations()?;
         self.sweep_links()?;
         self.pins.remove_other_layouts()?;
+        self.resolved.load()?;
         self.in_charge = true;
         Ok(())
     }

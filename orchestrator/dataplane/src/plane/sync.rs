@@ -85,6 +85,12 @@ impl DataPlane {
 
     /// Makes the changes that a part of the maps needs. Returns `false` if more must be compared.
     fn change_maps(&mut self, compared: Compared<'_>) -> Result<bool, Error> {
+        self.switch_policy()?;
+        let changed = self.change_entries(compared);
+        self.switch_policy().and(changed)
+    }
+
+    fn change_entries(&mut self, compared: Compared<'_>) -> Result<bool, Error> {
         let desired = trial::with_trial(self.desired.as_ref(), self.trial_port, self.node);
         for number in self.services.follow(&desired, &self.held.frontends) {
             self.maps.reset_service(number)?;

@@ -19,7 +19,7 @@ use crate::sandbox::Namespace;
 use crate::{Attachment, Error};
 
 /// Its network, below [`Vni::MIN`] and next to that of the name server.
-const VNI: Vni = Vni(2);
+const VNI: Vni = Vni(orch_ebpf_common::Vni::TRIAL.get());
 /// The network's range, next to that of the host link: no host routes these addresses.
 const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 43, 0), 24);
 /// Takes the place of an endpoint's id. No engine uses it.

@@ -61,6 +61,11 @@ impl<'a> Cluster<'a> {
         Self { lab, desired }
     }
 
+    /// The state, for changes that only one test makes.
+    pub fn desired(&mut self) -> &mut DesiredNetwork {
+        &mut self.desired
+    }
+
     /// Removes a network.
     pub fn without(&mut self, vni: Vni) -> &mut Self {
         self.desired.networks.remove(&vni);

@@ -14,6 +14,7 @@ mod names;
 mod namespace;
 mod networks;
 mod overlay;
+mod policy;
 mod refusals;
 mod resolver_rules;
 mod sizes;

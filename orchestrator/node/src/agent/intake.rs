@@ -59,8 +59,8 @@ pub async fn take_in(
     }
 }
 
-/// Only new encryption or a new key waits until it is `saved`: a restarted orchd applies what is on
-/// the disk, and must not return to plain text or to an old key.
+/// Only new encryption, a new key or a stricter policy waits until it is `saved`: a restarted orchd
+/// applies what is on the disk, and must not return to plain text, an old key or an old permission.
 async fn follow_network(
     mut incoming: Incoming,
     mut saved: watch::Receiver<Arc<DesiredNetwork>>,

@@ -152,8 +152,9 @@ impl SavedAssignment {
     /// Saves an assignment, and blocks meanwhile. If that fails, the next call tries again.
     ///
     /// Most changes are not synced: a power failure also ends the containers that they describe.
-    /// But after a restart, an encrypted network must never be plain again, nor an old key valid.
-    /// So such a change is synced, and if it cannot be saved, the old assignment is removed.
+    /// But after a restart, an encrypted network must never be plain again, nor an old key or
+    /// permission valid. So such a change is synced, and if it cannot be saved, the old assignment
+    /// is removed.
     pub fn save(&mut self, assignment: &Assignment) -> anyhow::Result<()> {
         let (none, saved) = (DesiredNetwork::default(), self.saved.as_ref());
         let before = saved.map_or(&none, |saved| &saved.assignment.network);

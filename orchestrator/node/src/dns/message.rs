@@ -13,6 +13,8 @@ use super::MESSAGE_BYTES_MAX;
 /// Bytes of a DNS header. A shorter message cannot even be refused.
 const HEADER_BYTES: usize = 12;
 
+/// The longest chain of CNAME records that is followed, as in BIND.
+const ALIASES_MAX: usize = 16;
 /// Seconds for which clients may cache an address of the cluster, as in the data plane.
 const TTL: u32 = 5;
 /// Maximum number of bytes of an answer over UDP, even if a client takes more: this size passes
@@ -163,6 +165,41 @@ impl Question {
         reply
     }
 
+    /// The answer for a name that the client may not resolve outside the cluster. If the name
+    /// `exists` in the cluster, it only has no such record.
+    pub fn unknown(&self, exists: bool) -> Option<Vec<u8>> {
+        let code = if exists {
+            ResponseCode::NoError
+        } else {
+            ResponseCode::NXDomain
+        };
+        self.reply(code).to_vec().ok()
+    }
+
+    /// The addresses in a resolver's answer that belong to the name, directly or through aliases.
+    pub fn addresses(&self, answer: &[u8]) -> Vec<IpAddr> {
+        let records = Message::from_vec(answer)
+            .map(|it| it.answers)
+            .unwrap_or_default();
+        let alias_of = |name: &&Name| {
+            records
+                .iter()
+                .filter(|it| it.name == **name)
+                .find_map(|record| {
+                    let RData::CNAME(alias) = &record.data else {
+                        return None;
+                    };
+                    Some(&alias.0)
+                })
+        };
+        let names = std::iter::successors(Some(self.query.name()), alias_of).take(ALIASES_MAX);
+        let names = Vec::from_iter(names);
+        let own = records
+            .iter()
+            .filter(|record| names.contains(&&record.name));
+        own.filter_map(|record| record.data.ip_addr()).collect()
+    }
+
     /// The answer when no resolver gave one.
     pub fn failure(&self) -> Option<Vec<u8>> {
         self.reply(ResponseCode::ServFail).to_vec().ok()
@@ -204,6 +241,24 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
+
+    #[test]
+    fn addresses_of_an_answer_are_those_of_the_name_and_its_aliases() {
+        let mut reply = ask("www.example.com.");
+        let question = Question::parse(&reply.to_vec().unwrap()).unwrap();
+        let name = |text| Name::from_ascii(text).unwrap();
+        let alias = |text| RData::CNAME(hickory_proto::rr::rdata::CNAME(name(text)));
+        for (owner, data) in [
+            ("edge.example.net.", RData::A(A::new(192, 0, 2, 1))),
+            ("other.example.org.", RData::A(A::new(192, 0, 2, 2))),
+            ("WWW.example.com.", alias("edge.example.net.")),
+            ("edge.example.net.", alias("www.example.com.")),
+        ] {
+            reply.add_answer(Record::from_rdata(name(owner), 0, data));
+        }
+        let found = question.addresses(&reply.to_vec().unwrap());
+        assert_eq!(found, [Ipv4Addr::new(192, 0, 2, 1)]);
+    }
 
     fn ask(name: &str) -> Message {
         let mut message = Message::new(0x1234, MessageType::Query, OpCode::Query);

@@ -160,13 +160,33 @@ impl Names {
         {
             return question.known(&known, transport);
         }
-        let resolvers = match (self.address.port(), asker) {
-            (NameServer::LED_PORT, Some(asker)) => Resolvers::OfContainer(asker.namespace),
+        let resolvers = match (self.address.port(), &asker) {
+            (NameServer::LED_PORT, Some(asker)) => Resolvers::OfContainer(asker.namespace.clone()),
             // The container is gone.
             (NameServer::LED_PORT, None) => return question.failure(),
             _ => Resolvers::OfHost,
         };
-        forward::ask(question, &resolvers, transport).await
+        let policy = asker.as_ref().and_then(|it| self.plane.egress_policy(it));
+        let Some((asker, policy)) = asker.zip(policy) else {
+            return forward::ask(question, &resolvers, transport).await;
+        };
+        // Queries for other names could carry data out of the cluster.
+        let name = question.name().to_ascii_lowercase();
+        if !policy.is_audit && !policy.domains().any(|domain| domain.matches(&name)) {
+            return question.unknown(self.plane.known(&asker, &name).is_some());
+        }
+        let reply = forward::ask(question, &resolvers, transport).await?;
+        match self
+            .plane
+            .learn(&asker, name, question.addresses(&reply))
+            .await
+        {
+            Ok(()) => Some(reply),
+            Err(error) => {
+                tracing::warn!(%error, "cannot allow the addresses of a DNS name");
+                question.failure()
+            }
+        }
     }
 }
 

@@ -1,16 +1,17 @@
 //! The cluster's names, as seen by the container that asks the name server.
 //!
 //! The data plane answers most questions itself. It leaves to the name server questions over TCP,
-//! and names that are too long for its maps. Nothing here waits for the data plane's owner, which
+//! and names that are too long for its maps. Look-ups do not wait for the data plane's owner, which
 //! may be busy with a container for a moment.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use orch_core::network::policy::Policy;
 use orch_core::network::{Known, Vni};
 use orch_dataplane::Attachment;
 
-use super::NetPlane;
+use super::{NetPlane, NetPlaneError};
 
 /// A question that reached the name server.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +33,12 @@ pub struct Asker {
     pub address: IpAddr,
     /// Its networks, the one that it asks from first.
     pub networks: Vec<Vni>,
+}
+
+impl Asker {
+    fn task(&self) -> Option<(Vni, IpAddr)> {
+        Some((*self.networks.first()?, self.address))
+    }
 }
 
 impl NetPlane {
@@ -62,6 +69,31 @@ impl NetPlane {
     pub fn known(&self, asker: &Asker, name: &str) -> Option<Known> {
         let desired = self.desired.borrow();
         desired.as_ref()?.look_up(&asker.networks, name)
+    }
+
+    /// The policy of the container's service, if it restricts or audits outgoing connections.
+    pub fn egress_policy(&self, asker: &Asker) -> Option<Policy> {
+        let desired = self.desired.borrow();
+        let identity = desired.as_ref()?.identities.get(&asker.task()?)?;
+        let policy = desired.as_ref()?.policy_of(identity)?;
+        (policy.is_audit || policy.to.is_some()).then(|| policy.clone())
+    }
+
+    /// Tells the data plane to which addresses a name has resolved for the container. Unlike the
+    /// other calls here, this waits for the data plane's owner.
+    pub async fn learn(
+        &self,
+        asker: &Asker,
+        name: String,
+        addresses: Vec<IpAddr>,
+    ) -> Result<(), NetPlaneError> {
+        match asker.task().filter(|_| !addresses.is_empty()) {
+            Some(task) => {
+                self.look(move |plane| plane.learn(task, &name, &addresses))
+                    .await
+            }
+            None => Ok(()),
+        }
     }
 
     /// What a Docker Swarm on the same hosts has under a name in copies of its networks.

@@ -35,7 +35,7 @@ pub enum TokenCommand {
 pub struct TokenCreate {
     /// What the token may do
     #[arg(long, value_name = "ROLE", ignore_case = true,
-        value_parser = ["viewer", "deployer", "operator", "admin"])]
+        value_parser = ["viewer", "deployer", "operator", "admin", "bouncer"])]
     pub role: String,
     /// Limit a viewer or deployer to this stack [default: all stacks]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]

@@ -18,6 +18,7 @@ mod net;
 mod network;
 mod node;
 mod plan;
+mod policy;
 #[cfg(test)]
 mod released;
 mod schedule;
@@ -54,6 +55,7 @@ pub use network::{
 };
 pub use node::{DrainOrder, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate};
 pub use plan::{PlanCommand, PlanService};
+pub use policy::{BanCommand, PolicyCommand};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{
     LogFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceRollback,
@@ -116,6 +118,12 @@ pub enum Command {
     /// Manage floating IPs
     #[command(subcommand)]
     Address(AddressCommand),
+    /// Check and suggest network policy
+    #[command(subcommand)]
+    Policy(PolicyCommand),
+    /// Block clients on published ports
+    #[command(subcommand)]
+    Ban(BanCommand),
     /// List, move, back up and restore the volumes of all nodes
     #[command(subcommand)]
     Volume(VolumeCommand),
@@ -400,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn network_update_needs_the_flag_encrypted_and_a_network() {
+    fn network_update_needs_a_flag_and_a_network() {
         for (flag, expected) in [
             ("--encrypted", true),
             ("--encrypted=true", true),
@@ -410,7 +418,7 @@ mod tests {
             let Ok(Command::Network(NetworkCommand::Update(args))) = read(&line) else {
                 panic!("{:?}", read(&line));
             };
-            assert_eq!(args.encrypted, expected, "{line}");
+            assert_eq!(args.encrypted, Some(expected), "{line}");
             assert_eq!(args.networks, ["front", "back"]);
         }
         for words in ["front", "--encrypted", "--encrypted=maybe front"] {

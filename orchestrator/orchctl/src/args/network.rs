@@ -17,7 +17,7 @@ pub enum NetworkCommand {
     Ls(NetworkList),
     /// Display detailed information on one or more networks
     Inspect(NetworkInspect),
-    /// Enable or disable encryption on one or more networks, even while in use
+    /// Change the encryption or policy of one or more networks, even while in use
     Update(NetworkUpdate),
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
@@ -179,14 +179,17 @@ pub struct NetworkUpdate {
     /// Encrypt the network's traffic between nodes
     #[arg(
         long,
-        required = true,
+        required_unless_present = "only",
         action = ArgAction::Set,
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true",
         value_parser = BoolishValueParser::new()
     )]
-    pub encrypted: bool,
+    pub encrypted: Option<bool>,
+    /// Allow only connections from or to these services (label orch.only); "" allows all
+    #[arg(long, value_name = "RULES")]
+    pub only: Option<String>,
     /// Networks by ID or name
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,

@@ -5,6 +5,7 @@ mod address;
 mod adopt;
 mod attach;
 mod backup;
+mod ban;
 mod compose;
 mod context;
 mod cp;
@@ -22,6 +23,7 @@ mod net;
 mod network;
 mod node;
 mod plan;
+mod policy;
 mod rebalance;
 mod schedule;
 mod service;
@@ -64,6 +66,8 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Image(command) => image::run(endpoint()?, command).await,
         Command::Secret(command) => file::run(&client()?, "/secrets", command).await,
         Command::Config(command) => file::run(&client()?, "/configs", command).await,
+        Command::Policy(command) => policy::run(&client()?, command).await,
+        Command::Ban(command) => ban::run(&client()?, command).await,
         Command::Token(command) => access::token(&client()?, command).await,
         Command::Api(command) => access::api(&client()?, command).await,
         Command::Audit(args) => access::audit(&client()?, &args).await,

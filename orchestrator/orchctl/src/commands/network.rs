@@ -1,7 +1,7 @@
 //! `network ...`
 
 use anyhow::Result;
-use orch_api_types::orch::EncryptionSwitched;
+use orch_api_types::orch::{EncryptionSwitched, Restriction};
 use serde_json::{Value, json};
 
 use super::{each, fields, filters, inspect::inspect, warn};
@@ -99,11 +99,17 @@ async fn create(client: &Client, args: &NetworkCreate) -> Result<()> {
 }
 
 async fn update(client: &Client, args: &NetworkUpdate) -> Result<()> {
-    let request = json!({ "Encrypted": args.encrypted });
     each(&args.networks, async |network| {
-        let path = format!("/networks/{}/encryption", segment(network));
-        let answer: EncryptionSwitched = client.post_orch(&path).body(&request)?.json().await?;
-        warn(&answer.warnings);
+        let post = |part| client.post_orch(&format!("/networks/{}/{part}", segment(network)));
+        if let Some(only) = args.only.clone() {
+            let warnings: Vec<String> = post("only").body(&Restriction { only })?.json().await?;
+            warn(&warnings);
+        }
+        if let Some(encrypted) = args.encrypted {
+            let request = json!({ "Encrypted": encrypted });
+            let answer: EncryptionSwitched = post("encryption").body(&request)?.json().await?;
+            warn(&answer.warnings);
+        }
         Ok(network.to_owned())
     })
     .await

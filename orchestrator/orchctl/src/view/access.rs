@@ -47,6 +47,15 @@ pub const AUDIT: Listing = Listing {
     raw: "time: {{.Timestamp}}\ncaller: {{.Caller}}\naction: {{.Action}}\nobject: {{.Object}}\n",
 };
 
+/// `in 5 minutes`, for a time in RFC 3339 or for none.
+pub(super) fn expiry(end: Option<&str>, now: Timestamp) -> String {
+    match end.map(|end| -seconds_since(end, now)) {
+        None => "never".to_owned(),
+        Some(..=0) => "expired".to_owned(),
+        Some(left) => format!("in {}", human_duration(left).to_lowercase()),
+    }
+}
+
 /// One row for each token.
 pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
     let row = |token: &Token| {
@@ -70,15 +79,7 @@ pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
                 .unwrap_or_else(|| "all".to_owned()),
             Vec::from_iter(grants).join(", "),
             ago(&token.created_at, now),
-            match token
-                .expires_at
-                .as_ref()
-                .map(|end| -seconds_since(end, now))
-            {
-                None => "never".to_owned(),
-                Some(..=0) => "expired".to_owned(),
-                Some(left) => format!("in {}", human_duration(left).to_lowercase()),
-            },
+            expiry(token.expires_at.as_deref(), now),
             token
                 .last_used_at
                 .as_ref()

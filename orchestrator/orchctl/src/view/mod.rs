@@ -3,6 +3,7 @@
 mod access;
 mod address;
 mod artifact;
+mod ban;
 mod context;
 mod doctor;
 mod file;
@@ -35,6 +36,7 @@ use orch_api_types::{failure, image};
 pub use access::{AUDIT, TOKENS, audit_row, remote_api, token_rows};
 pub use address::{ADDRESSES, address_rows};
 pub use artifact::{IMAGES, image_rows};
+pub use ban::{BANS, ban_rows};
 pub use context::{CONTEXTS, context_rows};
 pub use doctor::doctor;
 pub use failure::in_short;

@@ -21,7 +21,8 @@ pub fn describe(programs: &Programs, root: &Path) -> Result<()> {
     let folder = root.join("DEBIAN");
     fs::create_dir(&folder)?;
     fs::write(folder.join("control"), control)?;
-    fs::write(folder.join("conffiles"), "/etc/default/orchd\n")?;
+    let settings = "/etc/default/orchd\n/etc/fail2ban/action.d/orchd.conf\n";
+    fs::write(folder.join("conffiles"), settings)?;
     for name in SCRIPTS {
         let path = workspace::root().join("packaging/debian").join(name);
         let script = folder.join(name);

@@ -1,7 +1,7 @@
 //! The routes that orchd answers itself.
 
 use orch_core::objects::FileKind::{Config, Secret};
-use orch_core::objects::token::Role::{Admin, Deployer, Operator, Viewer};
+use orch_core::objects::token::Role::{Admin, Bouncer, Deployer, Operator, Viewer};
 
 use super::Target::{File, Network, Service, Stack, Task};
 use super::{Route, change, read, view};
@@ -95,6 +95,13 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/addresses", Operator, "address.create"),
     change("POST /orch/addresses/{address}/move", Operator, "address.move"),
     change("DELETE /orch/addresses/{address}", Operator, "address.remove"),
+
+    change("POST /orch/networks/{id}/only", Deployer, "network.restrict").of(Network),
+    read("GET /orch/stacks/{name}/policy", Deployer, "policy.suggest").of(Stack),
+    read("GET /orch/policy/check", Operator, "policy.check"),
+    read("GET /orch/bans", Bouncer, "ban.list"),
+    change("POST /orch/bans", Bouncer, "ban.add"),
+    change("POST /orch/bans/remove", Bouncer, "ban.remove"),
 
     read("GET /orch/doctor", Operator, "doctor"),
     read("GET /orch/doctor/firewall", Operator, "doctor"),

@@ -5,6 +5,7 @@
 
 pub mod ejections;
 mod flows;
+pub mod policy;
 mod target;
 mod trace;
 pub mod traffic;

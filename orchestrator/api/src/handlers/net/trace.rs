@@ -90,7 +90,10 @@ struct Known {
 impl Known {
     fn new((node, local): (IpAddr, Host), store: Option<Store>) -> Self {
         let desired = Arc::clone(&local.desired);
-        let mut cluster = Cluster::default();
+        let mut cluster = Cluster {
+            now: orchd_cluster::manager::now(),
+            ..Cluster::default()
+        };
         let mut notes = Vec::new();
         match &store {
             Some(state) => add_cluster(&mut cluster, state),

@@ -9,14 +9,15 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use futures_util::stream;
 use orch_core::network::Vni;
-use orch_dataplane::{FlowDecision, FlowEvent, FlowState, ServiceCounters};
+use orch_core::network::policy::Peer;
+use orch_dataplane::{FlowDecision, FlowEvent, FlowState, Observer, ServiceCounters};
 use orchd_node::netplane::NetPlane;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::time::Instant;
 
 use super::ejections::{self, Ejection};
-use super::flows;
+use super::{flows, policy};
 use crate::Api;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
@@ -43,7 +44,13 @@ pub struct Report {
     /// The ejections in force.
     #[serde(default)]
     pub ejections: Vec<Ejection>,
+    /// The connections that network policy has denied since the last report.
+    #[serde(default)]
+    pub denied: Vec<(Denial, u64)>,
 }
+
+/// The client and the server of denied connections.
+pub type Denial = (Peer, Peer);
 
 /// The traffic of a service, per second.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -66,6 +73,8 @@ pub struct Link {
 pub struct Counts {
     pub connections: u64,
     pub refused: u64,
+    #[serde(default)]
+    pub denied: u64,
 }
 
 #[derive(Default)]
@@ -91,6 +100,8 @@ struct Reporter {
     counted: (Instant, BTreeMap<String, ServiceCounters>),
     /// When the open connections were last reported.
     listed: Option<Instant>,
+    /// The totals of denials at the last report.
+    denied: BTreeMap<Denial, u64>,
 }
 
 /// A line of JSON for each [`Report`], until the data plane stops.
@@ -103,6 +114,7 @@ pub async fn report(State(api): State<Api>, turns: Turns) -> Result<Body, ApiErr
             plane.look(|plane| plane.service_counters()).await?,
         ),
         listed: None,
+        denied: denials(&plane).await?,
         plane,
         turns,
     };
@@ -156,7 +168,13 @@ impl Reporter {
             );
             (rates != Rates::default()).then(|| (name.clone(), rates))
         });
+        let before = std::mem::replace(&mut self.denied, denials(&self.plane).await.ok()?);
+        let denied = self.denied.iter().filter_map(|(ends, total)| {
+            let new = total.saturating_sub(before.get(ends).copied().unwrap_or_default());
+            (new > 0).then(|| (ends.clone(), new))
+        });
         Some(Report {
+            denied: denied.take(LINKS).collect(),
             ejections,
             services: services.collect(),
             links: links.0.into_iter().collect(),
@@ -186,6 +204,21 @@ impl Reporter {
         });
         read.await.ok()
     }
+}
+
+/// The totals of denied connections. All outside addresses count as one, [`Peer::Any`].
+async fn denials(plane: &NetPlane) -> Result<BTreeMap<Denial, u64>, ApiError> {
+    let seen = policy::observe(plane, Observer::counted).await?;
+    let mut totals = BTreeMap::new();
+    for it in seen.connections.into_iter().filter(|it| it.is_denied) {
+        let server = if it.server.is_outside() {
+            Peer::Any
+        } else {
+            it.server
+        };
+        *totals.entry((it.client, server)).or_default() += it.count;
+    }
+    Ok(totals)
 }
 
 fn rates(before: &ServiceCounters, now: &ServiceCounters, time: Duration) -> Rates {

@@ -19,6 +19,9 @@ const LISTED = 40;
 const LETTERS = 14;
 const ARROW = 8;
 
+/** @type {(link: Link) => boolean} */
+const fails = (link) => link.refused > 0 || link.denied > 0;
+
 /**
  * Orders links by the magnitude of their figures only, so that rows seldom change places.
  * @param {Link} a
@@ -28,7 +31,7 @@ const ARROW = 8;
 function refusedFirst(a, b) {
   /** @type {(link: Link) => number} */
   const digits = (link) => String(link.connections).length;
-  const refused = Number(b.refused > 0) - Number(a.refused > 0);
+  const refused = Number(fails(b)) - Number(fails(a));
   return refused || digits(b) - digits(a) || byName(a.from, b.from) || byName(a.to, b.to);
 }
 
@@ -36,9 +39,10 @@ function refusedFirst(a, b) {
  * @param {Link} link
  * @returns {string}
  */
-function describe({ from, to, connections, refused }) {
+function describe({ from, to, connections, refused, denied }) {
+  const denials = denied > 0 ? `, denied by policy ${count(denied, "time")}` : "";
   const refusals = refused > 0 ? `, refused ${count(refused, "time")}` : "";
-  return `${from} to ${to}: ${count(connections, "connection")}${refusals}`;
+  return `${from} to ${to}: ${count(connections, "connection")}${refusals}${denials}`;
 }
 
 /**
@@ -71,13 +75,14 @@ export function ServiceMap({ view }) {
  */
 function List({ links, empty }) {
   const [limit, setLimit] = useState(LISTED);
-  const rows = links.slice(0, limit).map(({ from, to, connections, refused }) => html`
+  const rows = links.slice(0, limit).map(({ from, to, connections, refused, denied }) => html`
     <li key="${from} ${to}" data-from=${from} data-to=${to}>
       <span>
         <b>${from}</b> <span aria-hidden="true">→</span><span class="unseen">to</span> <b>${to}</b>
       </span>
       ${connections > 0 && html`<small>${count(connections, "connection")}</small>`}
       ${refused > 0 && html`<small class="refusal">✕ refused ${count(refused, "time")}</small>`}
+      ${denied > 0 && html`<small class="refusal">✕ denied ${count(denied, "time")}</small>`}
     </li>
   `);
   return html`
@@ -171,17 +176,18 @@ function Arrow({ route: { link, spots }, fades }) {
   // The word is right before the service that refuses, where it cannot mean another one.
   const refusal = html`
     <g transform="translate(${x - direction * 34} ${y})">
-      <rect x="-33" y="-9" width="66" height="18" rx="9" /><text>✕ refused</text>
+      <rect x="-33" y="-9" width="66" height="18" rx="9" />
+      <text>${link.denied > 0 ? "✕ denied" : "✕ refused"}</text>
     </g>
   `;
   const thickness = Math.min(4, 1.2 + Math.log10(1 + link.connections) / 2);
   return html`
-    <g class="arrow ${link.refused > 0 ? "refused" : ""} ${fades ? "faded" : ""}"
+    <g class="arrow ${fails(link) ? "refused" : ""} ${fades ? "faded" : ""}"
       data-from=${link.from} data-to=${link.to}>
       <title>${describe(link)}</title>
       <path class="line" d=${path} stroke-width=${thickness} />
       <path class="head" d="M${x} ${y - 5}v10l${direction * ARROW} -5z" />
-      ${link.refused > 0 && refusal}
+      ${fails(link) && refusal}
     </g>
   `;
 }

@@ -4,7 +4,9 @@
 /** @typedef {{tone: Tone, sentence: string, manager: string, warnings: string[]}} Summary */
 /** @typedef {{id: string, name: string, service: string, state: string, tone: Tone}} Task */
 /** @typedef {{connections: number, bytes: number, refused: number}} Rate Amounts per second. */
-/** @typedef {{from: string, to: string, connections: number, refused: number}} Link */
+/**
+ * @typedef {{from: string, to: string, connections: number, refused: number, denied: number}} Link
+ */
 /** @typedef {{time: number, result: string}} Run */
 /** @typedef {{next: number | null, last: Run | null, success: number | null}} Schedule */
 /** @typedef {{reset?: boolean, set?: Record<string, object>, remove?: string[]}} Change */

@@ -141,6 +141,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::RemoveService(_)
         | Command::CreateNetwork(_)
         | Command::RemoveNetwork(_)
+        | Command::RestrictNetwork { .. }
         | Command::CreateFile { .. }
         | Command::LabelFile { .. }
         | Command::ReplaceFile { .. }
@@ -148,6 +149,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::PutArtifact(_)
         | Command::RemoveImage(_)
         | Command::Volume(VolumeCommand::Remove(_)) => Role::Deployer,
+        Command::Ban(_) => Role::Bouncer,
         // A manager has all keys.
         Command::UpdateNode { id, spec, .. }
             if state
@@ -189,7 +191,7 @@ impl Deployer<'_> {
             | Command::RevertVolumes { id, .. }
             | Command::RemoveService(id) => self.check_existing(service(state, id)?),
             Command::CreateNetwork(spec) => self.check_network(spec),
-            Command::RemoveNetwork(id) => {
+            Command::RemoveNetwork(id) | Command::RestrictNetwork { id, .. } => {
                 let network = state.network(id);
                 network.map_or(Ok(()), |network| self.check_network(&network.spec))
             }
@@ -204,6 +206,7 @@ impl Deployer<'_> {
             Command::Volume(VolumeCommand::Remove(name)) => self.check_any_volume(name),
             Command::Volume(_)
             | Command::Rebalance(_)
+            | Command::Ban(_)
             | Command::Address(_)
             | Command::SwitchEncryption { .. }
             | Command::UpdateNode { .. }

@@ -119,7 +119,9 @@ impl Stack<'_> {
                 | ServiceLabel::HostLossDelay
                 | ServiceLabel::Rebalance
                 | ServiceLabel::Failover
-                | ServiceLabel::Schedule,
+                | ServiceLabel::Schedule
+                // Rules only narrow what their own service may do.
+                | ServiceLabel::Policy,
             ) => Ok(()),
             // The user's own label, or one that validation refuses.
             None => Ok(()),

@@ -12,10 +12,12 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{PLACED, View, common, hosts, names};
+use super::{PLACED, View, common, hosts, names, policies};
 use crate::difference::{Differ as _, Listed as _};
 use crate::ids::ServiceId;
+use crate::network::policy::Owner;
 use crate::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
+use crate::objects::task::TaskOwner;
 use crate::objects::{Network, Service, Task};
 use crate::scope::Unit;
 use crate::store::{Changed, State};
@@ -30,6 +32,8 @@ enum Key {
     Name(Vni, String),
     /// A published port.
     Port(Frontend),
+    /// The policy of the service with this name.
+    Policy(String),
 }
 
 impl Key {
@@ -68,7 +72,11 @@ impl CommonNetwork {
             }
             common(state)
         } else {
-            self.changed(before, state)?
+            match self.changed(before, state)? {
+                // All addresses get or lose their identities.
+                next if next.uses_policy() != self.desired.uses_policy() => common(state),
+                next => next,
+            }
         };
         let difference = DesiredNetwork::difference(&self.desired, &next);
         self.desired = Arc::new(next);
@@ -91,10 +99,13 @@ impl CommonNetwork {
         }
         let networks: Vec<_> = state.changed_networks(before).collect();
         let has_other_zones = hosts::has_other_zones(before, state);
-        if units.is_empty() && networks.is_empty() && !has_other_nodes && !has_other_zones {
+        let has_other_bans = state.changed_bans(before).next().is_some();
+        let has_others = has_other_nodes || has_other_zones || has_other_bans;
+        if units.is_empty() && networks.is_empty() && !has_others {
             return None;
         }
         let mut next = DesiredNetwork::clone(&self.desired);
+        follow_bans(&mut next, before, state);
         if has_other_nodes {
             hosts::set(&mut next, state);
         }
@@ -102,10 +113,10 @@ impl CommonNetwork {
             hosts::set_zones(&mut next, state);
         }
         if !networks.is_empty() {
-            replace_networks(&mut next, &networks);
+            replace_networks(&mut next, state, &networks);
             next.note_encryption();
         }
-        let mut stale = BTreeSet::new();
+        let mut stale = follow_names(&mut next, before, state);
         for unit in &units {
             let (old, new) = (keys(before, unit), keys(state, unit));
             for key in old.difference(&new) {
@@ -117,7 +128,7 @@ impl CommonNetwork {
         for key in &stale {
             units.extend(self.sources_of(key));
         }
-        let part = part(state, &units);
+        let part = part(state, &units, self.desired.uses_policy());
         stale.iter().for_each(|key| take(&mut next, &part, key));
         Some(next)
     }
@@ -139,6 +150,33 @@ impl CommonNetwork {
         let own = from.take_while(move |(known, _)| *known == key);
         own.map(|(_, unit)| unit.clone())
     }
+}
+
+fn follow_bans(next: &mut DesiredNetwork, before: &State, state: &State) {
+    for change in state.changed_bans(before) {
+        match (change.old, change.new) {
+            (_, Some(ban)) => next.bans.insert(ban.range, ban.until),
+            (old, None) => old.and_then(|ban| next.bans.remove(&ban.range)),
+        };
+    }
+}
+
+/// Follows the services that names in rules mean. Returns the keys of the services' policies that
+/// must be computed again.
+fn follow_names(next: &mut DesiredNetwork, before: &State, state: &State) -> BTreeSet<Key> {
+    let mut stale = BTreeSet::new();
+    for owner in policies::with_other_names(next, before, state) {
+        match owner {
+            Owner::Service(name) => drop(stale.insert(Key::Policy(name))),
+            Owner::Network(vni) => {
+                if let Some(network) = next.networks.get(&vni).and_then(|it| state.network(&it.id))
+                {
+                    policies::set_network(next, state, network);
+                }
+            }
+        }
+    }
+    stale
 }
 
 /// Adds the units that have tasks on nodes that look different now. Returns whether there are such
@@ -179,10 +217,11 @@ fn is_used(state: &State, network: &Network) -> bool {
 
 /// Follows networks that nothing uses yet, or nothing any more. Removals come first, because a new
 /// network may have the tunnel identifier of a removed one.
-fn replace_networks(next: &mut DesiredNetwork, changes: &[Changed<'_, Network>]) {
+fn replace_networks(next: &mut DesiredNetwork, state: &State, changes: &[Changed<'_, Network>]) {
     let removed = changes.iter().filter(|change| change.new.is_none());
     for old in removed.filter_map(|change| change.old) {
         next.networks.remove(&old.vni);
+        next.policies.remove(&Owner::Network(old.vni));
         for subnet in &old.subnets {
             let gateway = (old.vni, reverse_name(subnet.gateway));
             next.reverse_names.remove(&gateway);
@@ -191,6 +230,7 @@ fn replace_networks(next: &mut DesiredNetwork, changes: &[Changed<'_, Network>])
     let created = changes.iter().filter(|change| change.old.is_none());
     for new in created.filter_map(|change| change.new) {
         super::add_network(next, new);
+        policies::set_network(next, state, new);
         for subnet in &new.subnets {
             let gateway = (new.vni, reverse_name(subnet.gateway));
             next.reverse_names.insert(gateway, String::new());
@@ -204,6 +244,7 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
     let mut keys = BTreeSet::new();
     let (services, tasks) = objects(state, iter::once(unit));
     for service in services {
+        keys.insert(Key::Policy(service.spec.name.clone()));
         let vips = service.endpoint.vips.iter();
         let vips = vips.map(|vip| (&vip.network, vip.address.addr()));
         let retired = service.endpoint.retired.iter();
@@ -218,6 +259,9 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
         keys.extend(ports.into_iter().map(|port| Key::Port(port.frontend)));
     }
     for task in tasks {
+        if let TaskOwner::Service { name, .. } = &task.owner {
+            keys.insert(Key::Policy(name.clone()));
+        }
         let addresses = view.addresses(task).into_iter();
         keys.extend(addresses.map(|(vni, address)| Key::Address(vni, address)));
         for (vni, names, _) in view.own_names(task) {
@@ -252,7 +296,7 @@ fn objects<'a>(
 }
 
 /// The entries of these units.
-fn part(state: &State, units: &BTreeSet<Unit>) -> DesiredNetwork {
+fn part(state: &State, units: &BTreeSet<Unit>, has_identities: bool) -> DesiredNetwork {
     let (services, tasks) = objects(state, units.iter());
     let mut view = View {
         services,
@@ -260,6 +304,9 @@ fn part(state: &State, units: &BTreeSet<Unit>) -> DesiredNetwork {
         ..View::without_objects(state)
     };
     view.add_objects();
+    if has_identities {
+        view.add_identities();
+    }
     view.out
 }
 
@@ -275,6 +322,7 @@ fn take(next: &mut DesiredNetwork, part: &DesiredNetwork, key: &Key) {
                 },
             );
             copy(&mut next.endpoints, &part.endpoints, &at);
+            copy(&mut next.identities, &part.identities, &at);
             copy(&mut next.frontends, &part.frontends, &vip);
             let reverse = (*vni, reverse_name(*address));
             copy(&mut next.reverse_names, &part.reverse_names, &reverse);
@@ -294,6 +342,11 @@ fn take(next: &mut DesiredNetwork, part: &DesiredNetwork, key: &Key) {
             copy(&mut next.swarm_names, &part.swarm_names, &name);
         }
         Key::Port(frontend) => copy(&mut next.frontends, &part.frontends, frontend),
+        Key::Policy(name) => copy(
+            &mut next.policies,
+            &part.policies,
+            &Owner::Service(name.clone()),
+        ),
     }
 }
 

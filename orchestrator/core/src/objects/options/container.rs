@@ -103,7 +103,7 @@ impl ContainerOptions {
                     ));
                 }
                 API_ROLE => {
-                    let invalid = || refuse("\"viewer\", \"deployer\", \"operator\" or \"admin\"");
+                    let invalid = || refuse("viewer, deployer, operator, admin or bouncer");
                     options.api_role = Some(Role::parse(value).ok_or_else(invalid)?);
                 }
                 GPUS => {

@@ -9,12 +9,13 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use super::balancing::{Algorithm, Locality};
 use super::cluster::host_loss_delay;
 use super::placement;
+use super::policy::Policy;
 use super::rebalance::is_automatic;
 use super::service::{ENDPOINT_PREFIX, ServiceLabel};
 use super::update::{canary_percent, progress_deadline};
 use super::volumes;
 use super::{Labels, OptionError, options_of, parse_option_time};
-use crate::objects::net::{Protocol, Sources};
+use crate::objects::net::{Protocol, Rate, Sources};
 use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
 
 /// What the key of every option begins with.
@@ -95,11 +96,12 @@ impl EndpointOptions {
                 ServiceLabel::Volumes => volumes::VolumeOptions::from_labels(labels).map(drop)?,
                 // A schedule depends on the service's mode too, so it is checked with the spec.
                 ServiceLabel::Group | ServiceLabel::Schedule => {}
+                ServiceLabel::Policy => Policy::from_labels(labels).map(drop)?,
                 ServiceLabel::Endpoint => options.set(label, value)?,
             }
         }
         for ((target, protocol), port) in &options.ports {
-            let Sources { allow, deny } = &port.sources;
+            let Sources { allow, deny, .. } = &port.sources;
             if let Some(range) = allow.intersection(deny).next() {
                 return Err(OptionError::Contradiction {
                     range: *range,
@@ -123,8 +125,8 @@ impl EndpointOptions {
         }
         for port in closed {
             options.ports.entry(port).or_default().sources = Sources {
-                allow: BTreeSet::new(),
                 deny: [Ipv4Net::default().into(), Ipv6Net::default().into()].into(),
+                ..Sources::default()
             };
         }
         options
@@ -185,6 +187,7 @@ impl EndpointOptions {
                     "address" => of_port.address = Some(parse_address(value).map_err(refuse)?),
                     "allow" => of_port.sources.allow = parse_ranges(value).map_err(refuse)?,
                     "deny" => of_port.sources.deny = parse_ranges(value).map_err(refuse)?,
+                    "rate" => of_port.sources.rate = Some(parse_rate(value).map_err(refuse)?),
                     _ => return Err(unknown()),
                 }
             }
@@ -251,6 +254,18 @@ fn parse_affinity(value: &str) -> Result<u32, &'static str> {
         .ok_or(RIGHT)
 }
 
+fn parse_rate(value: &str) -> Result<Rate, &'static str> {
+    const RIGHT: &str = "1 to 100000 connections per second or minute, such as 20/s or 100/m";
+    let (count, unit) = value.trim().split_once('/').ok_or(RIGHT)?;
+    let seconds = match unit {
+        "s" => 1,
+        "m" => 60,
+        _ => return Err(RIGHT),
+    };
+    let count = count.parse().ok().filter(|it| (1..=100_000).contains(it));
+    count.map(|count| Rate { count, seconds }).ok_or(RIGHT)
+}
+
 fn parse_address(value: &str) -> Result<IpAddr, &'static str> {
     const RIGHT: &str = "a valid host address (omit this label to publish on all addresses)";
     let address: IpAddr = value.parse().map_err(|_| RIGHT)?;
@@ -266,15 +281,9 @@ fn parse_address(value: &str) -> Result<IpAddr, &'static str> {
 
 fn parse_ranges(value: &str) -> Result<BTreeSet<IpNet>, &'static str> {
     const RIGHT: &str = "a list such as 10.0.0.0/8,192.0.2.7,2001:db8::/32 (no host bits set)";
-    let range = |text: &str| {
-        let text = text.trim();
-        let alone = || text.parse::<IpAddr>().map(IpNet::from);
-        let range = text.parse::<IpNet>().or_else(|_| alone()).ok()?;
-        (range.trunc() == range).then_some(range)
-    };
     value
         .split(',')
-        .map(|text| range(text).ok_or(RIGHT))
+        .map(|text| orch_units::parse_range(text.trim()).ok_or(RIGHT))
         .collect()
 }
 

@@ -15,6 +15,7 @@ pub mod endpoint;
 pub mod files;
 pub mod node;
 pub mod placement;
+pub mod policy;
 pub mod rebalance;
 pub mod service;
 pub mod update;
@@ -37,7 +38,7 @@ use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 pub(crate) const RESERVED: &str = "orch.";
 const KNOWN: &str = "affinity, balance, dsr, drain, prefer, retired, \
                      publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
-                     publish.PORT/PROTOCOL.deny";
+                     publish.PORT/PROTOCOL.deny, publish.PORT/PROTOCOL.rate";
 
 /// A label that is not an option, or that has an invalid value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,13 +52,14 @@ pub enum OptionError {
     /// There is no such option of a service.
     #[error(
         "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, {}, \
-         {}, {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
+         {}, {}, {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
         update::CANARY,
         update::PROGRESS_DEADLINE,
         placement::GROUP,
         placement::FAILOVER,
+        policy::LABELS.join(", "),
         volumes::LABELS.join(", ")
     )]
     UnknownOfService {
@@ -110,6 +112,16 @@ pub enum OptionError {
         label: String,
         /// The port inside the task with its protocol.
         port: String,
+    },
+    /// A label of network policy is too long.
+    #[error(
+        "label {label} has more than {} rules: use stack:STACK, port ranges, wider CIDRs or \
+         wildcards",
+        policy::MAX_RULES
+    )]
+    TooManyRules {
+        /// The label's key.
+        label: String,
     },
     /// A range is both allowed and denied.
     #[error("clients in {range} are both allowed and denied at port {port}")]

@@ -3,7 +3,7 @@
 use super::cluster::HOST_LOSS_DELAY;
 use super::rebalance::REBALANCE;
 use super::update::{CANARY, PROGRESS_DEADLINE};
-use super::{cron, placement, volumes};
+use super::{cron, placement, policy, volumes};
 
 /// What the key of every option of the endpoint begins with.
 pub const ENDPOINT_PREFIX: &str = "orch.endpoint.";
@@ -21,6 +21,7 @@ pub(crate) enum ServiceLabel {
     Volumes,
     Schedule,
     Endpoint,
+    Policy,
 }
 
 impl ServiceLabel {
@@ -35,6 +36,7 @@ impl ServiceLabel {
             placement::GROUP => Self::Group,
             _ if volumes::LABELS.contains(&key) => Self::Volumes,
             _ if cron::LABELS.contains(&key) => Self::Schedule,
+            _ if policy::LABELS.contains(&key) => Self::Policy,
             _ if key.starts_with(ENDPOINT_PREFIX) => Self::Endpoint,
             _ => return None,
         })

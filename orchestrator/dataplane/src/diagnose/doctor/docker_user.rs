@@ -37,8 +37,8 @@ pub fn docker_user() -> Check {
         )),
     };
     let fix = "restrict the clients of a published port with the service label \
-               `orch.endpoint.publish.PORT/PROTOCOL.allow` or `.deny`, and outgoing traffic with \
-               `network create --internal` or a firewall outside the host";
+               `orch.endpoint.publish.PORT/PROTOCOL.allow` or `orchctl ban`, and outgoing traffic \
+               with the service label `orch.policy.to`";
     Check::new(CHAIN, found, fix).at_most_warning()
 }
 

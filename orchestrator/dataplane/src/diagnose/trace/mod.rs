@@ -4,6 +4,7 @@
 //! works for every host of the cluster, and sends nothing. The fixtures' `trace` checks that both
 //! decide in the same way. Flows of existing connections are not considered.
 
+mod access;
 mod balance;
 mod programs;
 
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_core::network::{Backend, DesiredNetwork, Family, Frontend, Pool, Protocol, Vni};
+use orch_core::time::Timestamp;
 use orch_ebpf_common::{Address, DropReason};
 
 use crate::maps::targets::Ejection;
@@ -91,6 +93,8 @@ pub struct Cluster {
     pub host_names: BTreeMap<IpAddr, String>,
     /// Names of networks.
     pub network_names: BTreeMap<Vni, String>,
+    /// The current time, for bans.
+    pub now: Timestamp,
 }
 
 /// What one host does with the packet.

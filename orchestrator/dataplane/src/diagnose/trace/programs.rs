@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
-use orch_core::network::{Family, Frontend, Pool, Protocol, Sources, Subnet, Vni};
+use orch_core::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
 use orch_ebpf_common::{Address, DropReason};
 
+use super::access::{self, admits};
 use super::balance::{self, Asked};
 use super::{Answer, Cluster, Entry, Host, Outcome, Packet, Transport, to_backend};
 
@@ -99,18 +100,26 @@ impl<'a> Decision<'a> {
             let step = "overlay networks do not carry multicast or broadcast";
             return self.drop(step, DropReason::Multicast);
         }
-        let vip = Frontend::Vip {
-            vni,
-            address: destination,
-        };
-        if let Some(pool) = self.host.pool(&vip) {
+        let (steps, is_allowed) = access::judge(&self.host.desired, vni, self.packet);
+        self.steps.extend(steps);
+        if !is_allowed {
+            return vec![Outcome::Dropped(DropReason::Policy)];
+        }
+        self.in_network(vni, self.subnet(vni, destination))
+    }
+
+    /// A packet in a network, with the subnet that has its destination.
+    fn in_network(&mut self, vni: Vni, subnet: Option<&Subnet>) -> Vec<Outcome> {
+        let address = self.packet.destination;
+        if let Some(pool) = self.host.pool(&Frontend::Vip { vni, address }) {
             return self.virtual_address(pool);
         }
-        if self.endpoint(vni, destination).is_some() {
-            self.say(format!("{destination} is a task's address in {network}"));
+        if self.endpoint(vni, address).is_some() {
+            let network = self.cluster.network_name(vni);
+            self.say(format!("{address} is a task's address in {network}"));
             return vec![self.deliver(vni, self.packet)];
         }
-        match self.subnet(vni, destination) {
+        match subnet {
             Some(subnet) => self.inside(vni, subnet),
             None => self.egress(vni),
         }
@@ -295,6 +304,11 @@ impl<'a> Decision<'a> {
             let step = format!("it does not allow the client {client}");
             return self.drop(step, DropReason::SourceDenied);
         }
+        let is_node = self.is_local(client) || self.host.desired.peers.contains(&client);
+        let ban = access::ban(&self.host.desired, client, self.cluster.now);
+        if let Some(range) = ban.filter(|_| self.entry == Entry::Uplink && !is_node) {
+            return self.drop(format!("{range} is banned"), DropReason::Banned);
+        }
         let family = Family::of(self.packet.destination);
         let served = pool.backends.first().map(|task| Family::of(task.address));
         let crosses = served.is_some_and(|served| served != family);
@@ -442,31 +456,14 @@ impl<'a> Decision<'a> {
             .min_by_key(|(vni, subnet)| (u8::MAX - subnet.range.prefix_len(), *vni))
     }
 
-    /// What a process of the host sends to an address of a network.
-    fn enter_network(&mut self, vni: Vni, subnet: &Subnet) -> Vec<Outcome> {
-        let destination = self.packet.destination;
-        let network = self.cluster.network_name(vni);
-        self.say(format!("the host routes it into {network}"));
-        let vip = Frontend::Vip {
-            vni,
-            address: destination,
-        };
-        if let Some(pool) = self.host.pool(&vip) {
-            return self.virtual_address(pool);
-        }
-        if self.endpoint(vni, destination).is_some() {
-            self.say(format!("{destination} is a task's address in {network}"));
-            return vec![self.deliver(vni, self.packet)];
-        }
-        self.inside(vni, subnet)
-    }
-
     /// What a process of the host sends: the socket hooks redirect it to published ports, and the
     /// host's routes to networks.
     fn process(&mut self) -> Vec<Outcome> {
         let destination = self.packet.destination;
         if let Some((vni, subnet)) = self.network_of(destination) {
-            return self.enter_network(vni, subnet);
+            let network = self.cluster.network_name(vni);
+            self.say(format!("the host routes it into {network}"));
+            return self.in_network(vni, Some(subnet));
         }
         if !(destination.is_loopback() || self.is_local(destination)) {
             let step = "it is for another host: orchd does not handle it here";
@@ -482,18 +479,6 @@ impl<'a> Decision<'a> {
             }
             None => self.unpublished("nothing is published there"),
         }
-    }
-}
-
-/// Whether a published port accepts a client: the longest range that has its address decides.
-fn admits(sources: &Sources, client: IpAddr) -> bool {
-    let longest = |ranges: &std::collections::BTreeSet<ipnet::IpNet>| {
-        let holding = ranges.iter().filter(|range| range.contains(&client));
-        holding.map(ipnet::IpNet::prefix_len).max()
-    };
-    match (longest(&sources.allow), longest(&sources.deny)) {
-        (None, None) => sources.allow.is_empty(),
-        (allowed, denied) => allowed > denied,
     }
 }
 

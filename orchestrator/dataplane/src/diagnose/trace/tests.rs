@@ -68,6 +68,7 @@ fn cluster() -> Cluster {
         ejections: None,
     };
     Cluster {
+        now: Default::default(),
         hosts: [1, 2].map(|last| (node(last), host(last))).into(),
         host_names: BTreeMap::from([(node(2), "n2".to_owned())]),
         network_names: BTreeMap::from([(VNI, "shop".to_owned())]),
@@ -160,6 +161,7 @@ fn most_specific_source_range_decides_whether_a_client_is_allowed() {
     for host in cluster.hosts.values_mut() {
         let pool = host.published.get_mut(&published()).unwrap();
         pool.sources = Sources {
+            rate: None,
             allow: ["198.51.100.0/24".parse().unwrap()].into(),
             deny: ["198.51.100.128/25".parse().unwrap()].into(),
         };

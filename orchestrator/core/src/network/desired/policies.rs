@@ -1,0 +1,147 @@
+//! Computes the policies of services and networks, and the identities of addresses.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::View;
+use crate::network::policy::{Identity, Owner, Peer, Policy, Ports, Rule, resolve};
+use crate::network::{DesiredNetwork, Frontend, Protocol};
+use crate::objects::task::TaskOwner;
+use crate::objects::token::stack_of;
+use crate::objects::{Labels, Network, Task};
+use crate::store::State;
+
+const DNS_PORT: u16 = 53;
+
+impl View<'_> {
+    /// The tasks of a removed service keep its policy, unless a new service has the name.
+    pub(super) fn add_policies(&mut self) {
+        for task in self.tasks.iter().filter(|task| task.holds_addresses()) {
+            if let TaskOwner::Service { name, labels, .. } = &task.owner
+                && self.state.service_by_name(name).is_none()
+            {
+                let last = task.removed_service.as_ref().map(|it| &it.policy);
+                let policy = Policy::from_store(last.unwrap_or(labels));
+                let policy = policy.map(|it| compile(self.state, labels, it, name_servers(task)));
+                let owner = Owner::Service(name.clone());
+                if let Some(policy) = policy
+                    && (last.is_some() || !self.out.policies.contains_key(&owner))
+                {
+                    self.out.policies.insert(owner, policy);
+                }
+            }
+        }
+        for spec in self.services.iter().map(|service| &service.spec) {
+            if let Some(policy) = Policy::from_store(&spec.labels) {
+                let servers = &spec.task.container.dns.nameservers;
+                let policy = compile(self.state, &spec.labels, policy, servers);
+                self.out
+                    .policies
+                    .insert(Owner::Service(spec.name.clone()), policy);
+            }
+        }
+    }
+
+    /// A task has its identity as soon as it has an address, and so before it starts.
+    pub(super) fn add_identities(&mut self) {
+        let mut identities = imbl::OrdMap::new();
+        // A wanted task comes last, because it takes an address from one that was given up.
+        let mut tasks = Vec::from_iter(self.tasks.iter().filter(|task| task.holds_addresses()));
+        tasks.sort_by_key(|task| task.is_wanted());
+        for task in tasks {
+            let identity = identity_of(self.state, task);
+            identities.extend(
+                self.addresses(task)
+                    .into_iter()
+                    .map(|at| (at, identity.clone())),
+            );
+        }
+        for (frontend, pool) in &self.out.frontends {
+            if let Frontend::Vip { vni, address } = *frontend
+                && let Some(service) = self.state.service_by_name(&pool.service)
+            {
+                let identity = of_service(&pool.service, &service.spec.labels);
+                // An address that leads to one service while another still sends from it has none.
+                let held = identities.insert((vni, address), identity.clone());
+                if held.is_some_and(|held| held != identity) {
+                    identities.remove(&(vni, address));
+                }
+            }
+        }
+        self.out.identities = identities;
+    }
+}
+
+fn name_servers(task: &Task) -> &[IpAddr] {
+    &task.spec.container.dns.nameservers
+}
+
+fn identity_of(state: &State, task: &Task) -> Identity {
+    let TaskOwner::Service {
+        id, name, labels, ..
+    } = &task.owner
+    else {
+        return Identity::Container;
+    };
+    of_service(name, state.service(id).map_or(labels, |it| &it.spec.labels))
+}
+
+/// The identity of the service with this name and these labels.
+pub fn of_service(name: &str, labels: &Labels) -> Identity {
+    Identity::Service {
+        name: name.to_owned(),
+        stack: stack_of(labels).map(str::to_owned),
+    }
+}
+
+/// Resolves the names of services, and allows the service's own DNS servers: the engine queries
+/// these from inside the container.
+fn compile(state: &State, labels: &Labels, mut policy: Policy, servers: &[IpAddr]) -> Policy {
+    for rule in policy.from.iter_mut().chain(&mut policy.to).flatten() {
+        if let Peer::Service(name) = &mut rule.peer {
+            *name = resolve(state, stack_of(labels), name);
+        }
+    }
+    let dns = [Protocol::Udp, Protocol::Tcp].map(|it| Ports::Range(it, DNS_PORT, DNS_PORT));
+    if let Some(to) = &mut policy.to {
+        to.extend(servers.iter().map(|server| Rule {
+            peer: Peer::Range(IpNet::from(server.to_canonical())),
+            ports: dns.to_vec(),
+        }));
+    }
+    policy
+}
+
+/// Sets or removes the policy of a network.
+pub(super) fn set_network(out: &mut DesiredNetwork, state: &State, network: &Network) {
+    let (owner, labels) = (Owner::Network(network.vni), &network.spec.labels);
+    match Policy::of_network(labels).map(|policy| compile(state, labels, policy, &[])) {
+        Some(policy) if out.policies.get(&owner) == Some(&policy) => {}
+        Some(policy) => drop(out.policies.insert(owner, policy)),
+        None => drop(out.policies.remove(&owner)),
+    }
+}
+
+/// The policies in which a name may mean another service since `before`.
+pub(super) fn with_other_names(
+    desired: &DesiredNetwork,
+    before: &State,
+    state: &State,
+) -> BTreeSet<Owner> {
+    let changed = state.changed_services(before).filter(|change| {
+        !change.is_alike(|a, b| stack_of(&a.spec.labels) == stack_of(&b.spec.labels))
+    });
+    let names = Vec::from_iter(changed.filter_map(|it| Some(&it.any()?.spec.name)));
+    if names.is_empty() {
+        return BTreeSet::new();
+    }
+    let is_related = |rule: &Rule| {
+        let fits = |peer: &str, name: &str| peer.ends_with(name) || name.ends_with(peer);
+        matches!(&rule.peer, Peer::Service(peer) if names.iter().any(|name| fits(peer, name)))
+    };
+    let policies = desired.policies.iter();
+    let related = policies.filter(|(_, policy)| policy.rules().any(is_related));
+    related.map(|(owner, _)| owner.clone()).collect()
+}

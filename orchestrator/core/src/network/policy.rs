@@ -1,0 +1,228 @@
+//! What network policy says about a connection. The eBPF programs decide in the same way.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use imbl::ordmap::DiffItem;
+use serde::{Deserialize, Serialize};
+
+use super::{DesiredNetwork, Protocol, Vni};
+pub use crate::objects::options::policy::{Domain, Peer, Policy, Ports, Rule};
+use crate::objects::options::policy::{FROM, ONLY, TO};
+use crate::objects::token::stack_of;
+use crate::store::State;
+
+/// Whose an address in a network is.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Identity {
+    /// That of a service or one of its tasks.
+    Service {
+        /// The service.
+        name: String,
+        /// Its stack.
+        stack: Option<String>,
+    },
+    /// That of a container that is not a task.
+    Container,
+}
+
+/// What has a policy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Owner {
+    /// A service, by its name.
+    Service(String),
+    /// A network.
+    Network(Vni),
+}
+
+/// The end of a connection that did not open it.
+#[derive(Clone, Copy)]
+pub enum Server<'a> {
+    /// A task or container in this network.
+    Inside(Vni, &'a Identity),
+    /// An outside address, if it is known, and a test whether a DNS name has led to it.
+    Outside(Option<IpAddr>, &'a dyn Fn(&Domain) -> bool),
+}
+
+/// What a connection carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Traffic {
+    /// A protocol with ports, and the server's port.
+    Port(Protocol, u16),
+    /// ICMP or ICMPv6.
+    Icmp,
+    /// Another IP protocol.
+    Other,
+}
+
+/// What one label says about a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding<'a> {
+    /// The label's key.
+    pub label: &'static str,
+    /// The name of the service or network that has it.
+    pub owner: &'a str,
+    /// The first of its rules that allows the connection.
+    pub rule: Option<&'a Rule>,
+    /// Whether it is only audited.
+    pub is_audit: bool,
+}
+
+impl Finding<'_> {
+    /// Whether the connection is denied because of it.
+    pub fn denies(&self) -> bool {
+        self.rule.is_none() && !self.is_audit
+    }
+}
+
+impl fmt::Display for Finding<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} ", self.label, self.owner)?;
+        match (self.rule, self.is_audit) {
+            (Some(rule), _) => write!(f, "allows it with the rule \"{rule}\""),
+            (None, false) => f.write_str("denies it: no rule matches"),
+            (None, true) => f.write_str("would deny it, but is in audit mode"),
+        }
+    }
+}
+
+impl Identity {
+    /// The name of its service.
+    pub fn service(&self) -> Option<&str> {
+        match self {
+            Self::Service { name, .. } => Some(name),
+            Self::Container => None,
+        }
+    }
+
+    /// The narrowest peer that covers it.
+    pub fn peer(&self) -> Peer {
+        self.service()
+            .map_or(Peer::Containers, |name| Peer::Service(name.to_owned()))
+    }
+
+    fn is(&self, peer: &Peer) -> bool {
+        match peer {
+            Peer::Service(name) => self.service() == Some(name),
+            Peer::Stack(name) => {
+                matches!(self, Self::Service { stack: Some(own), .. } if own == name)
+            }
+            Peer::Containers => *self == Self::Container,
+            Peer::Any => true,
+            Peer::Range(_) | Peer::Domain(_) => false,
+        }
+    }
+}
+
+impl Server<'_> {
+    fn is(&self, peer: &Peer) -> bool {
+        match (self, peer) {
+            (Self::Inside(_, identity), _) => identity.is(peer),
+            (Self::Outside(Some(address), _), Peer::Range(range)) => range.contains(address),
+            (Self::Outside(_, has_name), Peer::Domain(domain)) => has_name(domain),
+            (Self::Outside(..), _) => false,
+        }
+    }
+}
+
+impl Traffic {
+    fn is_in(self, rule: &Rule) -> bool {
+        let covers = |ports: &Ports| match (*ports, self) {
+            (Ports::Range(of, first, last), Self::Port(protocol, port)) => {
+                of == protocol && (first..=last).contains(&port)
+            }
+            (ports, traffic) => (ports, traffic) == (Ports::Icmp, Self::Icmp),
+        };
+        rule.ports.is_empty() || rule.ports.iter().any(covers)
+    }
+}
+
+impl DesiredNetwork {
+    /// Whether any service or network has a policy. Only then are there identities.
+    pub fn uses_policy(&self) -> bool {
+        !self.policies.is_empty()
+    }
+
+    /// The policy of an identity's service.
+    pub fn policy_of(&self, identity: &Identity) -> Option<&Policy> {
+        let name = identity.service()?.to_owned();
+        self.policies.get(&Owner::Service(name))
+    }
+
+    /// What each label that concerns a connection says about it. It is allowed unless one
+    /// [denies](Finding::denies) it.
+    pub fn judge<'a>(
+        &'a self,
+        client: &'a Identity,
+        server: Server<'a>,
+        traffic: Traffic,
+    ) -> Vec<Finding<'a>> {
+        let finding = |label, owner: &'a str, policy: &'a Policy, is: &dyn Fn(&Peer) -> bool| {
+            let rules = if label == TO {
+                &policy.to
+            } else {
+                &policy.from
+            };
+            let mut rules = rules.as_ref()?.iter();
+            Some(Finding {
+                label,
+                owner,
+                rule: rules.find(|rule| is(&rule.peer) && traffic.is_in(rule)),
+                is_audit: policy.is_audit,
+            })
+        };
+        let of_service = |label, owner: &'a Identity, is: &dyn Fn(&Peer) -> bool| {
+            finding(label, owner.service()?, self.policy_of(owner)?, is)
+        };
+        let to = of_service(TO, client, &|peer| server.is(peer));
+        let Server::Inside(vni, inside) = server else {
+            return Vec::from_iter(to);
+        };
+        if client.service().is_some() && client.service() == inside.service() {
+            return Vec::new();
+        }
+        let from = of_service(FROM, inside, &|peer| client.is(peer));
+        let network = self
+            .networks
+            .get(&vni)
+            .zip(self.policies.get(&Owner::Network(vni)));
+        let only = network.and_then(|(network, policy)| {
+            finding(ONLY, &network.name, policy, &|peer| {
+                client.is(peer) || inside.is(peer)
+            })
+        });
+        [to, from, only].into_iter().flatten().collect()
+    }
+
+    /// Whether policy may deny a connection that it allowed in the state `before`.
+    pub fn revokes_since(&self, before: &Self) -> bool {
+        let is_stricter = |change: DiffItem<'_, '_, Owner, Policy>| match change {
+            DiffItem::Add(_, new) => new.is_stricter_than(&Policy::default()),
+            DiffItem::Update { old, new } => new.1.is_stricter_than(old.1),
+            DiffItem::Remove(..) => false,
+        };
+        let changes_stack = |change: DiffItem<'_, '_, _, Identity>| matches!(change, DiffItem::Update { old, new } if old.1.service() == new.1.service());
+        self.uses_policy()
+            && (before.policies.diff(&self.policies).any(is_stricter)
+                || before.identities.diff(&self.identities).any(changes_stack))
+    }
+}
+
+/// The service that a name means in the rules of a stack: the stack's own, unless only another one
+/// exists.
+pub fn resolve(state: &State, stack: Option<&str>, name: &str) -> String {
+    let Some(stack) = stack else {
+        return name.to_owned();
+    };
+    let own = format!("{stack}_{name}");
+    let found = state.service_by_name(&own);
+    let has_own = found.is_some_and(|it| stack_of(&it.spec.labels) == Some(stack));
+    let is_full = name
+        .strip_prefix(stack)
+        .is_some_and(|it| it.starts_with('_'));
+    // A service of that name may also belong to another stack, whose name is longer.
+    match has_own || !(found.is_some() || is_full || state.service_by_name(name).is_some()) {
+        true => own,
+        false => name.to_owned(),
+    }
+}

@@ -1,0 +1,83 @@
+//! What network policy, bans and the lists of published ports say about a packet.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use orch_core::network::policy::{Finding, Server, Traffic};
+use orch_core::network::{DesiredNetwork, Frontend, Sources, Vni};
+use orch_core::time::Timestamp;
+
+use super::{Packet, Transport};
+
+/// The steps about the policy for a task's packet, and whether it is allowed.
+pub(super) fn judge(desired: &DesiredNetwork, vni: Vni, packet: Packet) -> (Vec<String>, bool) {
+    let address = packet.destination;
+    let unknown = |address| {
+        (
+            vec![format!("this host does not know whose {address} is yet")],
+            false,
+        )
+    };
+    if !desired.uses_policy() {
+        return (Vec::new(), true);
+    }
+    let mut subnets = desired
+        .networks
+        .get(&vni)
+        .into_iter()
+        .flat_map(|it| &it.subnets);
+    let server = match desired.identities.get(&(vni, address)) {
+        Some(identity) => Server::Inside(vni, identity),
+        None if desired.endpoints.contains_key(&(vni, address))
+            || desired
+                .frontends
+                .contains_key(&Frontend::Vip { vni, address }) =>
+        {
+            return unknown(address);
+        }
+        None if subnets.any(|subnet| subnet.range.contains(&address)) => return (Vec::new(), true),
+        None => Server::Outside(Some(address), &|_| false),
+    };
+    let Some(client) = desired.identities.get(&(vni, packet.source)) else {
+        return unknown(packet.source);
+    };
+    let traffic = match packet.transport {
+        Transport::Ping => Traffic::Icmp,
+        Transport::Port(protocol, port) => Traffic::Port(protocol, port),
+    };
+    let findings = desired.judge(client, server, traffic);
+    let mut steps = Vec::from_iter(findings.iter().map(Finding::to_string));
+    let is_allowed = !findings.iter().any(Finding::denies);
+    if !is_allowed && matches!(server, Server::Outside(..)) {
+        let by_name = desired.judge(client, Server::Outside(None, &|_| true), traffic);
+        steps.extend(by_name.iter().filter_map(|it| it.rule).map(|rule| {
+            format!(
+                "the rule \"{rule}\" allows it once the task has resolved that name to {address}"
+            )
+        }));
+    }
+    (steps, is_allowed)
+}
+
+/// The narrowest ban of a client that is in force.
+pub(super) fn ban(desired: &DesiredNetwork, client: IpAddr, now: Timestamp) -> Option<IpNet> {
+    let mut ranges = std::iter::successors(Some(IpNet::from(client)), IpNet::supernet);
+    ranges.find(|range| {
+        desired
+            .bans
+            .get(range)
+            .is_some_and(|until| !until.is_over(now))
+    })
+}
+
+/// Whether a published port accepts a client: the longest range that has its address decides.
+pub(super) fn admits(sources: &Sources, client: IpAddr) -> bool {
+    let longest = |ranges: &std::collections::BTreeSet<IpNet>| {
+        let holding = ranges.iter().filter(|range| range.contains(&client));
+        holding.map(IpNet::prefix_len).max()
+    };
+    match (longest(&sources.allow), longest(&sources.deny)) {
+        (None, None) => sources.allow.is_empty(),
+        (allowed, denied) => allowed > denied,
+    }
+}
