@@ -18,7 +18,7 @@ use xtask_base::workspace;
 
 use self::browser::Browser;
 use self::http::{Answer, Server};
-use crate::harness::in_swarm;
+use crate::harness::in_watched_lab;
 
 const PORT: u16 = 9324;
 /// The number of browser tabs that may show one manager's page at a time.
@@ -37,7 +37,8 @@ struct Visit<'a> {
 
 #[test]
 fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> {
-    in_swarm(2, |stage| {
+    in_watched_lab(orch_lab::lab::Options::swarm(2), |stage, mut watch| {
+        watch.expect_denials();
         let host = stage.host(1)?;
         let page = Server { host, port: PORT };
         host.end(Daemon::Orchd, "TERM")?;
@@ -76,7 +77,8 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         let same = visit.browser.value("performance.timeOrigin")? == loaded;
         stage.holds("the page was never reloaded", stage::ensure(same, "it was"))?;
         visit.is_guarded()?;
-        visit.acts_within_its_role()
+        visit.acts_within_its_role()?;
+        watch.end()
     })
 }
 

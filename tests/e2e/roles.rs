@@ -105,7 +105,7 @@ impl Ci<'_> {
             .display()
             .to_string();
         let create = format!(
-            "token create ci --role deployer --stack shop,site --network proxy --port 8080-8110 \
+            "token create ci --role deployer --stack shop,site --network proxy --port 8080-8111 \
              --expires 90d --context {file}"
         );
         contains(&stage.refused(follower, &create)?, &["orchctl api enable"])?;

@@ -58,6 +58,11 @@ impl Watch {
         self.excused.push(DropReason::TooManyRefusals);
     }
 
+    /// Allows that network policy denies connections.
+    pub fn expect_denials(&mut self) {
+        self.excused.push(DropReason::Policy);
+    }
+
     /// Begins to watch hosts. Opens connections between all hosts, and from the client outside the
     /// cluster to each host. These connections must stay open until the end.
     pub fn begin(hosts: &[Host]) -> Result<Self> {

@@ -3,9 +3,9 @@
 //!
 //! This crate parses requests, asks [`orchd_daemon`] or the manager's handle, and renders the
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
-//! request. [`server`] owns the connections, [`access`] checks callers, [`audit`] records what they do,
-//! [`handlers`] serve the
-//! cluster's resources and [`engine`] everything else. [`wire`] and [`convert`] parse and render.
+//! request. [`server`] owns the connections, [`access`] checks callers, [`audit`] records what they
+//! do, [`handlers`] serve the cluster's resources and [`engine`] everything else. [`wire`] and
+//! [`convert`] parse and render.
 //! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
 //! them. [`metrics`] and [`page`] have listeners of their own.
 
@@ -143,7 +143,8 @@ impl Api {
     }
 }
 
-/// Serves the API on its `socket`, on those of the `roles`, and over TCP if that is asked for, until `shutdown`.
+/// Serves the API on its `socket`, on those of the `roles`, and over TCP if that is asked for,
+/// until `shutdown`.
 ///
 /// Clients are answered on threads of their own. Whatever they ask for, the threads of raft, of
 /// heartbeats and of sessions are free.

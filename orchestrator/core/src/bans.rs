@@ -1,4 +1,4 @@
-//! Deletes expired bans from the store. The data plane ignores them by itself, so there is no hurry.
+//! Deletes expired bans from the store. The data plane ignores them, so there is no hurry.
 
 use std::time::Duration;
 

@@ -22,9 +22,10 @@ const COMPOSE: &str = r#"restricted() {
     if [ $1 = down ] && grep -q audit $saved.yml; then
         orchctl policy suggest $project >$saved.suggested
     elif [ $1 = down ]; then
-        for service in $(orchctl stack services --format '{{.Name}}' $project | grep -v '_host$\|_offline$'); do
+        services=$(orchctl stack services --format '{{.Name}}' $project)
+        for service in $(echo "$services" | grep -v '_host$\|_offline$'); do
             orchctl policy check $service 198.51.100.1:443 && return 1
-            for other in $(orchctl stack services --format '{{.Name}}' $project); do
+            for other in $services; do
                 [ $service = $other ] || ! orchctl policy check $other $service:22 || return 1
             done
         done

@@ -19,7 +19,11 @@ socket = /run/f2b.sock
 pidfile = /run/f2b.pid
 dbfile = None
 END
-printf '[Definition]\nfailregex = failed login from <HOST>\ndatepattern = {NONE}\n' >f2b/filter.d/web.conf
+cat >f2b/filter.d/web.conf <<END
+[Definition]
+failregex = failed login from <HOST>
+datepattern = {NONE}
+END
 cat >f2b/jail.conf <<END
 [web]
 enabled = true

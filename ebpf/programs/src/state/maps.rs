@@ -332,7 +332,7 @@ pub fn path_size(address: Address) -> Option<&'static u32> {
 /// if the port has no rule for a range of addresses that contains the client.
 #[inline(always)]
 pub fn source(key: &SourcePrefix) -> Option<u32> {
-    // SAFETY: both types are a `u32` and a `SourceKey` without padding, and the second one is packed.
+    // SAFETY: both types are a `u32` and a `SourceKey` without padding, and aya's is packed.
     let key = unsafe { &*core::ptr::from_ref(key).cast::<lpm_trie::Key<SourceKey>>() };
     SOURCES.get(key).copied()
 }

@@ -1,4 +1,4 @@
-//! Who may call the API, and what a caller must not see. `gate` is the one layer that uses the rest.
+//! Who may call the API, and what a caller must not see. `gate` is the layer that uses the rest.
 
 pub mod caller;
 pub mod fields;

@@ -1,4 +1,4 @@
-//! What the audit log says about a command: its object, and the names of the fields that it changes.
+//! What the audit log says about a command: its object, and the names of the changed fields.
 
 use orch_api_types::text::short_list;
 use orch_core::control::{AddressCommand, Command, TokenCommand, VolumeCommand};

@@ -1,6 +1,6 @@
-//! The audit log: one line of JSON for each change, shell, login and refusal, in files of this node.
+//! The audit log: one line of JSON for each change, shell, login and refusal, in local files.
 //!
-//! It is not in the Raft log, because a refusal must cost a stranger more than it costs the cluster.
+//! It is not in the Raft log, because a refusal must cost a stranger more than the cluster.
 //! A thread of its own writes it, so that a stalled disk holds up no request.
 
 mod change;

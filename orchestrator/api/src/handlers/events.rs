@@ -96,6 +96,19 @@ impl Wanted {
     }
 }
 
+/// The parameters `since` and `until`.
+fn period(params: &Params) -> Result<(Option<u64>, Option<u64>), ApiError> {
+    let (since, until) = (params.moment("since")?, params.moment("until")?);
+    if let (Some(since), Some(until)) = (since, until)
+        && until < since
+    {
+        let (since, until) = (params.text("since"), params.text("until"));
+        let words = format!("`since` time ({since}) cannot be after `until` time ({until})");
+        return Err(ApiError::bad_request(words));
+    }
+    Ok((since, until))
+}
+
 /// `GET /events`.
 pub async fn events(
     State(api): State<Api>,
@@ -110,14 +123,7 @@ pub async fn events(
     let filters = Filters::parse_any(params.text("filters"))?;
     // The engine does not know this filter and would send all its events.
     let of_tasks = !filters.values("task").is_empty();
-    let (since, until) = (params.moment("since")?, params.moment("until")?);
-    if let (Some(since), Some(until)) = (since, until)
-        && until < since
-    {
-        let (since, until) = (params.text("since"), params.text("until"));
-        let words = format!("`since` time ({since}) cannot be after `until` time ({until})");
-        return Err(ApiError::bad_request(words));
-    }
+    let (since, until) = period(&params)?;
     // The engine's events are about all containers, and quote the commands of execs.
     let is_limited = !caller.may_use_engine();
     let is_manager = api

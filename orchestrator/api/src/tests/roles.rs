@@ -181,9 +181,7 @@ async fn every_route_admits_exactly_its_roles_and_unlisted_ones_only_admins() {
     }
 }
 
-#[tokio::test]
-async fn caller_with_a_stack_learns_nothing_about_others_from_any_route() {
-    let (host, api) = enabled().await;
+async fn create_stacks(host: &Host) {
     for stack in ["shop", "blog"] {
         let (name, labels) = (
             format!("{stack}_x"),
@@ -211,6 +209,12 @@ async fn caller_with_a_stack_learns_nothing_about_others_from_any_route() {
         )
         .await;
     }
+}
+
+#[tokio::test]
+async fn caller_with_a_stack_learns_nothing_about_others_from_any_route() {
+    let (host, api) = enabled().await;
+    create_stacks(&host).await;
     let state = host
         .manager
         .wait_for(|state| state.tasks().count() == 2)

@@ -132,9 +132,7 @@ pub fn run(
     match command {
         Command::CreateService { spec, credentials } => {
             let id = create_service(tx, *spec)?;
-            if let Some(credentials) = credentials {
-                give_credentials(tx, &id, credentials)?;
-            }
+            credentials.map_or(Ok(()), |it| give_credentials(tx, &id, it))?;
             return Ok(Some(id.to_string()));
         }
         Command::CreateNetwork(spec) => {
@@ -164,10 +162,7 @@ pub fn run(
             credentials,
         } => {
             update_service(tx, &id, version, *spec)?;
-            match credentials {
-                Some(credentials) => give_credentials(tx, &id, credentials),
-                None => Ok(()),
-            }
+            credentials.map_or(Ok(()), |it| give_credentials(tx, &id, it))
         }
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
         Command::PromoteService { id, version } => promote_service(tx, &id, version),

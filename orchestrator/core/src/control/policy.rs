@@ -1,5 +1,7 @@
 //! Changes the policy of a network, and warns about policy that does less than users may expect.
 
+use std::collections::BTreeSet;
+
 use super::ControlError;
 use crate::ids::NetworkId;
 use crate::network::policy::resolve;
@@ -52,10 +54,10 @@ fn unknown_services(state: &State, labels: &Labels, policy: &Policy) -> Vec<Stri
         let Peer::Service(name) = &rule.peer else {
             return None;
         };
-        let name = resolve(state, stack_of(labels), name);
-        state.service_by_name(&name).is_none().then_some(name)
+        let full = resolve(state, stack_of(labels), name);
+        state.service_by_name(&full).is_none().then_some(name)
     });
-    let unknown = std::collections::BTreeSet::from_iter(unknown);
+    let unknown = BTreeSet::from_iter(unknown);
     let warn = |name| format!("network policy names the service {name}, which does not exist yet");
     unknown.into_iter().map(warn).collect()
 }

@@ -86,6 +86,16 @@ impl fmt::Display for Finding<'_> {
     }
 }
 
+impl Owner {
+    /// The peer that stands for it, if it is a service.
+    pub fn peer(&self) -> Option<Peer> {
+        match self {
+            Self::Service(name) => Some(Peer::Service(name.clone())),
+            Self::Network(_) => None,
+        }
+    }
+}
+
 impl Identity {
     /// The name of its service.
     pub fn service(&self) -> Option<&str> {
@@ -201,7 +211,10 @@ impl DesiredNetwork {
             DiffItem::Update { old, new } => new.1.is_stricter_than(old.1),
             DiffItem::Remove(..) => false,
         };
-        let changes_stack = |change: DiffItem<'_, '_, _, Identity>| matches!(change, DiffItem::Update { old, new } if old.1.service() == new.1.service());
+        let changes_stack = |change: DiffItem<'_, '_, _, Identity>| match change {
+            DiffItem::Update { old, new } => old.1.service() == new.1.service(),
+            DiffItem::Add(..) | DiffItem::Remove(..) => false,
+        };
         self.uses_policy()
             && (before.policies.diff(&self.policies).any(is_stricter)
                 || before.identities.diff(&self.identities).any(changes_stack))

@@ -91,14 +91,9 @@ impl ChangedEntries {
         (old.policies, new.policies) = differing(&before.policies, policies);
         (old.identities, new.identities) = differing(&before.identities, identities);
         (old.bans, new.bans) = differing(&before.bans, bans);
-        // The maps have the names of addresses with the name of their network.
         for vni in old_networks.keys().chain(new_networks.keys()) {
-            for (all, changed) in [(before, &mut old), (now, &mut new)] {
-                let from = all.reverse_names.range((*vni, String::new())..);
-                let own = from.take_while(|((other, _), _)| other == vni);
-                let own = own.map(|(key, name)| (key.clone(), name.clone()));
-                changed.reverse_names.extend(own);
-            }
+            copy_reverse_names(before, *vni, &mut old);
+            copy_reverse_names(now, *vni, &mut new);
         }
         let has_same_flags = with_own_ports(&old, host) == with_own_ports(&new, host);
         (has_same_flags && !moves_preferred(&old, &new, now)).then(|| Self {
@@ -199,6 +194,14 @@ pub(crate) fn host_operations(
     let endpoints = local.iter().chain(wanted.tables.endpoints.keys());
     copy(&held.endpoints, endpoints, &mut concerned.endpoints);
     diff(&concerned, &wanted)
+}
+
+/// The maps have the names of addresses with the name of their network, so all change with it.
+fn copy_reverse_names(all: &DesiredNetwork, vni: Vni, to: &mut DesiredNetwork) {
+    let from = all.reverse_names.range((vni, String::new())..);
+    let own = from.take_while(|((other, _), _)| *other == vni);
+    to.reverse_names
+        .extend(own.map(|(key, name)| (key.clone(), name.clone())));
 }
 
 /// Whether an address has moved to another node, which may change the groups of an unchanged pool.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use orch_core::network::Vni;
+use orch_core::network::policy::Identity;
 use orch_ebpf_common::Config as HostConfig;
 
 use super::DataPlane;
@@ -93,7 +94,8 @@ impl DataPlane {
         addresses.try_for_each(|address| self.resolved.add(owner, policy, name, address))
     }
 
-    /// Forgets the addresses of services that have no task here, and so no DNS cache.
+    /// Forgets the addresses of services that have no task here, and so no DNS cache. Audit mode
+    /// needs the names of jobs that have ended.
     pub(super) fn forget_resolved(&mut self) -> Result<(), Error> {
         let Some(desired) = self.desired.as_ref().filter(|_| !self.resolved.is_empty()) else {
             return Ok(());
@@ -102,8 +104,14 @@ impl DataPlane {
             .attachments()
             .flat_map(|it| it.addresses().map(|address| (it.vni, address)));
         let identities = local.filter_map(|at| desired.identities.get(&at));
-        let present = identities.map(|it| id_of(&it.peer())).collect();
-        self.resolved.retain(&present)
+        let audited = desired
+            .policies
+            .iter()
+            .filter(|(_, policy)| policy.is_audit);
+        let audited = audited.filter_map(|(owner, _)| owner.peer());
+        let kept = identities.map(Identity::peer).chain(audited);
+        self.resolved
+            .retain(&kept.map(|peer| id_of(&peer)).collect())
     }
 
     /// A reader of the connections that policy has counted, for another thread.

@@ -3,7 +3,7 @@
 //! Those to virtual IPs and to the outside have flows. TCP connections to a task's own address
 //! have none, and are found among the containers' sockets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -93,7 +93,7 @@ impl Survey {
                 };
             })?;
         }
-        for sandbox in std::collections::BTreeSet::from_iter(local.values().copied()) {
+        for sandbox in BTreeSet::from_iter(local.values().copied()) {
             match self.sockets(sandbox, &local) {
                 Ok(sockets) => sockets.into_iter().for_each(|open| {
                     found.entry((open.key, open.end)).or_insert(open);

@@ -1,10 +1,10 @@
 //! Reads the connections that policy has counted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
 
-use orch_core::network::policy::{Domain, Identity, Peer};
+use orch_core::network::policy::{Domain, Identity, Owner, Peer};
 use orch_core::network::suggest::{Observation, Observations};
 use orch_ebpf_common::policy::{Id, OBSERVED_ENTRIES, Observed, ObservedKey, Verdict};
 
@@ -32,16 +32,10 @@ impl Observer {
         let mut entries = Vec::new();
         let keep = |key: &ObservedKey, value: &Observed| entries.push((*key, *value));
         for_each_entry(&self.survey.maps, "OBSERVED", keep)?;
-        let identities = self
-            .survey
-            .desired
-            .identities
-            .values()
-            .filter(|_| !entries.is_empty());
-        let identities = std::collections::BTreeSet::from_iter(identities).into_iter();
-        let peers: BTreeMap<Id, Peer> = identities
-            .map(|it| (id_of(&it.peer()), it.peer()))
-            .collect();
+        if entries.is_empty() {
+            return Ok(Observations::default());
+        }
+        let peers = self.peers();
         let (now, mut connections) = (kernel::monotonic().as_secs(), Vec::new());
         for (key, value) in &entries {
             let servers = match key.server {
@@ -98,11 +92,20 @@ impl Observer {
         let find = || {
             let mut found = self.survey.connections()?;
             found.retain(|open| is_audited(open.client) || open.server.is_some_and(is_audited));
-            let distinct = std::collections::BTreeSet::from_iter(found.iter().flat_map(observe));
+            let distinct = BTreeSet::from_iter(found.iter().flat_map(observe));
             Ok(Vec::from_iter(distinct))
         };
         let ended = thread::scope(|scope| scope.spawn(find).join());
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    /// What the ids stand for. A job that has ended may have no address any more.
+    fn peers(&self) -> BTreeMap<Id, Peer> {
+        let desired = &self.survey.desired;
+        let mut peers = BTreeSet::from([Peer::Containers]);
+        peers.extend(desired.identities.values().map(Identity::peer));
+        peers.extend(desired.policies.keys().filter_map(Owner::peer));
+        peers.into_iter().map(|peer| (id_of(&peer), peer)).collect()
     }
 
     /// The names by which a service has found an address, or else the address.

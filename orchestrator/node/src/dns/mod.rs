@@ -175,6 +175,11 @@ impl Names {
         if !policy.is_audit && !policy.domains().any(|domain| domain.matches(&name)) {
             return question.unknown(self.plane.known(&asker, &name).is_some());
         }
+        // The engine may query its servers from inside the container, where policy applies.
+        let resolvers = match policy.is_audit || policy.lists_name_server() {
+            true => resolvers,
+            false => Resolvers::OfHost,
+        };
         let reply = forward::ask(question, &resolvers, transport).await?;
         match self
             .plane

@@ -31,6 +31,8 @@ use crate::{Api, call};
 
 /// The route at which managers get a node's observations.
 pub const NODE_PATH: &str = "/orch/policy/observed";
+/// A service's name in its Compose file, which may have characters that the cluster replaces.
+const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// A node reads its connection table and the sockets of all containers in this time.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The observations in a node's response, which must not exceed 4 MiB.
@@ -294,10 +296,9 @@ fn audited<'a>(state: &'a Store, stack: &str) -> Result<(Named<'a>, Vec<String>)
     let is_own =
         |it: &&Arc<Service>| stack_of(&it.spec.labels) == Some(stack) && it.spec.needs_network();
     let named = state.services().filter(is_own).filter_map(|service| {
-        Some((
-            service.spec.name.strip_prefix(stack)?.strip_prefix('_')?,
-            service,
-        ))
+        let short = service.spec.name.strip_prefix(stack)?.strip_prefix('_')?;
+        let in_project = service.spec.labels.get(COMPOSE_SERVICE);
+        Some((in_project.map_or(short, String::as_str), service))
     });
     let (audited, others): (Named<'_>, Named<'_>) = named
         .partition(|(_, it)| Policy::from_store(&it.spec.labels).is_some_and(|it| it.is_audit));

@@ -88,12 +88,7 @@ impl Stack<'_> {
         capability_add
             .iter()
             .try_for_each(|name| check_capability(name))?;
-        for Ulimit { name, .. } in ulimits {
-            let is_priority = PRIORITY_LIMITS
-                .iter()
-                .any(|it| name.eq_ignore_ascii_case(it));
-            refuse_if(is_priority, field("Ulimits"), format!("the limit {name}"))?;
-        }
+        check_ulimits(ulimits)?;
         let is_changed = !matches!(seccomp, None | Some(Seccomp::Default));
         refuse_if(
             is_changed,
@@ -214,6 +209,16 @@ impl Stack<'_> {
             )),
         }
     }
+}
+
+fn check_ulimits(ulimits: &[Ulimit]) -> Verdict {
+    for Ulimit { name, .. } in ulimits {
+        let is_priority = PRIORITY_LIMITS
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it));
+        refuse_if(is_priority, field("Ulimits"), format!("the limit {name}"))?;
+    }
+    Ok(())
 }
 
 fn check_capability(name: &str) -> Verdict {

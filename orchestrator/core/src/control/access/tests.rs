@@ -217,6 +217,11 @@ fn deployer_cannot_weaken_the_isolation_of_a_container() {
             field
         );
     }
+}
+
+#[test]
+fn deployer_cannot_reach_the_host_by_a_label_or_a_log_driver() {
+    let scene = Scene::new();
     for (label, value, is_allowed) in [
         ("orch.privileged", "true", false),
         ("orch.devices", "/dev/sda", false),

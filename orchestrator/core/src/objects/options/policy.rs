@@ -123,6 +123,13 @@ impl Policy {
         })
     }
 
+    /// Whether a rule names the DNS port of outside addresses.
+    pub fn lists_name_server(&self) -> bool {
+        let dns = Ports::Range(Protocol::Udp, 53, 53);
+        self.rules()
+            .any(|rule| rule.peer.is_outside() && rule.ports.contains(&dns))
+    }
+
     /// Whether it may deny something that `before` allowed.
     pub fn is_stricter_than(&self, before: &Self) -> bool {
         let is_narrower = |new: &Option<Vec<Rule>>, old: &Option<Vec<Rule>>| match (new, old) {
