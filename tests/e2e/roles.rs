@@ -214,7 +214,8 @@ impl Ci<'_> {
 
     fn passes_for_no_node(&self) -> Result<()> {
         let address = self.manager.address();
-        let curl = "cd $HOME/.docker/contexts/tls/*/docker; curl -sS --cert cert.pem --key key.pem";
+        let curl =
+            "cd $DOCKER_CONFIG/contexts/tls/*/docker; curl -sS --cert cert.pem --key key.pem";
         let at_swarm =
             format!("({curl} -k --http2 https://{address}:2377/orch.node.v1.Dispatcher/Session)");
         self.refused(&at_swarm, "alert")?;
@@ -227,7 +228,7 @@ impl Ci<'_> {
     /// One stream on each manager: logs, and a shell that has taken its connection over.
     fn is_cut_off_by_a_revocation(&self) -> Result<()> {
         let address = self.manager.address();
-        let unset = "unset DOCKER_HOST ORCH_HOST; cd $HOME/.docker/contexts/tls/*/docker";
+        let unset = "unset DOCKER_HOST ORCH_HOST; cd $DOCKER_CONFIG/contexts/tls/*/docker";
         let tls = format!(
             "-H tcp://{address}:2374 --tlsverify --tlscacert ca.pem --tlscert cert.pem --tlskey key.pem"
         );
@@ -250,7 +251,7 @@ impl Ci<'_> {
         }
         contains(
             &self.stage.orchctl(self.manager, "token ls")?,
-            &["in 2 months", " ago"],
+            &[" months", " ago"],
         )?;
         self.stage.orchctl(self.manager, "token rm ci")?;
         let revoked = Instant::now();

@@ -7,10 +7,14 @@ use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::{DesiredNetwork, Protocol, Vni};
+use crate::objects::Labels;
 pub use crate::objects::options::policy::{Domain, Peer, Policy, Ports, Rule};
 use crate::objects::options::policy::{FROM, ONLY, TO};
 use crate::objects::token::stack_of;
 use crate::store::State;
+
+/// The label of the jobs of `orchctl compose run`.
+pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 
 /// Whose an address in a network is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -238,4 +242,12 @@ pub fn resolve(state: &State, stack: Option<&str>, name: &str) -> String {
         true => own,
         false => name.to_owned(),
     }
+}
+
+/// The name that a service has in rules. A job of `orchctl compose run` has that of its service.
+pub fn name_in_rules<'a>(name: &'a str, labels: &Labels) -> &'a str {
+    let parent = name.rsplit_once("-run-").map(|(parent, _)| parent);
+    parent
+        .filter(|_| labels.contains_key(ONE_OFF))
+        .unwrap_or(name)
 }

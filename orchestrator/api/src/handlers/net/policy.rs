@@ -11,7 +11,9 @@ use http::{Method, StatusCode};
 use orch_api_types::orch;
 use orch_api_types::text::short_list;
 use orch_core::control::{Command, find_network, only_warnings};
-use orch_core::network::policy::{Domain, Finding, Identity, Policy, Server, Traffic, resolve};
+use orch_core::network::policy::{
+    Domain, Finding, Identity, ONE_OFF, Policy, Server, Traffic, resolve,
+};
 use orch_core::network::suggest::{Observation, Observations, suggest};
 use orch_core::network::{self, DesiredNetwork, Vni};
 use orch_core::objects::Service;
@@ -293,8 +295,11 @@ type Named<'a> = Vec<(&'a str, &'a Arc<Service>)>;
 
 /// The services of a stack that are in audit mode, and warnings about traffic that was not seen.
 fn audited<'a>(state: &'a Store, stack: &str) -> Result<(Named<'a>, Vec<String>), ApiError> {
-    let is_own =
-        |it: &&Arc<Service>| stack_of(&it.spec.labels) == Some(stack) && it.spec.needs_network();
+    let is_own = |it: &&Arc<Service>| {
+        stack_of(&it.spec.labels) == Some(stack)
+            && it.spec.needs_network()
+            && !it.spec.labels.contains_key(ONE_OFF)
+    };
     let named = state.services().filter(is_own).filter_map(|service| {
         let short = service.spec.name.strip_prefix(stack)?.strip_prefix('_')?;
         let in_project = service.spec.labels.get(COMPOSE_SERVICE);

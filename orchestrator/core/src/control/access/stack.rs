@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::{Verdict, forbidden, needs_grant, refuse_if};
 use crate::control::ControlError;
 use crate::ids::FileId;
+use crate::network::policy::name_in_rules;
 use crate::objects::mount::MountSource;
 use crate::objects::net::is_any;
 use crate::objects::options::volumes::REPOSITORY;
@@ -140,6 +141,17 @@ impl<'a> Deployer<'a> {
     pub(super) fn check_service(&self, spec: &ServiceSpec) -> Verdict {
         let stack = self.of(&spec.labels)?;
         stack.check_draft(spec)?;
+        let parent = name_in_rules(&spec.name, &spec.labels);
+        let parent = self
+            .state
+            .service_by_name(parent)
+            .filter(|it| it.spec.name != spec.name);
+        let is_foreign = parent.is_some_and(|it| !self.owns(&it.spec.labels));
+        refuse_if(
+            is_foreign,
+            "Name",
+            "a one-off job of another stack's service",
+        )?;
         stack.check_networks(spec)
     }
 

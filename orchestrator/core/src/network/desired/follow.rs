@@ -15,10 +15,10 @@ use imbl::{OrdMap, OrdSet};
 use super::{PLACED, View, common, hosts, names, policies};
 use crate::difference::{Differ as _, Listed as _};
 use crate::ids::ServiceId;
-use crate::network::policy::Owner;
+use crate::network::policy::{Owner, name_in_rules};
 use crate::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
 use crate::objects::task::TaskOwner;
-use crate::objects::{Network, Service, Task};
+use crate::objects::{Labels, Network, Service, Task};
 use crate::scope::Unit;
 use crate::store::{Changed, State};
 use crate::task_state::TaskState;
@@ -37,6 +37,10 @@ enum Key {
 }
 
 impl Key {
+    fn policy(name: &str, labels: &Labels) -> Self {
+        Self::Policy(name_in_rules(name, labels).to_owned())
+    }
+
     /// Takes less memory than the key. If two keys have the same one, more than necessary is
     /// computed.
     fn fingerprint(&self) -> u64 {
@@ -244,7 +248,7 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
     let mut keys = BTreeSet::new();
     let (services, tasks) = objects(state, iter::once(unit));
     for service in services {
-        keys.insert(Key::Policy(service.spec.name.clone()));
+        keys.insert(Key::policy(&service.spec.name, &service.spec.labels));
         let vips = service.endpoint.vips.iter();
         let vips = vips.map(|vip| (&vip.network, vip.address.addr()));
         let retired = service.endpoint.retired.iter();
@@ -259,8 +263,8 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
         keys.extend(ports.into_iter().map(|port| Key::Port(port.frontend)));
     }
     for task in tasks {
-        if let TaskOwner::Service { name, .. } = &task.owner {
-            keys.insert(Key::Policy(name.clone()));
+        if let TaskOwner::Service { name, labels, .. } = &task.owner {
+            keys.insert(Key::policy(name, labels));
         }
         let addresses = view.addresses(task).into_iter();
         keys.extend(addresses.map(|(vni, address)| Key::Address(vni, address)));

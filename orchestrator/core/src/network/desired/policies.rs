@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::View;
-use crate::network::policy::{Identity, Owner, Peer, Policy, Ports, Rule, resolve};
+use crate::network::policy::{Identity, Owner, Peer, Policy, Ports, Rule, name_in_rules, resolve};
 use crate::network::{DesiredNetwork, Frontend, Protocol};
 use crate::objects::task::TaskOwner;
 use crate::objects::token::stack_of;
@@ -20,12 +20,16 @@ impl View<'_> {
     pub(super) fn add_policies(&mut self) {
         for task in self.tasks.iter().filter(|task| task.holds_addresses()) {
             if let TaskOwner::Service { name, labels, .. } = &task.owner
+                && let name = name_in_rules(name, labels)
                 && self.state.service_by_name(name).is_none()
+                && task
+                    .service()
+                    .is_some_and(|id| self.state.service(id).is_none())
             {
                 let last = task.removed_service.as_ref().map(|it| &it.policy);
                 let policy = Policy::from_store(last.unwrap_or(labels));
                 let policy = policy.map(|it| compile(self.state, labels, it, name_servers(task)));
-                let owner = Owner::Service(name.clone());
+                let owner = Owner::Service(name.to_owned());
                 if let Some(policy) = policy
                     && (last.is_some() || !self.out.policies.contains_key(&owner))
                 {
@@ -34,12 +38,15 @@ impl View<'_> {
             }
         }
         for spec in self.services.iter().map(|service| &service.spec) {
-            if let Some(policy) = Policy::from_store(&spec.labels) {
+            let name = name_in_rules(&spec.name, &spec.labels);
+            if let Some(policy) = Policy::from_store(&spec.labels)
+                && (name == spec.name || self.state.service_by_name(name).is_none())
+            {
                 let servers = &spec.task.container.dns.nameservers;
                 let policy = compile(self.state, &spec.labels, policy, servers);
                 self.out
                     .policies
-                    .insert(Owner::Service(spec.name.clone()), policy);
+                    .insert(Owner::Service(name.to_owned()), policy);
             }
         }
     }
@@ -91,7 +98,7 @@ fn identity_of(state: &State, task: &Task) -> Identity {
 /// The identity of the service with this name and these labels.
 pub fn of_service(name: &str, labels: &Labels) -> Identity {
     Identity::Service {
-        name: name.to_owned(),
+        name: name_in_rules(name, labels).to_owned(),
         stack: stack_of(labels).map(str::to_owned),
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::consensus::Group;
 use crate::control::{BanCommand, Command};
 use crate::fixture::with_labels;
-use crate::network::policy::{Finding, Peer, Server, Traffic};
+use crate::network::policy::{Finding, ONE_OFF, Peer, Server, Traffic};
 use crate::network::suggest::{Observation, suggest};
 use crate::network::{CommonNetwork, common};
 use crate::objects::options::policy::FROM;
@@ -105,6 +105,18 @@ fn tasks_of_a_removed_stack_keep_their_latest_policy_until_they_end() {
     scene.bench.run_for(10);
     let desired = scene.desired();
     assert!(desired.policies.is_empty() && desired.identities.is_empty());
+}
+
+#[test]
+fn job_of_compose_run_has_the_identity_and_the_rules_of_its_service() {
+    let mut scene = Scene::new();
+    scene.create("shop_db", &[(FROM, "migrate")]);
+    scene.create("other", &[]);
+    let labels = [(ONE_OFF, "True"), ("orch.policy.to", "db")];
+    scene.create("shop_migrate-run-0a1b2c", &labels);
+    assert!(scene.allows("shop_migrate", "shop_db") && !scene.allows("shop_migrate", "other"));
+    scene.create("shop_migrate", &[]);
+    assert!(scene.allows("shop_migrate", "other"));
 }
 
 #[test]

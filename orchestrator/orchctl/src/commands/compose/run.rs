@@ -91,8 +91,10 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
         .take(MAX_NAME - suffix.len())
         .collect::<String>()
         + &suffix;
-    spec.labels
-        .retain(|key, _| key == NAMESPACE || key == "orch.placement.group");
+    // Network policy treats the job as its service, which it finds by the name and the next label.
+    spec.labels.retain(|key, _| {
+        key == NAMESPACE || key == "orch.placement.group" || key.starts_with("orch.policy.")
+    });
     spec.labels.insert(ONE_OFF.to_owned(), "True".to_owned());
     spec.mode = Mode {
         replicated_job: Some(Job {
