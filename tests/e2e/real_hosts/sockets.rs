@@ -22,9 +22,10 @@ pub fn viewer_socket_outlives_orchd(stage: &Stage) -> Result<()> {
         &["inspect", "--format", "{{.State.Pid}}", &task.container],
     )?;
     // The task's own mount, as a user other than root.
-    let socket = format!("/proc/{}/root/var/run/docker.sock", pid.stdout.trim());
     let curl = format!(
-        "setpriv --reuid nobody --regid nogroup --clear-groups curl -s --unix-socket {socket}"
+        "cd /proc/{}/root/var/run && setpriv --reuid nobody --regid nogroup --clear-groups \
+         curl -sS --unix-socket docker.sock",
+        pid.stdout.trim()
     );
     for action in ["restart orchd", "kill --signal KILL --kill-whom main orchd"] {
         n1.cmd("systemctl")?.words(action).ok()?;
@@ -38,7 +39,7 @@ pub fn viewer_socket_outlives_orchd(stage: &Stage) -> Result<()> {
         };
         let wanted = ["PASSWORD=(hidden)", "needs the role admin"];
         stage.until("n1", "the task has the viewer's socket", ask, |it| {
-            contains(&it.stdout, &wanted)
+            contains(&it.shown(), &wanted)
         })?;
     }
     let doctor = stage.on("n1", "orchctl doctor")?.shown();
