@@ -64,8 +64,12 @@ pub fn in_watched_lab(
     options: Options,
     play: impl FnOnce(&Stage, Watch) -> Result<()>,
 ) -> Result<()> {
+    let has_joins = options.no_init;
     in_unwatched_lab(options, |stage| {
-        let watch = Watch::begin(stage.cluster.hosts())?;
+        let mut watch = Watch::begin(stage.cluster.hosts())?;
+        if has_joins {
+            watch.expect_joins();
+        }
         play(stage, watch)
     })
 }

@@ -58,6 +58,12 @@ impl Watch {
         self.excused.push(DropReason::TooManyRefusals);
     }
 
+    /// Allows that a joining node drops a probe of another node, which arrives after its programs
+    /// are attached and before it knows its peers.
+    pub fn expect_joins(&mut self) {
+        self.excused.push(DropReason::UnknownPeer);
+    }
+
     /// Allows that network policy denies connections.
     pub fn expect_denials(&mut self) {
         self.excused.push(DropReason::Policy);
