@@ -15,6 +15,7 @@ use xtask_base::wait;
 
 use crate::counters::Counters;
 use crate::harness::in_lab;
+use crate::harness::in_watched_lab;
 
 /// A server that discards what it receives. `nc` would end with its input, so the input comes from
 /// `sleep`, which never ends.
@@ -199,7 +200,8 @@ fn packets_to_a_task_with_the_capability_net_admin_arrive_by_the_tunnel_device()
 
 #[test]
 fn large_ping_eventually_reaches_a_host_whose_mtu_is_smaller_than_the_senders() -> Result<()> {
-    in_lab(Options::swarm(2), |stage| {
+    in_watched_lab(Options::swarm(2), |stage, mut watch| {
+        watch.expect_smaller_mtu();
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         let (_, near) = create(stage, "near", n1, "sleep 1000000", "")?;
@@ -213,6 +215,6 @@ fn large_ping_eventually_reaches_a_host_whose_mtu_is_smaller_than_the_senders() 
             ensure!(output.success(), "{}", output.shown());
             Ok(())
         })?;
-        Ok(())
+        watch.end()
     })
 }

@@ -64,6 +64,11 @@ impl Watch {
         self.excused.push(DropReason::UnknownPeer);
     }
 
+    /// Allows that a task sends a large packet just before its MTU is lowered.
+    pub fn expect_smaller_mtu(&mut self) {
+        self.excused.push(DropReason::TooBig);
+    }
+
     /// Allows that network policy denies connections.
     pub fn expect_denials(&mut self) {
         self.excused.push(DropReason::Policy);
