@@ -226,8 +226,13 @@ impl DataPlane {
         let before = self.desired.clone().unwrap_or_default();
         self.revoker.is_due |= desired.revokes_since(&before);
         let learned = self.resolved.follow(&before, desired);
-        self.apply_state(desired).await?;
-        self.revoke().and(learned)
+        let applied = self.apply_state(desired).await;
+        // A map that another service has filled must not keep denied connections open. The failure
+        // may also concern the rules, so the next call looks again.
+        let is_due = self.revoker.is_due;
+        let revoked = self.revoke();
+        self.revoker.is_due |= is_due && applied.is_err();
+        applied.and(revoked).and(learned)
     }
 
     async fn apply_state(&mut self, desired: &DesiredNetwork) -> Result<(), Error> {

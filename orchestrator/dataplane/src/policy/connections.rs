@@ -21,8 +21,8 @@ use crate::diagnose::flows::{network_of, socket};
 use crate::maps::keys::common_vni;
 use crate::maps::pins::for_each_entry;
 use crate::maps::policy::traffic;
+use crate::maps::targets::Targets;
 use crate::sockets::{Connection, connections, listening_ports};
-use crate::system::kernel;
 
 /// The first port of Linux's default ephemeral range.
 const EPHEMERAL: u16 = 32768;
@@ -66,7 +66,7 @@ impl Survey {
             local.extend(addresses.map(|at| (at, attachment.sandbox_id.as_str())));
         }
         let mut found = BTreeMap::new();
-        let now = u32::try_from(kernel::monotonic().as_secs()).unwrap_or(u32::MAX);
+        let now = Targets::now();
         for map in ["OPENING", "FLOWS"] {
             for_each_entry(&self.maps, map, |key: &FlowKey, flow: &Flow| {
                 // `OPENING` keeps an outdated copy of what is in `FLOWS`.

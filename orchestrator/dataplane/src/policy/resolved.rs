@@ -17,7 +17,7 @@ use orch_ebpf_common::policy::{Id, Learned, OutsideKey};
 use crate::Error;
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
-use crate::system::kernel;
+use crate::maps::targets::Targets;
 
 const MAP: &str = "LEARNED";
 /// Addresses of one service.
@@ -136,7 +136,7 @@ impl Resolved {
         let mut domains = matched.chain(known).filter(|id| seen.insert(*id));
         let learned = Learned {
             domains: std::array::from_fn(|_| domains.next().unwrap_or(Id::NONE)),
-            resolved: u32::try_from(kernel::monotonic().as_secs()).unwrap_or(u32::MAX),
+            resolved: Targets::now(),
         };
         match learned.domains[0] {
             Id::NONE => Ok(()),

@@ -22,8 +22,8 @@ use crate::Error;
 use crate::challenge::{challenge, enter};
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
+use crate::maps::targets::Targets;
 use crate::sockets::Connection;
-use crate::system::kernel;
 
 /// More than one, because a connection may just be opening, and answers at most one challenge in
 /// half a second.
@@ -129,7 +129,7 @@ fn is_denied(
 }
 
 fn mark(survey: &Survey, denied: &[Open<'_>]) -> Result<(), Error> {
-    let now = u32::try_from(kernel::monotonic().as_secs()).unwrap_or(u32::MAX);
+    let now = Targets::now();
     let mut conversations = pinned::<FlowKey, u32>(&survey.maps, "CONVERSATIONS")?;
     let mut tables = [
         pinned::<FlowKey, Flow>(&survey.maps, "FLOWS")?,

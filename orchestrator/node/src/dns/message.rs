@@ -13,7 +13,7 @@ use super::MESSAGE_BYTES_MAX;
 /// Bytes of a DNS header. A shorter message cannot even be refused.
 const HEADER_BYTES: usize = 12;
 
-/// The longest chain of CNAME records that is followed, as in BIND.
+/// The longest chain of CNAME records that is followed. A chain may be a loop.
 const ALIASES_MAX: usize = 16;
 /// Seconds for which clients may cache an address of the cluster, as in the data plane.
 const TTL: u32 = 5;
