@@ -216,9 +216,16 @@ impl Ci<'_> {
         let address = self.manager.address();
         let curl =
             "cd $DOCKER_CONFIG/contexts/tls/*/docker; curl -sS --cert cert.pem --key key.pem";
-        let at_swarm =
-            format!("({curl} -k --http2 https://{address}:2377/orch.node.v1.Dispatcher/Session)");
-        self.refused(&at_swarm, "alert")?;
+        // With TLS 1.3, the server rejects the certificate while curl already sends its request.
+        // So curl reports an alert or a reset, and only the missing response is certain.
+        let request = format!(
+            "-k --http2 -o /dev/null -w 'status %{{http_code}}' \
+             https://{address}:2377/orch.node.v1.Dispatcher/Session"
+        );
+        self.refused(&format!("({curl} {request})"), "status 000")?;
+        // The port does respond to a client without a certificate, such as a joining node.
+        let anonymous = self.typed(&format!("curl -sS {request} || true"))?;
+        contains(&anonymous, &["status 200"])?;
         self.stage
             .orchctl(self.manager, "swarm ca --rotate --quiet")?;
         let at_api = format!("{curl} --cacert ca.pem https://{address}:2374/orch/caller");
