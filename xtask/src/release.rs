@@ -17,16 +17,17 @@ use xtask_base::{phase, workspace};
 
 use crate::privileges;
 
-/// Arguments of `cargo xtask`, the quick ones first.
+/// Arguments of `cargo xtask`. The suites that CI does not run are the likeliest to fail, so they
+/// come first, the quick ones before the slow ones.
 const SUITES: [&str; 8] = [
+    "test proxies",
+    "test upgrade",
+    "test parity",
+    "test heavy",
+    "test vm",
     "lint",
     "test",
     "test slow",
-    "test proxies",
-    "test parity",
-    "test upgrade",
-    "test heavy",
-    "test vm",
 ];
 
 /// Options of `cargo xtask release`.
