@@ -2,5 +2,6 @@
 
 pub(crate) mod connections;
 pub(crate) mod observed;
+mod recency;
 pub(crate) mod resolved;
 pub(crate) mod revoke;

@@ -3,17 +3,18 @@
 //! An address does not expire, because programs such as nginx resolve a name once and keep the
 //! result. It is forgotten when it is the oldest of too many, or the service leaves the host.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use aya::maps::{HashMap, MapData};
+use aya::maps::{HashMap, IterableMap as _, MapData};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_core::network::DesiredNetwork;
 use orch_core::network::policy::{Owner, Peer, Policy};
 use orch_ebpf_common::policy::{Id, Learned, OutsideKey};
 
+use super::recency::Recency;
 use crate::Error;
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
@@ -31,36 +32,32 @@ pub(crate) type Names = OrdMap<(Id, IpAddr), Vec<String>>;
 
 pub(crate) struct Resolved {
     map: HashMap<MapData, OutsideKey, Learned>,
-    /// The addresses of each service, and a number that is higher for later responses.
-    order: BTreeMap<Id, BTreeMap<IpAddr, u64>>,
-    latest: u64,
+    order: Recency,
     names: Names,
 }
 
 impl Resolved {
     pub fn open(maps: &Path) -> Result<Self, Error> {
+        let map: HashMap<_, _, _> = pinned(maps, MAP)?;
+        let info = map.map().info().map_err(Error::map("open", MAP))?;
         Ok(Self {
-            map: pinned(maps, MAP)?,
-            order: BTreeMap::new(),
-            latest: u32::MAX.into(),
+            map,
+            order: Recency::new(QUOTA, info.max_entries() as usize),
             names: Names::new(),
         })
     }
 
     /// Takes over the entries of an earlier daemon.
     pub fn load(&mut self) -> Result<(), Error> {
-        for entry in self.map.iter() {
-            let (key, learned) = entry.map_err(Error::map("read", MAP))?;
-            let addresses = self.order.entry(key.owner).or_default();
-            addresses
-                .entry(key.address.into())
-                .or_insert(learned.resolved.into());
-        }
-        Ok(())
+        let entries: Result<Vec<_>, _> = self.map.iter().collect();
+        let mut entries = entries.map_err(Error::map("read", MAP))?;
+        entries.sort_by_key(|(_, learned)| learned.resolved);
+        let mut keys = entries.into_iter().map(|(key, _)| key);
+        keys.try_for_each(|key| self.touch(key.owner, key.address.into()))
     }
 
     pub fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.order.owners().next().is_none()
     }
 
     pub fn names(&self) -> Names {
@@ -74,15 +71,7 @@ impl Resolved {
         name: &str,
         address: IpAddr,
     ) -> Result<(), Error> {
-        self.latest += 1;
-        let addresses = self.order.entry(owner).or_default();
-        addresses.insert(address, self.latest);
-        if addresses.len() > QUOTA
-            && let Some((&oldest, _)) = addresses.iter().min_by_key(|(_, order)| **order)
-        {
-            addresses.remove(&oldest);
-            self.forget(owner, oldest)?;
-        }
+        self.touch(owner, address)?;
         let names = self.names.entry((owner, address)).or_default();
         names.retain(|known| known != name);
         names.insert(0, name.to_owned());
@@ -100,10 +89,8 @@ impl Resolved {
             } = change
             {
                 let owner = id_of(&Peer::Service(name.clone()));
-                let addresses = self.order.get(&owner).cloned().unwrap_or_default();
-                addresses
-                    .into_keys()
-                    .try_for_each(|it| self.write(owner, policy, it))?;
+                let mut addresses = self.order.addresses(owner).into_iter();
+                addresses.try_for_each(|it| self.write(owner, policy, it))?;
             }
         }
         Ok(())
@@ -111,19 +98,17 @@ impl Resolved {
 
     /// Forgets all services but these.
     pub fn retain(&mut self, present: &BTreeSet<Id>) -> Result<(), Error> {
-        let gone = Vec::from_iter(
-            self.order
-                .keys()
-                .filter(|it| !present.contains(it))
-                .copied(),
-        );
+        let gone = Vec::from_iter(self.order.owners().filter(|it| !present.contains(it)));
         for owner in gone {
-            let addresses = self.order.remove(&owner).unwrap_or_default();
-            addresses
-                .into_keys()
-                .try_for_each(|address| self.forget(owner, address))?;
+            let mut addresses = self.order.remove(owner).into_iter();
+            addresses.try_for_each(|address| self.forget(owner, address))?;
         }
         Ok(())
+    }
+
+    fn touch(&mut self, owner: Id, address: IpAddr) -> Result<(), Error> {
+        let oldest = self.order.touch(owner, address);
+        oldest.map_or(Ok(()), |(owner, address)| self.forget(owner, address))
     }
 
     fn write(&mut self, owner: Id, policy: &Policy, address: IpAddr) -> Result<(), Error> {

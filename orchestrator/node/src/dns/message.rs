@@ -15,6 +15,9 @@ const HEADER_BYTES: usize = 12;
 
 /// The longest chain of CNAME records that is followed. A chain may be a loop.
 const ALIASES_MAX: usize = 16;
+/// The most addresses that one response allows. The data plane's owner writes them, and a huge
+/// response must not delay the start of containers.
+const ADDRESSES_MAX: usize = 256;
 /// Seconds for which clients may cache an address of the cluster, as in the data plane.
 const TTL: u32 = 5;
 /// Maximum number of bytes of an answer over UDP, even if a client takes more: this size passes
@@ -197,7 +200,8 @@ impl Question {
         let own = records
             .iter()
             .filter(|record| names.contains(&&record.name));
-        own.filter_map(|record| record.data.ip_addr()).collect()
+        let addresses = own.filter_map(|record| record.data.ip_addr());
+        addresses.take(ADDRESSES_MAX).collect()
     }
 
     /// The answer when no resolver gave one.
@@ -258,6 +262,10 @@ mod tests {
         }
         let found = question.addresses(&reply.to_vec().unwrap());
         assert_eq!(found, [Ipv4Addr::new(192, 0, 2, 1)]);
+        let many = (0..1000).map(|it| RData::A(Ipv4Addr::from(it).into()));
+        reply.add_answers(many.map(|it| Record::from_rdata(name("www.example.com."), 0, it)));
+        let found = question.addresses(&reply.to_vec().unwrap());
+        assert_eq!(found.len(), ADDRESSES_MAX);
     }
 
     fn ask(name: &str) -> Message {

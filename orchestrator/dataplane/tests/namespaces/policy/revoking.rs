@@ -203,6 +203,66 @@ fn oldest_of_too_many_resolved_addresses_is_forgotten() {
 }
 
 #[test]
+fn services_that_resolve_many_addresses_leave_room_for_another_one() {
+    let lab = Lab::new(1);
+    let (host, (mut cluster, web, _db)) = (&lab.hosts[0], pair(&lab, 0));
+    let _server = Server::start(&lab.client, "outside", PORT);
+    // With their full quotas, 32 services fill the map.
+    let greedy = Vec::from_iter((100..133).map(overlay));
+    for address in &greedy {
+        let name = format!("greedy-{address}");
+        cluster.identify(Some(&name), &[*address]);
+        cluster.label(&name, &[("to", "dns:*")]);
+    }
+    cluster.label("web", &[("to", "dns:*")]).apply();
+    let asker = (VNI, web.address);
+    host.run(move |_, plane| {
+        let plane = plane.as_mut().unwrap();
+        let many = Vec::from_iter((0..4096).map(|it| Ipv4Addr::from(0xc612_0000_u32 + it).into()));
+        for address in greedy {
+            plane.learn((VNI, address), "a.example", &many).unwrap();
+        }
+        plane.learn(asker, "a.example", &[underlay(100)]).unwrap();
+    });
+    connect(&web.namespace, underlay(100), PORT).unwrap();
+}
+
+#[test]
+fn fragmented_datagram_is_judged_by_its_ports_also_for_a_receiver_that_may_route() {
+    let lab = Lab::new(2);
+    let (mut cluster, web, db) = pair(&lab, 1);
+    cluster.identify(Some("web"), &[web.address_v6]);
+    cluster.identify(Some("db"), &[db.address_v6]);
+    cluster.label("db", &[("from", "web 53/udp"), ("to", "none")]);
+    cluster.apply();
+    let bind = |it: &Container, port| {
+        let socket = it.namespace.run(|| UdpSocket::bind(("::", port)).unwrap());
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket
+    };
+    let (allowed, denied) = (bind(&db, 53), bind(&db, 54));
+    let mut bytes = [7; 5000];
+    for routers in [vec![], vec![db.attachment.endpoint_id.clone()]] {
+        let routers = routers.into_iter().collect();
+        let noted = lab.hosts[1].run(move |_, it| it.as_mut().unwrap().expect_routing(&routers));
+        noted.unwrap();
+        for address in [db.address, overlay(VIP), db.address_v6] {
+            let (client, before) = (bind(&web, 0), drops(&lab.hosts[0], DropReason::Policy));
+            client.send_to(&bytes, (address, 54)).unwrap();
+            client.send_to(&bytes, (address, 53)).unwrap();
+            let (length, sender) = allowed.recv_from(&mut bytes).unwrap();
+            allowed.send_to(&bytes[..length], sender).unwrap();
+            assert_eq!(client.recv(&mut bytes).unwrap(), bytes.len(), "{address}");
+            let dropped = drops(&lab.hosts[0], DropReason::Policy) - before;
+            assert_eq!(dropped, 4, "each fragment to {address}");
+        }
+    }
+    denied.set_nonblocking(true).unwrap();
+    let leak = denied.recv(&mut bytes).map_err(|error| error.kind());
+    assert_eq!(leak, Err(ErrorKind::WouldBlock));
+}
+
+#[test]
 fn new_task_is_silenced_until_its_host_knows_it_and_served_while_the_other_host_lags() {
     let lab = Lab::new(2);
     let (mut cluster, _web, db) = pair(&lab, 1);
