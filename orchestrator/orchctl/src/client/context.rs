@@ -39,9 +39,11 @@ pub struct Context {
 impl DockerConfig {
     /// The folder that docker would use in this environment.
     pub fn locate(env: &impl Fn(&str) -> Option<String>) -> Self {
+        // systemd starts services such as fail2ban without `HOME`. Docker then uses the account's.
+        let home = || env("HOME").map(PathBuf::from).or_else(std::env::home_dir);
         Self(match env("DOCKER_CONFIG") {
             Some(folder) => folder.into(),
-            None => PathBuf::from(env("HOME").unwrap_or_default()).join(".docker"),
+            None => home().unwrap_or_default().join(".docker"),
         })
     }
 
@@ -252,6 +254,12 @@ fn read_json(path: &Path) -> Result<Option<Value>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn contexts_are_found_without_the_variable_home() {
+        let config = DockerConfig::locate(&|_| None);
+        assert_eq!(config.0, std::env::home_dir().unwrap().join(".docker"));
+    }
 
     #[test]
     fn contexts_can_be_created_selected_and_removed_beside_dockers_settings() {
