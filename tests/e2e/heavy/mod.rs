@@ -2,5 +2,6 @@
 
 mod database;
 mod memory;
+mod policy;
 mod s3;
 mod transfer;

@@ -5,6 +5,7 @@
 
 mod encryption;
 mod packages;
+mod policy;
 mod sockets;
 mod standin;
 
@@ -73,6 +74,7 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         encryption::is_back(stage, capture)?;
         let mut hosts = stage.cluster.hosts().iter();
         hosts.try_for_each(|host| is_well(stage, *host))?;
+        policy::holds_after_a_reboot_without_managers(stage)?;
         for &host in stage.cluster.hosts().iter().rev() {
             stage.orchctl(host, "swarm leave --force")?;
         }
