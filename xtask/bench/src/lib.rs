@@ -21,6 +21,7 @@ mod monitoring;
 mod paths;
 mod plain;
 mod plot;
+mod policy;
 mod programs;
 mod report;
 mod results;
@@ -81,6 +82,8 @@ pub enum Subject {
     Volumes,
     /// The failover of a floating IP, compared with keepalived
     Failover,
+    /// Delay and cost of a change to network policy or bans
+    Policy,
 }
 
 /// Options of `cargo xtask bench`.
@@ -154,6 +157,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Failover => {
             prepare(workspace::build)?;
             failover::run(options.pairs)
+        }
+        Subject::Policy => {
+            prepare(workspace::build_released)?;
+            policy::run(options.pairs)
         }
         Subject::Volumes => {
             prepare(workspace::build_released)?;

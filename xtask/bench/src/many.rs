@@ -1,6 +1,7 @@
 //! Hosts with many services, to compare how fast orchd and nft translate the addresses of services.
 //! For each number of services, there is one host with orchd and one with nft, each with a client
-//! and a server behind it. Only the last of the services is used.
+//! and a server behind it. Only the last of the services is used. One more host with orchd has a
+//! network policy and bans.
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +18,8 @@ use super::measure::{PORTS, Probe};
 
 /// The numbers of services to measure. For each, there is one host with orchd and one with nft.
 pub const COUNTS: [u16; 4] = [1, 100, 1_000, 10_000];
+/// The number of services of the host with a policy.
+const RESTRICTED: u16 = 1_000;
 /// The address of the gateway. `GATEWAY`, `CLIENT`, `SERVER` and `FIRST_SERVICE` have to match the
 /// addresses in the example `fill` of orch-dataplane.
 const GATEWAY: &str = "10.64.0.1";
@@ -31,6 +34,8 @@ const FIRST_NUMBER: u8 = MAX_NODES + 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Translator {
     Orchd,
+    /// With ten rules for each service, and 100,000 bans.
+    Restricted,
     Nft,
 }
 
@@ -38,8 +43,15 @@ impl Translator {
     fn host(self, count: u16) -> String {
         match self {
             Self::Orchd => format!("our{count}"),
+            Self::Restricted => format!("ban{count}"),
             Self::Nft => format!("nft{count}"),
         }
+    }
+
+    /// The number of a host with orchd on the lab's switch.
+    fn number(self, count: u16) -> u8 {
+        let before = |other: &&u16| self == Self::Restricted || **other < count;
+        FIRST_NUMBER + COUNTS.iter().filter(before).count() as u8
     }
 }
 
@@ -55,9 +67,9 @@ pub fn create() -> Result<Many> {
         .words("build --quiet --package orch-dataplane --example fill")
         .limit(secs(1200))
         .through_ok()?;
-    let mut planes = Vec::new();
-    for (count, number) in COUNTS.into_iter().zip(FIRST_NUMBER..) {
-        planes.push(create_orchd(count, number)?);
+    let mut planes = vec![create_orchd(Translator::Restricted, RESTRICTED)?];
+    for count in COUNTS {
+        planes.push(create_orchd(Translator::Orchd, count)?);
         create_nft(count)?;
     }
     Ok(Many { _planes: planes })
@@ -66,6 +78,22 @@ pub fn create() -> Result<Many> {
 /// The route from the client to the last of `count` services of orchd.
 pub fn orchd(count: u16) -> Probe {
     probe(Translator::Orchd, count)
+}
+
+/// The route from the client to the last service of the host with a policy.
+pub fn restricted() -> Probe {
+    probe(Translator::Restricted, RESTRICTED)
+}
+
+/// The route from outside to a published port of the host with bans, or of a like one without.
+pub fn published(has_bans: bool) -> Probe {
+    let translator = match has_bans {
+        true => Translator::Restricted,
+        false => Translator::Orchd,
+    };
+    let client = Place::Namespace(lab::CLIENT.to_owned());
+    let address = lab::address(translator.number(RESTRICTED));
+    Probe::new(client, address, server(translator, RESTRICTED))
 }
 
 /// The route from the client to the last of `count` services that nft translates.
@@ -94,8 +122,8 @@ fn server(translator: Translator, count: u16) -> Place {
     Place::Namespace(server_name(translator, count))
 }
 
-fn create_orchd(count: u16, number: u8) -> Result<Background> {
-    let host = Translator::Orchd.host(count);
+fn create_orchd(translator: Translator, count: u16) -> Result<Background> {
+    let (host, number) = (translator.host(count), translator.number(count));
     links::plug(&host, number, DEFAULT_MTU)?;
     // The process has a BPF file system of its own for its maps. So the maps vanish when the
     // process ends.
@@ -104,10 +132,11 @@ fn create_orchd(count: u16, number: u8) -> Result<Background> {
         .args(["--mount", "sh", "-c", script, "sh"])
         .arg(workspace::target().join("debug/examples/fill"))
         .args([lab::address(number), count.to_string()])
+        .args((translator == Translator::Restricted).then_some("restricted"))
         .background()?;
     let ends = [
-        (client_name(Translator::Orchd, count), CLIENT),
-        (server_name(Translator::Orchd, count), SERVER),
+        (client_name(translator, count), CLIENT),
+        (server_name(translator, count), SERVER),
     ];
     for (name, address) in ends {
         let device = plane.line()?.context("`fill` has not printed a device")?;

@@ -81,6 +81,12 @@ pub enum Route {
     /// Through a host on which nft translates the addresses of this number of services, to the last
     /// of these services.
     Nft(u16),
+    /// Like `Orchd(1_000)`, on a host with 10,000 policy rules and 100,000 bans.
+    Restricted,
+    /// From outside to a published port of the host of `Restricted`.
+    PublishedWithBans,
+    /// From outside to a published port of the host of `Orchd(1_000)`.
+    PublishedWithoutBans,
     /// Like `Underlay`, but through a WireGuard tunnel between the two namespaces.
     WireGuard(Implementation),
     /// Like `WireGuard`, but between two containers, with a Docker Engine's `nat` chains and with
@@ -131,6 +137,9 @@ impl Route {
             Self::DockerProxy => "127.0.0.1 with docker run -p",
             Self::NftDnat => "nft DNAT, host with the server",
             Self::HaProxy => "HAProxy, host with the server",
+            Self::Restricted => "VIP, with a policy of 10,000 rules",
+            Self::PublishedWithBans => "published port, with a policy and 100,000 bans",
+            Self::PublishedWithoutBans => "published port, without them",
             Self::Orchd(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
             Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
@@ -257,6 +266,9 @@ const AS_STEADY: &[(Metric, f64)] = &[(Metric::P99, 1.00)];
 const AS_TASK: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Throughput, 0.98)];
 /// Aims, as ratios to a host with a single service: a service is hardly slower beside many others.
 const AS_ONE: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Rate, 0.98)];
+/// Aims for policy and bans: established traffic is the same, within the method's accuracy, and new
+/// connections are hardly slower.
+const AS_OPEN: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Rate, 0.95)];
 const THROUGH: &[(Metric, f64)] = &[(Metric::P50, 1.25)];
 /// Aim, as a ratio to Docker's masquerading: at least as many new connections per second.
 const AS_MASQUERADED: &[(Metric, f64)] = &[(Metric::Rate, 1.00)];
@@ -372,6 +384,13 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::Nft(1_000), Route::Nft(1), RATES, &[]),
     pair(Route::Nft(10_000), Route::Nft(1), RATES, &[]),
     pair(Route::Orchd(10_000), Route::Nft(10_000), RATES, &[]),
+    pair(Route::Restricted, Route::Orchd(1_000), RATES, AS_OPEN),
+    pair(
+        Route::PublishedWithBans,
+        Route::PublishedWithoutBans,
+        RATES,
+        AS_OPEN,
+    ),
 ];
 
 #[cfg(test)]

@@ -96,7 +96,12 @@ impl Scene {
             None => create_encrypted_overlay(further)
                 .map_err(|error| format!("Docker's encrypted overlay does not work: {error:#}")),
         };
-        let needs_many = |route: &Route| matches!(route, Route::Orchd(_) | Route::Nft(_));
+        let needs_many = |route: &Route| {
+            matches!(
+                route,
+                Route::Orchd(_) | Route::Nft(_) | Route::PublishedWithBans
+            )
+        };
         Ok(Self {
             lab,
             first,
@@ -160,6 +165,9 @@ impl Scene {
             Route::HaProxy => Ok(plain::haproxy()),
             Route::Orchd(count) => Ok(many::orchd(count)),
             Route::Nft(count) => Ok(many::nft(count)),
+            Route::Restricted => Ok(many::restricted()),
+            Route::PublishedWithBans => Ok(many::published(true)),
+            Route::PublishedWithoutBans => Ok(many::published(false)),
             Route::HostToHost => {
                 let server = Place::Host(second);
                 Ok(Probe::new(Place::Host(first), second.address(), server))

@@ -3,7 +3,7 @@
 //! a container outside of orchd, on a bridge network made with `docker network create`.
 
 use std::fmt::Write as _;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use nix::sched::{CloneFlags, setns};
 use orch_lab::lab::place::{Place, inspect};
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
@@ -188,7 +187,7 @@ impl Scene {
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
             let load = scope.spawn(|| {
-                within(heavy, || match what {
+                heavy.within(|| match what {
                     What::Names => ask_names(&stop),
                     What::Conversations => converse(service, &stop),
                 })
@@ -198,7 +197,7 @@ impl Scene {
                 What::Names => RESOLVER.parse()?,
                 What::Conversations => self.service,
             };
-            let answers = within(&self.light, || time_answers(to));
+            let answers = self.light.within(|| time_answers(to));
             stop.store(true, Ordering::Relaxed);
             load.join().map_err(|_| anyhow!("the load panicked"))??;
             answers
@@ -206,20 +205,8 @@ impl Scene {
     }
 }
 
-/// Runs `work` on a new thread in the network namespace of `place`, such as a host or a container.
-/// Waits for it and returns its result.
-fn within<T: Send>(place: &Place, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let network = File::open(place.network()?)?;
-    let inside = || {
-        setns(&network, CloneFlags::CLONE_NEWNET)?;
-        work()
-    };
-    let joined = thread::scope(|scope| scope.spawn(inside).join());
-    joined.map_err(|_| anyhow!("the work in a network panicked"))?
-}
-
 fn open(place: &Place, address: (&str, u16)) -> Result<UdpSocket> {
-    within(place, || Ok(UdpSocket::bind(address)?))
+    place.within(|| Ok(UdpSocket::bind(address)?))
 }
 
 /// Answers every datagram like a name server that does not know the name (NXDOMAIN), until `stop`

@@ -1,7 +1,7 @@
 //! Clients that keep connections to Redis while its address moves, and the real keepalived.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use nix::sched::{CloneFlags, setns};
 use xtask_base::wait::{self, secs};
 
-use crate::lab::{self, CLIENT, Daemon, Host, netns_path};
+use crate::lab::place::Place;
+use crate::lab::{self, CLIENT, Daemon, Host};
 use crate::story::cluster::Cluster;
 
 /// The port that Redis listens on, and that is published.
@@ -74,12 +74,7 @@ pub struct Census {
 
 /// Runs `work` in the network namespace of the machine `client`.
 fn as_client<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let enter = || {
-        setns(File::open(netns_path(CLIENT))?, CloneFlags::CLONE_NEWNET)?;
-        work()
-    };
-    thread::scope(|scope| scope.spawn(enter).join())
-        .map_err(|_| anyhow!("a client has panicked"))?
+    Place::Namespace(CLIENT.to_owned()).within(work)
 }
 
 impl Connection {

@@ -46,7 +46,6 @@ pub use full::{debian, install_package};
 pub use host::{Daemon, Host};
 pub use images::{IMAGES, Image, prepare as prepare_images};
 use layout::Description;
-pub(crate) use layout::netns_path;
 pub use layout::{
     CLIENT, DEFAULT_MTU, INTERNET, INTERNET_SERVER, Kind, MAX_NODES, PREFIX_LEN, RUN, STATE,
     SWITCH, address, address6, client_address, client_address6, internet_address, kept_logs, netns,

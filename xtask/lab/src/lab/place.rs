@@ -1,9 +1,12 @@
 //! The places in the lab where a program can run: a network namespace, a host or a container.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::path::PathBuf;
+use std::thread;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
+use nix::sched::{CloneFlags, setns};
 use xtask_base::cmd::Cmd;
 
 use super::host::{Daemon, Host, cmd_in};
@@ -52,6 +55,17 @@ impl Place {
             Self::Host(host) => Ok(format!("/proc/{}/ns/net", host.first_process()?).into()),
             Self::Container(inside) => inside.host.path(&format!("/proc/{}/ns/net", inside.pid)),
         }
+    }
+
+    /// Runs `work` on a thread in this place's network namespace, and returns its result.
+    pub fn within<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        let network = File::open(self.network()?)?;
+        let inside = || {
+            setns(&network, CloneFlags::CLONE_NEWNET)?;
+            work()
+        };
+        let joined = thread::scope(|scope| scope.spawn(inside).join());
+        joined.map_err(|_| anyhow!("the work in a network namespace has panicked"))?
     }
 
     /// A command that runs `program` at this place.
