@@ -1,9 +1,9 @@
-//! Copies connections from the maps of an earlier daemon, which have another layout or another
-//! size, to the new ones. The daemon writes all other content of the maps itself.
+//! Takes over the connections from the maps of an earlier daemon, which have another layout or
+//! another size. The daemon writes all other content of the maps itself.
 //!
-//! The old maps are in use until the last device has the new programs. So this is done twice:
-//! before the programs are replaced, and again afterwards for connections that began in between.
-//! Entries in the new maps are never overwritten.
+//! A table of connections that has not changed is shared: old and new programs use the same one.
+//! The others are copied twice: before the programs are replaced, and again afterwards for
+//! connections that began in between. Entries in the new maps are never overwritten.
 
 use std::io::ErrorKind;
 use std::mem::{offset_of, size_of};
@@ -20,6 +20,15 @@ use orch_ebpf_common::{
 use crate::Error;
 use crate::maps::pins::pinned;
 
+/// The tables that are shared if their keys, values and sizes are the same. A connection that begins
+/// while they are copied can be lost.
+pub(crate) const SHARED: [&str; 5] = [
+    "FLOWS",
+    "OPENING",
+    "AFFINITY",
+    "ORIGINAL_DESTINATIONS",
+    "CONVERSATIONS",
+];
 /// Bytes of a flow.
 const FLOW: usize = size_of::<Flow>();
 const LAST_SEEN: usize = offset_of!(Flow, last_seen);
@@ -54,14 +63,19 @@ fn has<K, V>(dir: &Path, map: &'static str) -> Result<bool, Error> {
     Ok(info.key_size() as usize == size_of::<K>() && info.value_size() as usize == size_of::<V>())
 }
 
-/// Copies a map if its layout is still the same.
+/// Copies a map if its layout is still the same, and it is not shared.
 fn copy_equal<K: Pod, V: Pod>(
     from: &Path,
     to: &Path,
     map: &'static str,
     age: impl Fn(&V) -> u32,
 ) -> Result<usize, Error> {
-    if !has::<K, V>(from, map)? {
+    let id = |dir: &Path| {
+        let info = MapInfo::from_pin(dir.join(map));
+        info.map(|it| it.id())
+            .map_err(Error::map("read pinned", map))
+    };
+    if !has::<K, V>(from, map)? || id(from)? == id(to)? {
         return Ok(0);
     }
     copy::<K, V>(from, to, map, age)

@@ -120,7 +120,7 @@ impl Pins {
     /// aside, as if it were another layout.
     ///
     /// Maps refer to each other, so one that differs affects all others. The daemon can write their
-    /// content again, except for the connections, which can be copied.
+    /// content again, except for the connections, which can be shared or copied.
     pub fn set_unusable_maps_aside(&self, object: &Object) -> Result<(), Error> {
         let dir = self.maps();
         for name in entries(&dir)? {
@@ -134,6 +134,25 @@ impl Pins {
                     "a pinned map has another layout; creating it again"
                 );
                 return self.set_aside();
+            }
+        }
+        Ok(())
+    }
+
+    /// Pins the tables of other layouts in this one too, if the programs of `object` can use them
+    /// and have none of their own yet.
+    pub fn share(&self, names: &[&'static str], object: &Object) -> Result<(), Error> {
+        for other in self.other_maps()? {
+            for &name in names {
+                let (found, own) = (other.join(name), self.maps().join(name));
+                if let Some(wanted) = object.maps.get(name)
+                    && found.exists()
+                    && !own.exists()
+                    && same_layout(&found, wanted)?
+                {
+                    let linked = fs::hard_link(&found, own);
+                    linked.map_err(Error::io(format!("share {}", found.display())))?;
+                }
             }
         }
         Ok(())

@@ -18,6 +18,7 @@ use aya_obj::generated::bpf_map_type;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
+use crate::maps::migrate;
 use crate::maps::pins::Pins;
 use crate::netlink::Device;
 use crate::programs::links::Links;
@@ -246,6 +247,7 @@ fn prepare(pins: &Pins, sizes: &TableSizes) -> Result<Object, Error> {
     })?;
     give_processors_room(&mut object, processors);
     pins.set_unusable_maps_aside(&object)?;
+    pins.share(&migrate::SHARED, &object)?;
     Ok(object)
 }
 

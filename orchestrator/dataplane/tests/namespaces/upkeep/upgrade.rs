@@ -1,5 +1,6 @@
 //! Upgrades under traffic: no datagram lost, no connection reset.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream, UdpSocket};
@@ -220,4 +221,35 @@ fn connections_survive_a_change_of_the_map_layout() {
         |host| fs::rename(layout_dir(host), host.bpf_dir.join("v1")).unwrap(),
         Host::open,
     );
+}
+
+/// A connection that begins while tables are copied would lose its flow with the old programs.
+#[test]
+fn connections_that_begin_during_a_change_of_the_map_layout_survive() {
+    let lab = Lab::new(1);
+    let host = &lab.hosts[0];
+    let (client, task) = (host.container(2), host.container(3));
+    let mut cluster = Cluster::new(&lab);
+    cluster.endpoint(&client, host).endpoint(&task, host);
+    cluster.vip(&[&task]).apply();
+    let _server = Server::start(&task.namespace, "task", PORT);
+    let open = || {
+        let stream = connect(&client.namespace, overlay(VIP), PORT).unwrap();
+        greeting(&stream);
+        stream
+    };
+    // These make copying take a while.
+    (0..2000).for_each(|_| drop(open()));
+    host.die();
+    fs::rename(layout_dir(host), host.bpf_dir.join("v1")).unwrap();
+    host.open();
+    thread::scope(|scope| {
+        let switching = scope.spawn(|| cluster.apply_on(host));
+        let mut latest = VecDeque::new();
+        while !switching.is_finished() {
+            latest.push_front(open());
+            latest.truncate(10);
+            latest.iter().for_each(|stream| talk(stream, "meanwhile"));
+        }
+    });
 }
