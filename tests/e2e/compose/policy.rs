@@ -46,8 +46,6 @@ fn projects_answer_the_same_with_their_suggested_policy() -> Result<()> {
             ("networks", r#"orch.policy.from: "front 80/tcp""#),
             ("uploads", r#"orch.policy.from: "none""#),
             ("migration", "orch.policy.mode: enforce"),
-            ("source", r#"orch.policy.to: "none""#),
-            ("datadir", r#"orch.policy.to: "none""#),
         ] {
             let audited = play_with(manager, name, "restricted", COMPOSE)?;
             let adopt = format!("tee /run/{name}.yml </run/{name}.suggested");

@@ -7,13 +7,16 @@ use xtask_base::wait::{self, secs};
 
 use crate::harness::in_unwatched_lab;
 
-const SERVER: &str = "redis-server --port 6380 & exec redis-server";
+const SERVER: &str =
+    "redis-server --protected-mode no --port 6380 & exec redis-server --protected-mode no";
 const JOB: &str = "redis-cli -h db -p 6380 incr jobs; redis-cli -h db incr jobs";
 
 #[test]
 fn two_hundred_jobs_are_judged_correctly_while_the_node_of_their_server_lags() -> Result<()> {
     in_unwatched_lab(Options::swarm(3), |stage| {
         let (manager, lagging) = (stage.host(1)?, stage.host(3)?);
+        // The node whose daemon is stopped stays ready.
+        stage.orchctl(manager, "swarm update --dispatcher-heartbeat 5m")?;
         stage.orchctl(manager, "network create --driver overlay net")?;
         let create = |options: &str, label: &str, script: &str| {
             lab::orchctl(manager)
@@ -22,7 +25,7 @@ fn two_hundred_jobs_are_judged_correctly_while_the_node_of_their_server_lags() -
                 .args(["--label", label, "redis:7", "sh", "-c", script])
                 .ok()
         };
-        let db = "--name db --constraint node.hostname==n3 --label orch.host-loss-delay=1h";
+        let db = "--name db --constraint node.hostname==n3";
         create(db, "orch.policy.from=job 6379", SERVER)?;
         let db = stage.running("db", 1)?.remove(0);
         let count = |port: u16| format!("redis-cli -p {port} incrby jobs 0");
@@ -37,7 +40,7 @@ fn two_hundred_jobs_are_judged_correctly_while_the_node_of_their_server_lags() -
         let jobs = "--name job --mode replicated-job --replicas 200 --restart-condition none \
             --constraint node.hostname!=n3";
         create(jobs, "orch.policy.to=db", JOB)?;
-        wait::until("all jobs to succeed", secs(600), || {
+        wait::until("all jobs to succeed", secs(240), || {
             let list = lab::orchctl(manager).words("service ls").ok()?;
             contains(&list, &["200/200 completed"])
         })?;

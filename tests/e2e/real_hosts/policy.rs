@@ -5,7 +5,8 @@ use orch_lab::lab::power;
 use orch_lab::story::stage::Stage;
 
 /// One Redis on a port that is allowed, and one on a port that is not.
-const SERVER: &str = "redis-server --save '' --port 6380 & exec redis-server --save ''";
+const SERVER: &str = "redis=\"redis-server --protected-mode no\"; rm -f dump.rdb; \
+    $redis --port 6380 & exec $redis";
 /// Counts at both of them, on the denied port first.
 const CLIENT: &str = "while sleep 0.05; do for port in 6380 6379; do \
     timeout 1 redis-cli -h server -p $port incr arrived; done; done";
