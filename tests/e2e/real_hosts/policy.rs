@@ -9,18 +9,25 @@ const SERVER: &str = "redis=\"redis-server --protected-mode no\"; rm -f dump.rdb
     $redis --port 6380 & exec $redis";
 /// Counts at both of them, on the denied port first.
 const CLIENT: &str = "while sleep 0.05; do for port in 6380 6379; do \
-    timeout 1 redis-cli -h server -p $port incr arrived; done; done";
+    timeout 1 redis-cli -h 10.77.0.10 -p $port incr arrived; done; done";
 
 pub fn holds_after_a_reboot_without_managers(stage: &Stage) -> Result<()> {
     let (manager, worker) = (stage.host(1)?, stage.host(3)?);
     let create = manager.cmd("orchctl")?;
-    let create = create.words("network create --driver overlay --attachable closed --label");
+    let create = create.words("network create --driver overlay --attachable closed");
+    let create = create.words("--subnet 10.77.0.0/24 --label");
     create.arg("orch.only=containers 6379").ok()?;
-    for (name, script) in [("server", SERVER), ("client", CLIENT)] {
+    // Without a manager, only standalone containers start, and their names are not registered.
+    for (name, address, script) in [
+        ("server", "10.77.0.10", SERVER),
+        ("client", "10.77.0.11", CLIENT),
+    ] {
         let run = worker.cmd("docker")?;
         let run = run.words("run --detach --restart always --network closed --stop-signal KILL");
-        run.args(["--name", name, "redis:7", "sh", "-c", script])
-            .ok()?;
+        run.args([
+            "--name", name, "--ip", address, "redis:7", "sh", "-c", script,
+        ])
+        .ok()?;
     }
     only_the_allowed_port_is_reached(stage)?;
     manager.cmd("systemctl")?.words("stop orchd").ok()?;
