@@ -18,7 +18,12 @@ const PING: &str = r#"ping -q -i 0.001 "$0" & read -r _; kill -INT $!; wait"#;
 
 /// All running clients.
 pub struct Load {
+    /// The place and the target of each client.
+    ways: Vec<(Place, String)>,
     new: Vec<probe::Load>,
+    /// The new connections so far, and the failures among them.
+    made: u64,
+    lost: Vec<String>,
     kept: Vec<probe::Held>,
     ping: Background,
 }
@@ -42,28 +47,47 @@ impl Load {
             let published = format!("tcp,{},{PUBLISHED}", host.address());
             ways.push((Place::Namespace(CLIENT.to_owned()), published));
         }
-        let (mut new, mut kept) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
         for (from, target) in &ways {
             kept.push(probe::hold(from, std::slice::from_ref(target))?);
-            new.push(probe::load(from, PACE, std::slice::from_ref(target))?);
         }
         let last = servers.last().context("the service has tasks")?;
         let address = stage.cluster.address(last, "net")?;
         let ping = ways[0].0.cmd("sh")?.args(["-c", PING, &address]);
         let ping = ping.background()?;
-        Ok(Self { new, kept, ping })
+        let new = connect(&ways)?;
+        Ok(Self {
+            ways,
+            new,
+            made: 0,
+            lost: Vec::new(),
+            kept,
+            ping,
+        })
+    }
+
+    /// Opens no connections during a downgrade. The releases copy the connection tables, and can
+    /// lose a connection that begins meanwhile. Open connections and pings continue.
+    pub fn during_downgrade(&mut self, downgrade: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.stop_connecting();
+        downgrade()?;
+        self.new = connect(&self.ways)?;
+        Ok(())
+    }
+
+    fn stop_connecting(&mut self) {
+        for load in self.new.drain(..) {
+            match load.end() {
+                Ok(count) => self.made += count,
+                Err(error) => self.lost.push(format!("{error:#}")),
+            }
+        }
     }
 
     /// Ends the traffic, and checks that everything was answered.
-    pub fn end(self, stage: &Stage) -> Result<()> {
-        let mut made = 0;
-        let mut lost = Vec::new();
-        for load in self.new {
-            match load.end() {
-                Ok(count) => made += count,
-                Err(error) => lost.push(format!("{error:#}")),
-            }
-        }
+    pub fn end(mut self, stage: &Stage) -> Result<()> {
+        self.stop_connecting();
+        let (made, mut lost) = (self.made, self.lost);
         let kept = self.kept.into_iter().map(probe::Held::end);
         lost.extend(kept.filter_map(|held| held.err().map(|error| format!("{error:#}"))));
         let pings = self.ping.finish()?.join(" ");
@@ -76,4 +100,9 @@ impl Load {
             Ok(())
         })
     }
+}
+
+fn connect(ways: &[(Place, String)]) -> Result<Vec<probe::Load>> {
+    let start = |(from, to): &(Place, String)| probe::load(from, PACE, std::slice::from_ref(to));
+    ways.iter().map(start).collect()
 }

@@ -20,9 +20,9 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host, Kind, Lab, Options};
 use orch_lab::releases::{self, Release};
 use orch_lab::story::cluster::Task;
-use orch_lab::story::stage::{Stage, contains};
+use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::package::{self, Programs, Size};
-use xtask_base::workspace;
+use xtask_base::{wait, workspace};
 
 use load::Load;
 
@@ -72,11 +72,11 @@ fn play(stage: &Stage, old: &Release) -> Result<()> {
     let before = services(stage)?;
     both_clients_work(stage, old, n1, n3)?;
 
-    let load = Load::begin(stage)?;
+    let mut load = Load::begin(stage)?;
     to_new(n1)?;
-    to_old(n1)?;
+    load.during_downgrade(|| to_old(n1))?;
     to_new(n1)?;
-    to_old(n3)?;
+    load.during_downgrade(|| to_old(n3))?;
     to_new(n3)?;
     changes_are_made(stage, n1)?;
     to_new(n2)?;
@@ -114,7 +114,7 @@ fn package() -> Result<PathBuf> {
 }
 
 /// Installs another orchd on a manager's host, and waits until the manager is part of the cluster
-/// again.
+/// again, and its BPF programs run.
 fn go(stage: &Stage, host: Host, version: &str, install: impl Fn() -> Result<()>) -> Result<()> {
     println!("== {} gets orchd {version}", host.name());
     install()?;
@@ -127,7 +127,13 @@ fn go(stage: &Stage, host: Host, version: &str, install: impl Fn() -> Result<()>
         ensure!(ready.count() == usize::from(HOSTS), "not all are ready");
         contains(nodes, &["Leader"])
     });
-    nodes.map(drop)
+    nodes?;
+    // The daemon removes the pins of the other version when it has replaced its programs.
+    wait::until("the new BPF programs", SOON, || {
+        let layouts = host.cmd("ls")?.arg(host.bpf_dir()).ok()?;
+        ensure!(layouts.lines().count() == 1, "{layouts}");
+        Ok(())
+    })
 }
 
 /// Creates the services `web` and `client` with a task on every host, and returns the running tasks
