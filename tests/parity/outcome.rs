@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::service::{Container, Service};
 
@@ -24,7 +24,7 @@ impl Outcome {
     pub fn observe(service: &Service, before: &[Container]) -> Result<Self> {
         let mut outcome = Self::default();
         for container in service.containers()? {
-            let log = container.docker("logs").ok()?;
+            let log = log_of(&container)?;
             outcome.overlapped |= log.contains("overlap");
             if before.iter().all(|old| old.id != container.id) {
                 outcome.started += 1;
@@ -57,6 +57,17 @@ impl Outcome {
             usize::from(!self.overlapped),
         ]
     }
+}
+
+/// An orchestrator may be removing a stopped container, such as that of a node that has returned.
+/// A moment later, it would not have been listed.
+fn log_of(container: &Container) -> Result<String> {
+    let output = container.docker("logs").output()?;
+    let is_removed = ["marked for removal", "No such container"]
+        .iter()
+        .any(|words| !container.is_running && output.stderr.contains(words));
+    ensure!(output.success() || is_removed, output.shown());
+    Ok(output.stdout)
 }
 
 impl fmt::Display for Outcome {
