@@ -106,14 +106,18 @@ fn ping_secret(options: &str, address: &str) -> String {
 }
 
 /// Lets the tunnel move to second addresses of the hosts, and removes those. Stops orchd on n2, so
-/// the module's peer on n1 must be reset. n2 must run the program: the module would answer from
-/// the address to which n1 has sent.
+/// the module's peer on n1 must be reset.
 fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
     let ping = ping_secret("-c 1 -W 2", &task_address(machines, "n2", "vault")?);
     let route = format!("{} dev eth0 src 198.18.0.1", address(2));
     run(machines, "n2", "systemctl stop orchd")?;
     run(machines, "n1", "ip address add 198.18.0.1/24 dev eth0")?;
     run(machines, "n2", "ip address add 198.18.0.2/24 dev eth0")?;
+    // WireGuard replies from the address that was called, unless a rule changes that.
+    let rewrite = "nft 'add table ip roam; \
+        add chain ip roam out { type filter hook postrouting priority 0; }; \
+        add rule ip roam out udp sport 2377 ip saddr set 198.18.0.2'";
+    run(machines, "n2", rewrite)?;
     // The module keeps its source address while a peer answers. A new device takes the route's.
     let change = format!("ip route add {route} && ip link delete orch-wg");
     run(machines, "n1", &change)?;
@@ -121,6 +125,7 @@ fn returns_from_lost_addresses(machines: &Machines) -> Result<()> {
     run(machines, "n1", &format!("ip route del {route}"))?;
     run(machines, "n1", "ip address del 198.18.0.1/24 dev eth0")?;
     run(machines, "n2", "ip address del 198.18.0.2/24 dev eth0")?;
+    run(machines, "n2", "nft delete table ip roam")?;
     until(machines, "n1", &ping)?;
     let log = "journalctl --unit orchd | grep 'tunnel to these hosts is silent'";
     run(machines, "n1", log).map(drop)
