@@ -20,8 +20,8 @@ use orch_ebpf_common::{
 use crate::Error;
 use crate::maps::pins::pinned;
 
-/// The tables that are shared if their keys, values and sizes are the same. A connection that begins
-/// while they are copied can be lost.
+/// The tables that are shared if their keys, values and sizes are the same. A connection that
+/// begins while they are copied can be lost.
 pub(crate) const SHARED: [&str; 5] = [
     "FLOWS",
     "OPENING",
