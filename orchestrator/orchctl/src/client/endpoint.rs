@@ -166,7 +166,9 @@ mod tests {
     fn choose(line: &str, env: &[(&str, &str)]) -> Result<Endpoint, Error> {
         let words = ["orchctl"].into_iter().chain(line.split_whitespace());
         let cli = Cli::try_parse_from(words.chain(["info"])).unwrap();
-        let env: BTreeMap<&str, &str> = env.iter().copied().collect();
+        // Without `HOME`, the contexts of whoever runs the tests would count.
+        let mut env: BTreeMap<&str, &str> = env.iter().copied().collect();
+        env.entry("HOME").or_insert("/nonexistent");
         let env = |name: &str| env.get(name).map(|value| (*value).to_owned());
         Endpoint::choose(&cli.connection, &env)
     }
