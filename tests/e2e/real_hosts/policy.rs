@@ -17,7 +17,7 @@ pub fn holds_after_a_reboot_without_managers(stage: &Stage) -> Result<()> {
     let create = create.words("network create --driver overlay --attachable closed");
     let create = create.words("--subnet 10.77.0.0/24 --label");
     create.arg("orch.only=containers 6379").ok()?;
-    // Without a manager, only standalone containers start, and their names are not registered.
+    // Without a manager, only standalone containers start. Fixed addresses keep DNS out of this.
     for (name, address, script) in [
         ("server", "10.77.0.10", SERVER),
         ("client", "10.77.0.11", CLIENT),

@@ -192,10 +192,16 @@ impl<'a> Scene<'a> {
             json!({ "Ranges": [lab::client_address()] }),
             Place::Namespace(CLIENT.to_owned()),
         );
+        let port_of = |host: Host| anyhow::Ok(SocketAddr::new(host.address().parse()?, PORT));
+        // A port that is silent already would look like a fast ban.
+        lab::on_all(self.swarm.hosts(), |host| {
+            let connect = || Ok(TcpStream::connect_timeout(&port_of(host)?, SILENCE)?);
+            outside.within(connect).map(drop)
+        })?;
         let began = Instant::now();
         self.post("/orch/bans", &ban)?;
         let blocked = |host: Host| {
-            let port = SocketAddr::new(host.address().parse()?, PORT);
+            let port = port_of(host)?;
             loop {
                 let attempt = began.elapsed();
                 ensure!(attempt < secs(10), "{port} still answers");
