@@ -91,6 +91,7 @@ fn keep_running(
         None => global::cover(tx, &stable, slots),
     }
     failover::cancel(tx, &stable, slots, alarm);
+    takeover::cancel_outdated(tx, &stable, slots);
     restart::replace_ended(tx, &stable, slots, alarm);
     relocate::follow_volumes(tx, &stable, slots);
     failover::begin(tx, &stable, slots, alarm);

@@ -3,16 +3,39 @@
 
 use std::sync::Arc;
 
-use super::predicates::{is_expendable, is_working, node_of};
+use super::predicates::{is_expendable, is_up_to_date, is_working, node_of};
+use super::relocate;
 use super::slots::{Slot, Slots};
 use crate::ids::TaskId;
 use crate::objects::task::RestartPolicy;
-use crate::objects::{Takeover, Task};
+use crate::objects::{Service, Takeover, Task};
 use crate::schedule::{self, WaitsFor};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
 use crate::volumes::Binding;
+
+/// Cancels the replacements whose spec was rolled back, in slots whose older task has the current
+/// spec. A rollback skips such slots, so the bad spec would take over after it has completed. The
+/// later stages make another replacement if the older task still has to leave.
+pub(super) fn cancel_outdated(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
+    for slot in slots.0.values_mut() {
+        let current = slot.wanted().find(|task| is_up_to_date(service, task));
+        let Some(created_at) = current.map(|task| task.meta.created_at) else {
+            continue;
+        };
+        let is_outdated = |task: &Task| {
+            task.is_wanted()
+                && task.meta.created_at > created_at
+                && !task.is_serving()
+                && !is_up_to_date(service, task)
+        };
+        slot.stop(tx, DesiredState::Remove, |task| {
+            is_outdated(task) && relocate::is_unused(task)
+        });
+        slot.stop(tx, DesiredState::Shutdown, is_outdated);
+    }
+}
 
 /// Stops the tasks whose replacements are prepared, or cannot be while they run.
 pub(super) fn stop_predecessors(tx: &mut Tx<'_>, slots: &mut Slots) {

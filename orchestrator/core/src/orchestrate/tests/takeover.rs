@@ -1,10 +1,11 @@
 //! The order of an old task's exit and its replacement's start.
 
 use super::*;
-use crate::dispatch::TaskReport;
+use crate::dispatch::{Finding, TaskReport};
 use crate::fixture::faults::with_volume;
 use crate::objects::UNHEALTHY;
 use crate::objects::net::Protocol;
+use crate::objects::options::node::DRAIN_ORDER;
 
 #[test]
 fn update_stops_a_task_only_when_its_replacement_has_its_image() {
@@ -130,4 +131,40 @@ fn rollback_of_a_label_does_not_run_a_completed_task_again() {
         .unwrap();
     bench.run_for(10);
     assert_eq!(bench.tasks(&id).len(), 1);
+}
+
+#[test]
+fn rollback_cancels_the_replacements_of_tasks_that_have_to_leave_their_node() {
+    let lose = |bench: &mut Bench| {
+        let node = bench.node(0);
+        bench.change(|tx| control::record_finding(tx, &node, Finding::HostGone));
+    };
+    let make_unfit = |bench: &mut Bench| bench.set_unfit(0, true);
+    let drain = |bench: &mut Bench| {
+        bench.update_node(0, |spec| {
+            spec.availability = Availability::Drain;
+            spec.labels
+                .insert(DRAIN_ORDER.to_owned(), "start-first".to_owned());
+        });
+    };
+    let faults: [fn(&mut Bench); 3] = [lose, make_unfit, drain];
+    for (name, fault) in ["lost", "unfit", "drained"].into_iter().zip(faults) {
+        let (mut bench, id) = Bench::running(service_spec("web", 1));
+        let old = bench.serving(&id);
+        bench.update(&id, new_image).unwrap();
+        fault(&mut bench);
+        bench.advance(SECOND);
+        let version = bench.service(&id).meta.version;
+        bench.change(|tx| control::rollback_service(tx, &id, version).unwrap());
+        bench.step();
+        bench.run_for(120);
+
+        let new = bench.serving(&id);
+        assert!(new.node != old.node && new.spec == old.spec, "{name}");
+        let mut tasks = bench.tasks(&id);
+        tasks.retain(|task| task.spec != old.spec && task.running_since.is_some());
+        assert_eq!(tasks, [], "{name}");
+        let state = update_state(&bench, &id);
+        assert_eq!(state, Some(UpdateState::RollbackCompleted), "{name}");
+    }
 }
