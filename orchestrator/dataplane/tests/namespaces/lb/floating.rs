@@ -12,6 +12,7 @@ use orch_core::objects::encryption::Encryption;
 use orch_core::objects::floating::Claim;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
+use crate::encryption::expect_sessions;
 use crate::lab::{Container, Host, Lab, underlay, underlay_v6};
 use crate::sockets::{PATIENCE, Server, connect, connect_from, greeting, talk};
 
@@ -137,6 +138,11 @@ fn connections_survive(address: IpAddr, encryption: Encryption) {
         .float(address, one, None);
     cluster.each_pool(|pool| pool.balance = Some(Algorithm::RoundRobin));
     announce(&cluster, &[one, two, three], address);
+    // A SYN that waits for a WireGuard handshake would give its connection a retransmission timeout
+    // of many seconds, and the moves lose packets.
+    if !encryption.is_plain() {
+        expect_sessions(&lab);
+    }
     let mut pairs = pairs(&lab, &tasks, address, 30);
     assert_alive("at first", &pairs, true);
 

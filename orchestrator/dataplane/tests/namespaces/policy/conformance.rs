@@ -20,6 +20,7 @@ use proptest::test_runner::TestRunner;
 use super::drops;
 use super::model::{self, Connection, End, Labels};
 use crate::cluster::Cluster;
+use crate::encryption::expect_sessions;
 use crate::lab::{
     Container, Host, Lab, Namespace, VNI, overlay, overlay_v6, underlay, underlay_v6,
 };
@@ -459,7 +460,12 @@ fn programs_and_trace_agree_with_the_model_on_thousands_of_connections() {
     let (mut runner, mut allowed) = (TestRunner::deterministic(), 0);
     for round in 0..40 {
         if round == 30 {
-            world.cluster.encryption(Encryption::Encrypted).keys();
+            world
+                .cluster
+                .encryption(Encryption::Encrypted)
+                .keys()
+                .apply();
+            expect_sessions(&lab);
         }
         let labels = any_labels(&mut runner);
         world.apply(&labels);
