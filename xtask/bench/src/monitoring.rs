@@ -76,7 +76,7 @@ pub fn run(rounds: u32) -> Result<Results> {
         subject: "monitoring",
         machine: machine.short(),
         headline: Ok(format!(
-            "metrics and the page change an idle manager's memory by {memory:+.1} MB and its \
+            "metrics and the web UI change an idle manager's memory by {memory:+.1} MB and its \
              CPU time by {processor:+.2} %; a scrape beside {SERVICES} services takes \
              {scrape:.1} ms"
         )),
