@@ -1,8 +1,11 @@
 //! Moves: their order, their causes, and what remains after a failure.
 
+use std::time::Duration;
+
 use super::*;
-use crate::objects::service::{ServiceMode, UpdateState};
+use crate::objects::service::{ServiceMode, UpdateConfig, UpdateState};
 use crate::objects::task::{RestartCondition, RestartPolicy};
+use crate::objects::{Takeover, Task};
 use crate::orchestrate::drain_progress;
 use crate::plan::{Plan, foresee};
 use crate::volumes;
@@ -288,4 +291,39 @@ fn image_that_the_target_cannot_get_stops_nothing() {
         &bench.volume("data").outcome.clone().unwrap().message,
         &["n2 cannot run a task"],
     );
+}
+
+#[test]
+fn rollback_during_a_move_never_starts_the_bad_spec_on_the_moved_data() {
+    let mut spec = with_volume(service_spec("kv", 2), "kv-{{.Task.Slot}}");
+    spec.update = Some(UpdateConfig {
+        delay: Duration::from_secs(DAY),
+        ..UpdateConfig::default()
+    });
+    let (mut bench, id) = Bench::tracking(with_labels(spec, &[("orch.volumes", "move")]));
+    let is_bad = |task: &Task| task.spec.container.image == "kv:bad";
+    let spoil = |spec: &mut ServiceSpec| spec.task.container.image = "kv:bad".to_owned();
+    bench.update(&id, spoil).unwrap();
+    bench.run_for(30);
+    let old = bench.wanted(&id).into_iter().find(|task| !is_bad(task));
+    let old = old.unwrap();
+    let source = (0..3).find(|index| old.node == Some(bench.node(*index)));
+    bench.drain(source.unwrap());
+    bench.tell(OperationEvent::Progress(Progress::default()));
+    let in_slot = |mut tasks: Vec<Arc<Task>>| {
+        tasks.retain(|task| task.owner == old.owner);
+        tasks
+    };
+    let is_bad_move = |task: &Arc<Task>| is_bad(task) && task.takeover == Some(Takeover::Move);
+    assert!(in_slot(bench.wanted(&id)).iter().any(is_bad_move));
+
+    let version = bench.service(&id).meta.version;
+    bench.change(|tx| control::rollback_service(tx, &id, version).unwrap());
+    bench.run_for(30);
+    bench.copy_all();
+    bench.run_for(30);
+    let tasks = in_slot(bench.tasks(&id));
+    assert!(!tasks.iter().any(|task| is_bad(task)), "{tasks:#?}");
+    let has_moved = |task: &Arc<Task>| task.is_serving() && task.node != old.node;
+    assert!(tasks.iter().any(has_moved), "{tasks:#?}");
 }
