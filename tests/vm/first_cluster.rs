@@ -45,6 +45,11 @@ fn first_guide_page_works_before_and_after_a_reboot() -> Result<()> {
     install(&machines)?;
     play(&machines, &page.steps[..end])?;
     step("all hosts reboot", || machines.reboot())?;
+    step("udev and networkd accept the package's files", || {
+        let journal = machines.shell("n1", "journalctl -b -p warning").ok()?;
+        ensure!(!journal.contains("/network/00-orchd."), "{journal}");
+        Ok(())
+    })?;
     let asks = |step: &&Step| QUESTIONS.iter().any(|words| step.command.contains(words));
     play(&machines, page.steps[begin..end].iter().filter(asks))?;
     play(&machines, &page.steps[end..])?;
