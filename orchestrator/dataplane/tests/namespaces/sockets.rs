@@ -93,6 +93,9 @@ impl UdpServer {
             let mut buffer = [0; 64];
             while let Ok((length, peer)) = socket.recv_from(&mut buffer) {
                 if length == 0 {
+                    // A process that another test is starting keeps the socket open until its
+                    // `exec`. Once connected, the socket takes no datagrams of other clients.
+                    socket.connect(peer).unwrap();
                     return;
                 }
                 let answer = format!("{name} {}", peer.ip().to_canonical());
