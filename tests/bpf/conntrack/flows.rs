@@ -169,6 +169,7 @@ fn host_socket_takes_over_the_packets_of_an_ephemeral_port_lent_to_a_task() {
     let answer = udp(Link([2; 6], [4; 6]), OUTSIDE_SIDE, (NODE, PORT), b"hello");
     assert_eq!(world.run("uplink_ingress", &answer).0, REDIRECT);
     let _socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
+    world.let_forget();
     assert_eq!(world.run("uplink_ingress", &answer).0, PASS);
     // Only the first fragment of a datagram has the port, but the host's socket must get all
     // fragments.

@@ -40,6 +40,7 @@ impl World {
 
     /// Writes the programs' configuration into the BPF map `CONFIG`.
     fn set_config(&mut self, value: Config) {
+        self.let_forget();
         let mut config = Array::try_from(self.ebpf.map_mut("CONFIG").unwrap()).unwrap();
         config.set(0, value, 0).unwrap();
     }
@@ -65,6 +66,7 @@ impl World {
     /// Sets the flag in the map `LENT_PORTS`, as the programs do once they have given a task a port
     /// of the host's ephemeral range. They then also look up flows for packets to such ports.
     pub fn lend_ports(&mut self) {
+        self.let_forget();
         let mut lent = Array::try_from(self.ebpf.map_mut("LENT_PORTS").unwrap()).unwrap();
         lent.set(0, 1u32, 0).unwrap();
     }

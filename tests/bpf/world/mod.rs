@@ -192,7 +192,7 @@ impl World {
 
     /// If a program has run since the last wait, waits for the next tick of the kernel's clock. The
     /// programs remember for one tick what they found in the maps, and would miss a change.
-    fn let_forget(&mut self) {
+    pub fn let_forget(&mut self) {
         let tick = || clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).unwrap();
         let now = tick();
         while self.has_run && tick() == now {
@@ -210,6 +210,7 @@ impl World {
 
     /// Writes one entry of a trie.
     pub fn set_prefix<K: Pod, V: Pod>(&mut self, map: &str, bits: u32, key: K, value: V) {
+        self.let_forget();
         let mut trie = LpmTrie::try_from(self.ebpf.map_mut(map).unwrap()).unwrap();
         trie.insert(&Key::new(bits, key), value, 0).unwrap();
     }
