@@ -6,11 +6,12 @@ compose() { $COMPOSE "$@" >&2 </dev/null; }
 inside() { $COMPOSE exec -T "$@" </dev/null; }
 get() { curl -fsS -m 5 --retry 20 --retry-all-errors --retry-delay 1 "$@"; }
 
-# Prints the output of a command, as soon as it has the given text.
+# Prints the output of a command, as soon as it has the given text. Errors are left out, because
+# the number of attempts varies.
 await() {
     text=$1 && shift
     timeout_at=$(($(date +%s) + 60))
-    until output=$("$@" 2>&1) && echo "$output" | grep -qF "$text"; do
+    until output=$("$@") && echo "$output" | grep -qF "$text"; do
         [ "$(date +%s)" -lt $timeout_at ] || { echo "no \"$text\" from $*: $output" >&2 && return 1; }
         sleep 0.2
     done
