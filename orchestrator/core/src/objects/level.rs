@@ -13,8 +13,10 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// The level of version 0.4.0.
     pub const FOURTH: Self = Self(4);
+    /// The level of version 0.5.0.
+    pub const FIFTH: Self = Self(5);
     /// The level of this orchd.
-    pub const CURRENT: Self = Self::FOURTH;
+    pub const CURRENT: Self = Self::FIFTH;
 }
 
 impl Default for Level {

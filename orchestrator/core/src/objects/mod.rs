@@ -21,6 +21,7 @@ mod host_ranges;
 mod image;
 pub mod job;
 mod level;
+pub mod lineage;
 pub mod mount;
 pub mod net;
 pub mod network;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::lineage::Lineage;
 use super::options::volumes::Policy;
 use super::{Meta, VolumeCopy};
 use crate::ids::{CopyId, NodeId, ServiceId};
@@ -64,6 +65,9 @@ pub struct CurrentCopy {
     pub status: CopyStatus,
     /// Why the node cannot provide it.
     pub fault: Option<String>,
+    /// `None` while a leader of 0.4.0 keeps the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
 }
 
 /// Where a node finds the data of the current copy.
@@ -263,6 +267,7 @@ impl CurrentCopy {
             place,
             status,
             fault: None,
+            lineage: None,
         }
     }
 }

@@ -1,0 +1,88 @@
+//! Where a copy's data came from, and which copies it has superseded.
+//!
+//! The leader assigns a lineage, and the node stores it beside the copy. It therefore outlives the
+//! cluster's record, and orders copies without comparing clocks.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::CopyId;
+use crate::time::Timestamp;
+
+/// A copy that is older than this many others counts as unrelated, so a user has to choose.
+const MAX_PREDECESSORS: usize = 32;
+
+/// The lineage of one copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The history that its data belongs to.
+    pub timeline: Timeline,
+    /// Rises whenever the cluster chooses this copy. Copies of 0.4.0 count as generation 0.
+    pub generation: u64,
+    /// The copies that it has superseded, the latest first.
+    pub predecessors: Vec<Predecessor>,
+}
+
+/// An unbroken sequence of writes. A move continues it, and every other change of the current copy
+/// begins a new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// Random.
+    pub id: CopyId,
+    /// What the volume contained at its beginning.
+    pub origin: Origin,
+    /// By the leader's clock.
+    pub began_at: Timestamp,
+}
+
+/// What a volume contained at the beginning of a timeline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// Nothing.
+    Empty,
+    /// The data that a node already had.
+    Existing,
+    /// A backup.
+    Restored {
+        /// `None` if it was the newest one.
+        snapshot: Option<String>,
+    },
+}
+
+/// A superseded copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    /// The copy.
+    pub copy: CopyId,
+    /// Its generation at that time. With a higher one, it has been chosen again since.
+    pub generation: u64,
+}
+
+impl Lineage {
+    /// The lineage of a volume's first copy.
+    pub fn first(timeline: Timeline) -> Self {
+        Self {
+            timeline,
+            generation: 1,
+            predecessors: Vec::new(),
+        }
+    }
+
+    /// Whether this lineage proves that its copy has replaced that generation of another copy.
+    pub fn supersedes(&self, copy: &CopyId, generation: u64) -> bool {
+        let mut predecessors = self.predecessors.iter();
+        predecessors.any(|known| known.copy == *copy && known.generation >= generation)
+    }
+
+    /// Records that the cluster prefers this lineage's copy to another one.
+    pub fn supersede(&mut self, copy: &CopyId, generation: u64) {
+        let position = self.predecessors.iter().position(|old| old.copy == *copy);
+        let known = position.map(|index| self.predecessors.remove(index).generation);
+        let predecessor = Predecessor {
+            copy: copy.clone(),
+            generation: generation.max(known.unwrap_or(0)),
+        };
+        self.generation = self.generation.max(predecessor.generation + 1);
+        self.predecessors.insert(0, predecessor);
+        self.predecessors.truncate(MAX_PREDECESSORS);
+    }
+}
