@@ -41,6 +41,7 @@ mod references;
 pub mod refusal;
 pub mod schedule;
 pub mod scope;
+pub mod snapshots;
 pub mod storage;
 pub mod store;
 pub mod task_state;

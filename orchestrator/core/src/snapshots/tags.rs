@@ -1,0 +1,182 @@
+//! The tags of snapshots.
+//!
+//! restic also stores a snapshot that lacks files, and deleting or retagging one needs the
+//! exclusive lock. So a backup ends with a *receipt*: a tiny snapshot, written when those of all
+//! its volumes have succeeded. A snapshot whose backup has no receipt is not complete.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ClusterId, CopyId};
+use crate::objects::lineage::{Origin, Timeline};
+use crate::time::Timestamp;
+
+/// The tag of receipts.
+pub const RECEIPT: &str = "receipt";
+const HOST_PREFIX: &str = "orchd-";
+const VOLUME: &str = "volume";
+const BACKUP: &str = "backup";
+const TIMELINE: &str = "timeline";
+/// In nanoseconds since the epoch.
+const TIMELINE_BEGAN: &str = "timeline-began";
+const STARTED_EMPTY: &str = "started-empty";
+/// A receipt has `size.VOLUME=BYTES` for each volume.
+const SIZE: &str = "size";
+
+/// Any snapshot, as restic lists it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    /// The whole ID.
+    pub id: String,
+    /// By the clock of the node that has made it.
+    pub time: Timestamp,
+    /// The host name that it records.
+    pub host: String,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// The bytes of its files, which restic records since 0.17.
+    pub size: Option<u64>,
+}
+
+impl Listed {
+    /// The value of the tag `KEY=VALUE`.
+    pub fn value(&self, key: &str) -> Option<&str> {
+        let mut tags = self.tags.iter();
+        tags.find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own == tag)
+    }
+
+    /// The backup whose receipt this is.
+    pub(super) fn confirms(&self) -> Option<&str> {
+        self.value(BACKUP).filter(|_| self.has_tag(RECEIPT))
+    }
+
+    fn timeline(&self) -> Option<SnapshotTimeline> {
+        Some(SnapshotTimeline {
+            id: CopyId::parse(self.value(TIMELINE)?).ok()?,
+            began_at: Timestamp::from_nanos(self.value(TIMELINE_BEGAN)?.parse().ok()?),
+            started_empty: self.has_tag(STARTED_EMPTY),
+        })
+    }
+}
+
+/// The host name in a cluster's snapshots, which thus depend on no node.
+pub fn host(cluster: &ClusterId) -> String {
+    format!("{HOST_PREFIX}{cluster}")
+}
+
+/// The tag of a volume's snapshots.
+pub fn volume_tag(name: &str) -> String {
+    format!("{VOLUME}={name}")
+}
+
+/// One attempt to save the volumes of a backup.
+#[derive(Debug, Clone)]
+pub struct Upload {
+    /// Random, and not the operation's: that begins again when orchd restarts.
+    pub id: CopyId,
+}
+
+impl Upload {
+    /// The tags of a volume's snapshot.
+    pub fn tags(&self, volume: &str, timeline: Option<&Timeline>) -> Vec<String> {
+        let mut tags = vec![volume_tag(volume), format!("{BACKUP}={}", self.id)];
+        if let Some(timeline) = timeline {
+            tags.push(format!("{TIMELINE}={}", timeline.id));
+            tags.push(format!("{TIMELINE_BEGAN}={}", timeline.began_at.as_nanos()));
+            tags.extend((timeline.origin == Origin::Empty).then(|| STARTED_EMPTY.to_owned()));
+        }
+        tags
+    }
+
+    /// The tags of the receipt, from the bytes of each volume.
+    pub fn receipt_tags(&self, sizes: &BTreeMap<String, u64>) -> Vec<String> {
+        let mut tags = vec![RECEIPT.to_owned(), format!("{BACKUP}={}", self.id)];
+        tags.extend((sizes.iter()).map(|(volume, bytes)| format!("{SIZE}.{volume}={bytes}")));
+        tags
+    }
+}
+
+/// What a snapshot records of its [`Timeline`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotTimeline {
+    /// Its ID.
+    pub id: CopyId,
+    /// By the leader's clock.
+    pub began_at: Timestamp,
+    /// Whether the volume was empty then.
+    pub started_empty: bool,
+}
+
+/// A snapshot of a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeSnapshot {
+    /// The whole ID.
+    pub id: String,
+    /// The volume's name.
+    pub volume: String,
+    /// The instant of its data, which all volumes of a backup share.
+    pub time: Timestamp,
+    /// `None` if orchd has not made it.
+    pub cluster: Option<ClusterId>,
+    /// `None` if a node or a leader of 0.4.0 took part.
+    pub timeline: Option<SnapshotTimeline>,
+    /// The ID of its [`Upload`]. `None` for 0.4.0, whose snapshots count as complete.
+    pub backup: Option<String>,
+    /// The bytes of its files.
+    pub size: Option<u64>,
+    /// Whether its backup has saved all files of all its volumes.
+    pub is_complete: bool,
+}
+
+impl VolumeSnapshot {
+    /// The snapshots of volumes in a list that also has the receipts, oldest first.
+    pub fn all(listed: &[Listed]) -> Vec<Self> {
+        let receipts = listed.iter();
+        let receipts = receipts.filter_map(|receipt| Some((receipt.confirms()?, receipt)));
+        let receipts = BTreeMap::from_iter(receipts);
+        let parse = |snapshot: &Listed| {
+            let (volume, backup) = (snapshot.value(VOLUME)?, snapshot.value(BACKUP));
+            let receipt = backup.and_then(|id| receipts.get(id));
+            let size = receipt.and_then(|receipt| receipt.value(&format!("{SIZE}.{volume}")));
+            let cluster = snapshot.host.strip_prefix(HOST_PREFIX);
+            Some(Self {
+                id: snapshot.id.clone(),
+                volume: volume.to_owned(),
+                time: snapshot.time,
+                cluster: cluster.and_then(|id| ClusterId::parse(id).ok()),
+                timeline: snapshot.timeline(),
+                backup: backup.map(str::to_owned),
+                size: size.and_then(|text| text.parse().ok()).or(snapshot.size),
+                is_complete: backup.is_none() || receipt.is_some(),
+            })
+        };
+        let mut all = Vec::from_iter(listed.iter().filter_map(parse));
+        all.sort_by(|a, b| (a.time, &a.id).cmp(&(b.time, &b.id)));
+        all
+    }
+
+    /// `snapshot 1a2b3c4d of 2026-01-02 03:04:05 UTC`.
+    pub fn describe(&self) -> String {
+        let time = utc(self.time).strftime("%F %T UTC");
+        format!("snapshot {:.8} of {time}", self.id)
+    }
+
+    /// The snapshots of a cluster that record no timeline count as one.
+    pub(super) fn has_timeline_of(&self, other: &Self) -> bool {
+        match (&self.timeline, &other.timeline) {
+            (Some(own), Some(other)) => own.id == other.id,
+            (None, None) => self.cluster == other.cluster,
+            (Some(_), None) | (None, Some(_)) => false,
+        }
+    }
+}
+
+pub(super) fn utc(time: Timestamp) -> jiff::civil::DateTime {
+    let time = jiff::Timestamp::from_nanosecond(time.as_nanos().into()).unwrap_or_default();
+    jiff::tz::Offset::UTC.to_datetime(time)
+}
