@@ -29,7 +29,7 @@ pub mod node;
 mod occupancy;
 pub mod operation;
 pub mod options;
-mod repository;
+pub mod repository;
 pub mod service;
 mod stats;
 mod takeover;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Meta;
+use super::lineage::Timeline;
 use super::options::volumes::BackupMethod;
 use super::volume::OperationKind;
 use crate::ids::{ClusterId, CopyId, FileId, NodeId, TaskId};
@@ -66,6 +67,9 @@ pub struct Backup {
     pub hooks: BTreeMap<TaskId, String>,
     /// Retention applies only to this cluster's snapshots.
     pub cluster: ClusterId,
+    /// Whether the cluster has used the repository before, so that it must not be initialized.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_exist: bool,
 }
 
 /// The parameters of a restore.
@@ -82,8 +86,14 @@ pub struct SnapshotChoice {
     pub secret: FileId,
     /// The name of the volume that was backed up.
     pub volume: String,
-    /// `None` for the newest one.
+    /// `None` for the one that [`crate::snapshots::Viewpoint`] chooses.
     pub id: Option<String>,
+    /// The cluster that restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
+    /// The timeline of the volume that was backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<Timeline>,
 }
 
 /// The steps of an operation, in their order.
@@ -130,6 +140,13 @@ pub enum VolumeReport {
         phase: Phase,
         /// What has happened.
         event: OperationEvent,
+    },
+    /// About the deletion of old snapshots. It is sent alone, because 0.4.0 refuses it.
+    Retention {
+        /// The volume.
+        name: String,
+        /// Why it has failed.
+        error: Option<String>,
     },
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 const REQUIRED: [&str; 2] = ["RESTIC_REPOSITORY", "RESTIC_PASSWORD"];
 /// The variables of restic and its backends, by prefix. Others could change which code it runs.
 const ALLOWED: [&str; 11] = [
@@ -22,6 +24,10 @@ const ALLOWED: [&str; 11] = [
 /// restic's environment.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Repository(BTreeMap<String, String>);
+
+/// Identifies where a repository is, without revealing it or depending on its credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Location(u64);
 
 impl fmt::Debug for Repository {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,13 +52,21 @@ impl Repository {
                 .split_once('=')
                 .ok_or_else(|| format!("line {number} is not NAME=VALUE"))?;
             let name = name.trim().to_ascii_uppercase();
-            if !ALLOWED.iter().any(|prefix| name.starts_with(prefix)) {
+            if !is_allowed(&name) {
                 let allowed = ALLOWED.join(", ");
                 return Err(format!(
                     "the name in line {number} must begin with one of {allowed}"
                 ));
             }
             variables.insert(name, unquoted(value.trim()).to_owned());
+        }
+        Self::from_variables(variables)
+    }
+
+    /// The repository with these [variables](Self::variables).
+    pub fn from_variables(variables: BTreeMap<String, String>) -> Result<Self, String> {
+        if !variables.keys().all(|name| is_allowed(name)) {
+            return Err("it has a variable that is not restic's".to_owned());
         }
         let is_missing = |name: &&str| variables.get(*name).is_none_or(String::is_empty);
         match REQUIRED.into_iter().find(is_missing) {
@@ -65,6 +79,34 @@ impl Repository {
     pub fn variables(&self) -> &BTreeMap<String, String> {
         &self.0
     }
+
+    /// Whether it is a path, which each node may see differently.
+    pub fn is_directory(&self) -> bool {
+        let address = self.address();
+        address.starts_with(['/', '.']) || !address.contains(':')
+    }
+
+    /// The FNV-1a hash of its address. It is stored, so it must never change.
+    pub fn location(&self) -> Location {
+        let address = self.address().trim_end_matches('/');
+        let (scheme, rest) = address.split_once("://").unwrap_or((address, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        // A URL can have a user and a password.
+        let host = authority.rsplit('@').next().unwrap_or_default();
+        let text = [scheme, host, path].join("/");
+        Location(text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        }))
+    }
+
+    fn address(&self) -> &str {
+        let address = self.0.get("RESTIC_REPOSITORY").map_or("", String::as_str);
+        address.strip_prefix("local:").unwrap_or(address)
+    }
+}
+
+fn is_allowed(name: &str) -> bool {
+    ALLOWED.iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn unquoted(value: &str) -> &str {
@@ -89,6 +131,24 @@ mod tests {
         ] {
             assert_eq!(Repository::parse(text.as_bytes()).as_ref(), Ok(&clean));
         }
+    }
+
+    #[test]
+    fn location_depends_on_the_address_but_not_on_credentials() {
+        let location = |address: &str| {
+            let secret = format!("RESTIC_REPOSITORY={address}\nRESTIC_PASSWORD={address}");
+            Repository::parse(secret.as_bytes()).unwrap().location()
+        };
+        for (first, second, is_same) in [
+            ("/srv/a", "local:/srv/a/", true),
+            ("rest:https://u:old@h/a/", "rest:https://u:new@h/a", true),
+            ("/srv/a", "/srv/b", false),
+            ("s3:https://h/a@x", "s3:https://h/b@x", false),
+            ("sftp:u@h:a", "sftp:v@h:a", false),
+        ] {
+            assert_eq!(location(first) == location(second), is_same, "{first}");
+        }
+        assert_eq!(location("/srv/a"), Location(0x13ea_ceb9_545a_f305));
     }
 
     #[test]

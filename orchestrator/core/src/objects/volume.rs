@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::lineage::Lineage;
+use super::lineage::{Lineage, Timeline};
 use super::options::volumes::Policy;
+use super::repository::Location;
 use super::{Meta, VolumeCopy};
 use crate::ids::{CopyId, NodeId, ServiceId};
 use crate::time::Timestamp;
@@ -171,6 +172,12 @@ pub struct Backups {
     pub last: Option<Snapshot>,
     /// Why the last attempt has failed.
     pub error: Option<String>,
+    /// The repositories that it was saved to or restored from. None of them is initialized again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub locations: BTreeSet<Location>,
+    /// Why its old snapshots could not be deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_error: Option<String>,
 }
 
 /// When a volume is backed up.
@@ -220,6 +227,11 @@ impl Volume {
     /// The node with the current copy.
     pub fn owner(&self) -> Option<&NodeId> {
         Some(&self.current.as_ref()?.place.node)
+    }
+
+    /// The timeline of the current copy, if that is known.
+    pub fn timeline(&self) -> Option<&Timeline> {
+        Some(&self.current.as_ref()?.lineage.as_ref()?.timeline)
     }
 
     /// Whether its node has confirmed the current copy, and has found no fault since.

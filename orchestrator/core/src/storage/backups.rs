@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::repositories::{self, is_being_created};
 use super::{busy, change, find, moves, operations, tracking, unreadable};
 use crate::alarm::Alarm;
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
@@ -24,12 +25,21 @@ const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
 
 /// The secret with this name, if it describes a repository.
 pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
+    parse_secret(state, name).map(|(id, _)| id)
+}
+
+/// The repository that the secret with this name describes.
+pub fn read_repository(state: &State, name: &str) -> Result<Repository, String> {
+    parse_secret(state, name).map(|(_, repository)| repository)
+}
+
+fn parse_secret(state: &State, name: &str) -> Result<(FileId, Repository), String> {
     let secret = state.file_by_name(FileKind::Secret, name).ok_or_else(|| {
         format!("secret {name}, which describes the backup repository, does not exist")
     })?;
-    Repository::parse(&secret.spec.data.0)
+    let repository = Repository::parse(&secret.spec.data.0)
         .map_err(|error| format!("secret {name} does not describe a repository: {error}"))?;
-    Ok(secret.id.clone())
+    Ok((secret.id.clone(), repository))
 }
 
 fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Arc<Service>> {
@@ -73,7 +83,10 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
     };
     let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
     let method = method(tx, &volume);
-    if is_due(&volume) && unreadable(tx, &volume).is_none() && !is_being_created(tx, &method) {
+    if is_due(&volume)
+        && unreadable(tx, &volume).is_none()
+        && !is_being_created(tx, &method.repository)
+    {
         let together = companions(tx, &volume, is_due);
         let error = begin_backup(tx, &volume, &together, method).err();
         for name in &together {
@@ -105,15 +118,6 @@ fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
     });
 }
 
-/// The first backup initializes a repository, and two nodes that do so at once would corrupt it.
-fn is_being_created(state: &State, method: &BackupMethod) -> bool {
-    let name = &method.repository;
-    let mut running = state.operations();
-    let mut saved = state.volumes().filter_map(|of| of.backups.last.as_ref());
-    running.any(|of| matches!(&of.work, Work::Backup(other) if other.method.repository == *name))
-        && !saved.any(|snapshot| snapshot.repository == *name)
-}
-
 /// A volume, and those of its group that are saved in the same way.
 fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) -> BTreeSet<String> {
     let (group, own) = (Group::of(state, [&volume.name]), method(state, volume));
@@ -132,8 +136,10 @@ fn begin_backup(
     names: &BTreeSet<String>,
     method: BackupMethod,
 ) -> Result<CopyId, String> {
+    let secret = find_repository(tx, &method.repository)?;
     let backup = Backup {
-        secret: find_repository(tx, &method.repository)?,
+        must_exist: repositories::is_known(tx, &secret),
+        secret,
         hooks: hooks(tx, names)?,
         cluster: tx.cluster().ok_or("there is no cluster")?.id.clone(),
         method,
@@ -177,7 +183,7 @@ pub(crate) fn back_up(
         Some(format!(
             "name a repository with --to, or with the label {REPOSITORY}"
         ))
-    } else if is_being_created(tx, &method) {
+    } else if is_being_created(tx, &method.repository) {
         Some("the first backup to this repository is in progress: wait for it".to_owned())
     } else {
         unreadable(tx, &volume)
@@ -195,7 +201,7 @@ pub struct RestoreRequest {
     pub name: String,
     /// The volume to create or replace, if that is another one.
     pub new_name: Option<String>,
-    /// The name of the repository's secret; by default that of the last backup.
+    /// The name of the repository's secret; by default the service's, or that of the last backup.
     pub repository: Option<String>,
     /// By default the last complete backup.
     pub snapshot: Option<String>,
@@ -252,16 +258,14 @@ pub(crate) fn restore(tx: &mut Tx<'_>, request: &RestoreRequest) -> Result<CopyI
 
 fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
     let volume = state.volume(&request.name);
-    let last = volume.and_then(|volume| volume.backups.last.as_ref());
-    let labeled = volume.map(|volume| method(state, volume).repository);
     let repository = (request.repository.clone())
-        .or_else(|| Some(last?.repository.clone()))
-        .or(labeled.filter(|name| !name.is_empty()))
+        .or_else(|| repositories::default_repository(state, volume?))
         .ok_or("no backup of it is known: name its repository's secret with --from")?;
-    let last = last.filter(|last| last.repository == repository);
     Ok(SnapshotChoice {
         secret: find_repository(state, &repository)?,
         volume: request.name.clone(),
-        id: (request.snapshot.clone()).or_else(|| Some(last?.id.clone())),
+        id: request.snapshot.clone(),
+        cluster: state.cluster().map(|cluster| cluster.id.clone()),
+        timeline: volume.and_then(|volume| volume.timeline().cloned()),
     })
 }

@@ -5,6 +5,7 @@
 //! | `tracking` | which volumes have a record, their users and their first node |
 //! | `moves` | when a move begins, and where it goes |
 //! | `backups` | when a backup begins, and what a restore fetches |
+//! | `repositories` | which repositories are known, and which one a volume uses |
 //! | `operations` | the phases, the commit and the abort |
 //! | `copies` | the nodes' reports about copies, and the deletion of old ones |
 //! | `warnings` | the data that a drain or the removal of a node would leave behind |
@@ -15,15 +16,17 @@ mod backups;
 mod copies;
 mod moves;
 mod operations;
+mod repositories;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod warnings;
 
-pub use backups::{RestoreRequest, backup_deadline};
+pub use backups::{RestoreRequest, backup_deadline, read_repository};
 pub(crate) use backups::{back_up, find_repository, restore};
 pub(crate) use moves::move_volume;
 pub(crate) use operations::cancel;
+pub use repositories::{default_repository, named_repositories};
 pub(crate) use tracking::{obstacle, track};
 pub use warnings::{Departure, left_behind, users_by_volume};
 
@@ -62,6 +65,9 @@ pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
             VolumeReport::Copy { name, id, event } => copies::report(tx, node, (&name, id), event),
             VolumeReport::Operation { id, phase, event } => {
                 operations::report(tx, node, (&id, phase), event);
+            }
+            VolumeReport::Retention { name, error } => {
+                repositories::report_retention(tx, node, &name, error);
             }
         }
     }

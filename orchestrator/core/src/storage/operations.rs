@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, find, moves};
+use super::{change, find, moves, repositories};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationEvent, Phase, Work};
@@ -241,6 +241,7 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
     let Some(place) = tx.node(&operation.worker).map(|node| VolumeCopy::on(node)) else {
         return;
     };
+    repositories::remember(tx, operation);
     let (now, host) = (tx.now(), &place.hostname);
     let copy = CurrentCopy::new(operation.id.clone(), place.clone(), CopyStatus::Staged);
     let result = operation.progress.as_ref().map_or("", |of| &of.message);
@@ -269,7 +270,11 @@ fn saved(
     let Work::Backup(backup) = &operation.work else {
         return;
     };
+    repositories::remember(tx, operation);
     end(tx, operation, Ok(message.to_owned()), |volume| {
+        if backup.method.keep.is_empty() {
+            volume.backups.retention_error = None;
+        }
         if let Some(id) = snapshots.get(&volume.name) {
             volume.backups.error = None;
             volume.backups.last = Some(Snapshot {

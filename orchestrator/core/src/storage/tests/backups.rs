@@ -9,7 +9,7 @@ use crate::storage::{RestoreRequest, backup_deadline};
 
 const HOUR: u64 = 3600;
 
-fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
+pub(super) fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
     let mut bench = Bench::with_nodes(3).upgraded();
     let secret = FileSpec {
         name: "offsite".to_owned(),
@@ -30,7 +30,7 @@ fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
     (bench, id)
 }
 
-fn save(bench: &mut Bench) {
+pub(super) fn save(bench: &mut Bench) {
     let names = bench.operation().volumes.clone().into_iter();
     let snapshots = names.map(|name| (name, "0123abcd".to_owned())).collect();
     bench.tell(OperationEvent::Saved {

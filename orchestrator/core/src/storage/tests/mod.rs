@@ -2,6 +2,7 @@
 
 mod backups;
 mod moves;
+mod repositories;
 mod waiting;
 
 use std::sync::Arc;
