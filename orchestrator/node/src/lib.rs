@@ -6,6 +6,7 @@
 //! | [`engine`] | the host's container engine |
 //! | [`artifacts`] | pushed images and project files |
 //! | [`volumes`] | tracked volumes: their checks, moves, backups and restores |
+//! | [`restic`] | runs restic, for backups of volumes and of the cluster |
 //! | `usage` | measures CPU and memory of the node and its tasks |
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
@@ -30,3 +31,5 @@ pub mod sockets;
 pub mod templates;
 mod usage;
 pub mod volumes;
+
+pub use volumes::restic;

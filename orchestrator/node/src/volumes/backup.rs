@@ -1,23 +1,29 @@
 //! Backups and restores: gets a consistent view of the volumes, and hands it to restic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use orch_core::agent::container_name;
-use orch_core::ids::FileId;
+use orch_core::ids::{CopyId, FileId};
+use orch_core::objects::Repository;
 use orch_core::objects::operation::{Backup, OperationEvent, Phase, Restore, SnapshotChoice};
 use orch_core::objects::options::volumes::Consistency;
+use orch_core::snapshots::{self, Chosen, Upload, Viewpoint, VolumeSnapshot};
+use orch_core::time::Timestamp;
 use orch_units::decimal_size;
 use orchd_trust::durable;
 use tokio::time::{Instant, timeout};
 
-use super::layout::sync_file_system;
-use super::on_disk;
-use super::restic::Restic;
+use super::layout::{Description, MARKER, sync_file_system};
+use super::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, Tree};
+use super::retention::Target;
 use super::worker::{Worker, guard_disk};
+use super::{Layout, on_disk};
 
+const RECEIPT_TEXT: &str = "orchd writes a receipt when all snapshots with the same tag backup=ID \
+                            are complete. Delete it only with them.\n";
 const HOOK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 fn too_long(limit: Duration) -> anyhow::Error {
@@ -33,55 +39,127 @@ impl Worker {
         let _job = self
             .with_progress(waiting, self.volumes.restic_jobs.acquire())
             .await?;
-        let restic = self.open_repository(&backup.secret, true).await?;
+        let repository = self.repository(&backup.secret)?;
+        let restic = self.open_for_backup(backup, repository.clone()).await?;
         let method = &backup.method;
+        let is_resumed = self.phase() == Phase::Uploading;
         let note = match method.consistency {
             Consistency::Pause => self.copy_paused(method.max_pause).await?,
             Consistency::Stop => self.copy_stopped(method.max_pause).await?,
             Consistency::Hook => self.run_hooks(backup).await?,
             Consistency::None => String::new(),
         };
-        let is_copied = matches!(method.consistency, Consistency::Pause | Consistency::Stop);
-        let mut snapshots = BTreeMap::new();
-        for name in &self.operation.volumes {
-            let layout = self.volumes.readable(name).await?.layout;
-            let copy = match is_copied {
-                true => layout.partial(&self.operation.id),
-                false => layout.root().to_owned(),
-            };
-            let read = || decimal_size(restic.bytes_done.load(Ordering::Relaxed));
-            let saving = restic.back_up(&copy, &backup.cluster, name);
-            let saved = self
-                .with_progress(|| format!("saving {name}: {}", read()), saving)
-                .await;
-            snapshots.insert(
-                name.clone(),
-                saved.with_context(|| format!("volume {name}"))?,
-            );
+        let captured_at = match is_resumed {
+            true => self.operation.meta.created_at,
+            false => SystemTime::now().into(),
+        };
+        let snapshots = self.upload(&restic, backup, captured_at).await?;
+        let target = Target {
+            repository,
+            cluster: backup.cluster.clone(),
+        };
+        for name in snapshots.keys() {
+            self.volumes.retention.request(name, &target, &method.keep);
         }
         let saved = snapshots
             .iter()
             .map(|(name, id)| format!("{name} as snapshot {id:.8}"));
-        let mut message = format!("saved {}{note}", Vec::from_iter(saved).join(", "));
-        for name in snapshots.keys().filter(|_| !method.keep.is_empty()) {
-            let pruning = restic.prune((&backup.cluster, name), &method.keep);
-            let pruned = self.with_progress(|| "removing old snapshots".to_owned(), pruning);
-            if let Err(error) = pruned.await {
-                message.push_str(&format!("; old snapshots of {name} remain: {error:#}"));
-            }
-        }
+        let message = format!("saved {}{note}", Vec::from_iter(saved).join(", "));
         self.report(self.phase(), OperationEvent::Saved { snapshots, message })
             .await;
         Ok(())
     }
 
-    async fn open_repository(&self, secret: &FileId, may_create: bool) -> Result<Restic> {
+    /// Saves each volume and then the receipt. Returns the snapshots' IDs by volume.
+    async fn upload(
+        &self,
+        restic: &Restic,
+        backup: &Backup,
+        captured_at: Timestamp,
+    ) -> Result<BTreeMap<String, String>> {
+        let upload = Upload {
+            id: CopyId::from_random(rand::random()),
+        };
+        let host = snapshots::host(&backup.cluster);
+        let (mut ids, mut sizes) = (BTreeMap::new(), BTreeMap::new());
+        for name in &self.operation.volumes {
+            let layout = self.volumes.readable(name).await?.layout;
+            let (copy, deletions) = match backup.method.consistency {
+                Consistency::Pause | Consistency::Stop => {
+                    (layout.partial(&self.operation.id), Deletions::Fail)
+                }
+                Consistency::Hook | Consistency::None => {
+                    (layout.root().to_owned(), Deletions::Expected)
+                }
+            };
+            let record = self.volumes.assignment().volumes.get(name).cloned();
+            let snapshot = NewSnapshot {
+                tree: Tree::Volume(copy),
+                host: host.clone(),
+                tags: upload.tags(name, record.as_ref().and_then(|record| record.timeline())),
+                time: captured_at,
+                deletions,
+            };
+            let id = self.save(restic, name, snapshot).await;
+            ids.insert(name.clone(), id.with_context(|| format!("volume {name}"))?);
+            sizes.insert(name.clone(), restic.bytes_done());
+        }
+        let receipt = NewSnapshot {
+            tree: Tree::Directory(self.receipt_directory().await?),
+            host,
+            tags: upload.receipt_tags(&sizes),
+            // So that it is not what `restic restore latest` takes.
+            time: captured_at.before(Duration::from_secs(1)),
+            deletions: Deletions::Fail,
+        };
+        let saved = self.save(restic, "the receipt", receipt).await;
+        saved.context("cannot mark the backup as complete")?;
+        Ok(ids)
+    }
+
+    async fn save(&self, restic: &Restic, name: &str, snapshot: NewSnapshot) -> Result<String> {
+        let progress = || match restic.awaited_lock() {
+            Some(lock) => format!("waiting for a lock: {lock}"),
+            None => format!("saving {name}: {}", decimal_size(restic.bytes_done())),
+        };
+        self.with_progress(progress, restic.back_up(snapshot)).await
+    }
+
+    /// restic makes no snapshot without a file.
+    async fn receipt_directory(&self) -> Result<PathBuf> {
+        let directory = self.volumes.options.run_dir.join("receipt");
+        tokio::fs::create_dir_all(&directory).await?;
+        tokio::fs::write(directory.join("README"), RECEIPT_TEXT).await?;
+        Ok(directory)
+    }
+
+    fn repository(&self, secret: &FileId) -> Result<Repository> {
         let assignment = self.volumes.assignment();
         let secret = assignment.files.iter().find(|file| file.id == *secret);
         let secret = secret.context("the repository's secret was removed")?;
-        let opening = Restic::open(&self.volumes.options, &secret.spec.data.0, may_create);
+        Repository::parse(&secret.spec.data.0).map_err(|error| anyhow!(error))
+    }
+
+    async fn open(&self, repository: Repository, if_missing: IfMissing) -> Result<Restic> {
+        let opening = Restic::open(&self.volumes.options, repository, if_missing);
         self.with_progress(|| "opening the repository".to_owned(), opening)
             .await
+    }
+
+    async fn open_for_backup(&self, backup: &Backup, repository: Repository) -> Result<Restic> {
+        if !backup.must_exist {
+            return self.open(repository, IfMissing::Create).await;
+        }
+        let opened = self.open(repository, IfMissing::Fail).await;
+        opened.map_err(|error| match error.downcast_ref() {
+            Some(Failure::NoRepository(_)) => error.context(format!(
+                "the repository of secret {} has backups, but {} cannot find it: check its mount \
+                 or its server, or if it is lost for good, create it again with \"restic init\"",
+                backup.method.repository,
+                crate::host::name()
+            )),
+            Some(Failure::NotInstalled(_) | Failure::Locked(_)) | None => error,
+        })
     }
 
     /// Completes a local copy while every container with one of the volumes is frozen.
@@ -165,10 +243,43 @@ impl Worker {
 
     /// Stages a snapshot beside a volume, and says which one that is.
     async fn fetch(&self, name: &str, choice: &SnapshotChoice) -> Result<String> {
-        let restic = self.open_repository(&choice.secret, false).await?;
-        let snapshot = restic.find(&choice.volume, choice.id.as_deref()).await?;
-        let (labels, id) = (restic.labels(&snapshot).await?, &self.operation.id);
+        let repository = self.repository(&choice.secret)?;
+        let restic = self.open(repository, IfMissing::Fail).await?;
+        let tags = [&snapshots::volume_tag(&choice.volume), snapshots::RECEIPT];
+        let all = VolumeSnapshot::all(&restic.snapshots(&tags).await?);
+        let viewpoint = Viewpoint {
+            volume: &choice.volume,
+            cluster: choice.cluster.as_ref(),
+            timeline: choice.timeline.as_ref(),
+        };
+        let chosen = viewpoint.choose(&all, choice.id.as_deref());
+        let Chosen { snapshot, note } = chosen.map_err(|error| anyhow!(error))?;
+        let description = restic.dump(&snapshot.id, &format!("/{MARKER}")).await?;
+        let labels = serde_json::from_str::<Description>(&description)?.labels;
+        let id = &self.operation.id;
         let layout = self.volumes.make_room(name, &labels, id).await?;
+        let downloading = async {
+            match self.download(&restic, &snapshot.id, &layout).await {
+                Ok(()) => Ok(()),
+                // A restore takes no lock, so a prune may have moved the data meanwhile.
+                Err(_) => self.download(&restic, &snapshot.id, &layout).await,
+            }
+        };
+        let restoring = async {
+            tokio::select! {
+                restored = downloading => restored,
+                error = guard_disk(layout.root().to_owned()) => Err(error.into()),
+            }
+        };
+        self.with_progress(|| format!("fetching {name}"), restoring)
+            .await?;
+        self.seal(&layout).await?;
+        let note = note.map(|note| format!(" ({note})")).unwrap_or_default();
+        Ok(format!("{name} from {}{note}", snapshot.describe()))
+    }
+
+    async fn download(&self, restic: &Restic, snapshot: &str, layout: &Layout) -> Result<()> {
+        let id = &self.operation.id;
         // restic does not resume, and the newest snapshot may be another one than before a restart.
         let (partial, complete) = (layout.partial(id), layout.beside(id));
         let emptying = on_disk(move || {
@@ -177,16 +288,7 @@ impl Worker {
             durable::create_dir(&partial)
         });
         emptying.await?;
-        let restoring = async {
-            tokio::select! {
-                restored = restic.restore(&snapshot, layout.partial(id)) => restored,
-                error = guard_disk(layout.root().to_owned()) => Err(error.into()),
-            }
-        };
-        self.with_progress(|| format!("fetching {name}"), restoring)
-            .await?;
-        self.seal(&layout).await?;
-        let time = snapshot.time().strftime("%F %T UTC");
-        Ok(format!("{name} from snapshot {:.8} of {time}", snapshot.id))
+        let target = Tree::Volume(layout.partial(id));
+        restic.restore(snapshot, target).await
     }
 }

@@ -8,7 +8,7 @@
 //! | `worker` | runs this node's operations, and reports their progress |
 //! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |
 //! | `scan` | finds the files that may have changed since an earlier pass |
-//! | `backup`, `restic`, `freeze` | backups and restores |
+//! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
 //! | `sandbox` | confines the programs that read or write a container's files |
 
 mod admit;
@@ -18,7 +18,8 @@ mod freeze;
 mod keeper;
 mod layout;
 mod protocol;
-mod restic;
+pub mod restic;
+mod retention;
 mod sandbox;
 mod scan;
 mod source;
@@ -58,6 +59,7 @@ pub struct Volumes {
     /// The containers that a backup has paused.
     frozen: Arc<Mutex<BTreeSet<String>>>,
     restic_jobs: Arc<Semaphore>,
+    retention: Arc<retention::Queue>,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
 }
@@ -79,6 +81,7 @@ impl Volumes {
             baselines: Arc::default(),
             frozen: Arc::default(),
             restic_jobs: Arc::new(Semaphore::new(RESTIC_JOBS)),
+            retention: Arc::default(),
             changed: Arc::default(),
         }
     }
@@ -87,7 +90,7 @@ impl Volumes {
     pub(crate) async fn run(self) {
         let working = async {
             self.thaw_leftovers().await;
-            self.run_operations().await;
+            tokio::join!(self.run_operations(), self.apply_retention());
         };
         tokio::join!(self.keep(), self.sweep(), self.measure(), working);
     }

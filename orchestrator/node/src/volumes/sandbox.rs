@@ -4,7 +4,7 @@
 //! therefore mounted with `nosymfollow`, so that the kernel follows none. rsync also talks to
 //! another node: it sees no other data of the host, no other process and no network.
 //!
-//! A namespace belongs to a thread, which ends with the work. The kernel then kills the program,
+//! A namespace belongs to a thread, which ends with the work. The kernel then signals the program,
 //! also when orchd dies.
 
 use std::fs;
@@ -12,9 +12,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use orch_content::unpack::RECORD;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
@@ -38,6 +41,11 @@ const SYSTEM: [&str; 7] = [
     "etc/ld.so.cache",
     "dev/null",
 ];
+/// Gives up orchd's priority and its protection from the OOM killer: when memory is short, a copy
+/// or a backup should end before a task does.
+const DEMOTE: &str = r#"{ echo 500 >/proc/self/oom_score_adj; renice 0 $$; } >/dev/null 2>&1"#;
+/// Opens the read ends of the program's own output, so that SIGPIPE cannot cut its cleanup short.
+const HOLD_PIPES: &str = "3</proc/self/fd/1 4</proc/self/fd/2";
 /// Bytes of a program's messages that are kept.
 const MAX_MESSAGES: u64 = 64 << 10;
 
@@ -55,12 +63,23 @@ pub(super) struct Sandbox {
     root: PathBuf,
     view: Option<View>,
     is_isolated: bool,
+    grace_period: Option<Duration>,
 }
 
-/// A program that is killed when this is dropped.
+/// A program that is stopped when this is dropped.
 pub(super) struct Program {
     pub child: Child,
+    stop_signal: Signal,
     _thread: mpsc::Sender<()>,
+}
+
+impl Drop for Program {
+    /// A program that has only just started has not asked the kernel for its signal yet.
+    fn drop(&mut self) {
+        if let Some(pid) = self.child.id().and_then(|id| id.try_into().ok()) {
+            kill(Pid::from_raw(pid), self.stop_signal).unwrap_or_default();
+        }
+    }
 }
 
 impl Sandbox {
@@ -70,6 +89,7 @@ impl Sandbox {
             root: options.run_dir.join("sandbox"),
             view,
             is_isolated: false,
+            grace_period: None,
         }
     }
 
@@ -81,14 +101,37 @@ impl Sandbox {
         }
     }
 
+    /// Makes the program get SIGINT when it is stopped, and SIGKILL only after this time. It is
+    /// then the child of `timeout`, which does that even if orchd is gone.
+    pub(super) fn with_grace_period(self, period: Duration) -> Self {
+        Self {
+            grace_period: Some(period),
+            ..self
+        }
+    }
+
+    fn stop_signal(&self) -> Signal {
+        match self.grace_period {
+            Some(_) => Signal::SIGINT,
+            None => Signal::SIGKILL,
+        }
+    }
+
     /// The command for a program with an empty environment.
     pub(super) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--no-new-privs"]);
+        command.args(["--pdeathsig", self.stop_signal().as_str(), "--no-new-privs"]);
         if self.is_isolated {
             command.args(["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]);
         }
-        command.arg(program).env_clear().env("PATH", PATH);
+        let script = match self.grace_period.map(|period| period.as_secs()) {
+            Some(seconds) => format!(
+                r#"{DEMOTE}; exec timeout --foreground --kill-after={seconds} 0 "$@" {HOLD_PIPES}"#
+            ),
+            None => format!(r#"{DEMOTE}; exec "$@""#),
+        };
+        command.args(["sh", "-c", &script, "sh", program]);
+        command.env_clear().env("PATH", PATH);
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -99,7 +142,7 @@ impl Sandbox {
     /// Starts a command of this sandbox. `input` becomes the file `/input` of an isolated one.
     pub(super) async fn spawn(self, mut command: Command, input: Vec<u8>) -> io::Result<Program> {
         let (runtime, (keep, kept)) = (tokio::runtime::Handle::current(), mpsc::channel::<()>());
-        let (sender, spawned) = oneshot::channel();
+        let ((sender, spawned), stop_signal) = (oneshot::channel(), self.stop_signal());
         std::thread::Builder::new()
             .name("sandbox".to_owned())
             .spawn(move || {
@@ -116,6 +159,7 @@ impl Sandbox {
         let child = spawned.await.map_err(io::Error::other)??;
         Ok(Program {
             child,
+            stop_signal,
             _thread: keep,
         })
     }

@@ -1,0 +1,193 @@
+//! Deletes old snapshots after backups.
+//!
+//! That needs the repository's exclusive lock, which any backup denies, and can take hours. It is
+//! therefore no part of the operation, and holds up no move. If orchd restarts, the next backup
+//! asks again.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::Result;
+use orch_core::ids::ClusterId;
+use orch_core::objects::Repository;
+use orch_core::objects::operation::VolumeReport;
+use orch_core::snapshots::{self, Rules};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Volumes;
+use super::restic::{Failure, LOCK_TIMEOUT, Restic};
+
+const FIRST_RETRY: Duration = Duration::from_secs(3);
+const MAX_RETRY: Duration = Duration::from_secs(50);
+/// How long a request waits for the lock. It is reported as failed after [`LOCK_TIMEOUT`].
+const MAX_WAIT: Duration = Duration::from_secs(24 * 3600);
+/// A leader of 0.4.0 never accepts the report.
+const REPORT_ATTEMPTS: usize = 5;
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The snapshots that one cluster has in one repository.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Target {
+    pub repository: Repository,
+    pub cluster: ClusterId,
+}
+
+#[derive(Clone)]
+struct Request {
+    target: Target,
+    rules: Rules,
+    made_at: Instant,
+    /// When to report that the lock is still not free; `None` once that is done.
+    overdue_at: Option<Instant>,
+}
+
+/// The volumes whose old snapshots are yet to be deleted.
+#[derive(Default)]
+pub(super) struct Queue {
+    by_volume: Mutex<BTreeMap<String, Request>>,
+    added: Notify,
+}
+
+impl Queue {
+    /// Replaces a volume's request. Without rules, it only withdraws that.
+    pub(super) fn request(&self, volume: &str, target: &Target, rules: &Rules) {
+        let (mut requests, now) = (self.requests(), Instant::now());
+        let earlier = requests.remove(volume);
+        if !rules.is_empty() {
+            let request = Request {
+                target: target.clone(),
+                rules: rules.clone(),
+                made_at: now,
+                overdue_at: earlier.map_or(Some(now + LOCK_TIMEOUT), |earlier| earlier.overdue_at),
+            };
+            requests.insert(volume.to_owned(), request);
+            self.added.notify_one();
+        }
+    }
+
+    fn requests(&self) -> MutexGuard<'_, BTreeMap<String, Request>> {
+        let requests = self.by_volume.lock();
+        requests.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        let mut targets = Vec::new();
+        for request in self.requests().values() {
+            if !targets.contains(&request.target) {
+                targets.push(request.target.clone());
+            }
+        }
+        targets
+    }
+
+    fn rules(&self, target: &Target) -> BTreeMap<String, Rules> {
+        let requests = self.requests();
+        let own = requests.iter().filter(|(_, own)| own.target == *target);
+        own.map(|(volume, request)| (volume.clone(), request.rules.clone()))
+            .collect()
+    }
+
+    /// Ends a request, unless a later backup has renewed it.
+    fn finish(&self, volume: &str, began: Instant) {
+        (self.requests()).retain(|name, request| name != volume || request.made_at > began);
+    }
+
+    /// Keeps a request for another attempt. Returns whether it is time to report its wait.
+    fn postpone(&self, volume: &str, now: Instant) -> bool {
+        let mut requests = self.requests();
+        let Some(request) = requests.get_mut(volume) else {
+            return false;
+        };
+        let is_overdue = request.overdue_at.take_if(|time| *time <= now).is_some();
+        if now > request.made_at + MAX_WAIT {
+            requests.remove(volume);
+        }
+        is_overdue
+    }
+}
+
+impl Volumes {
+    /// Never ends.
+    pub(super) async fn apply_retention(&self) {
+        let mut delay = FIRST_RETRY;
+        loop {
+            for target in self.retention.targets() {
+                self.serve_requests(&target).await;
+            }
+            let added = self.retention.added.notified();
+            if self.retention.targets().is_empty() {
+                added.await;
+                delay = FIRST_RETRY;
+            } else if timeout(delay, added).await.is_err() {
+                delay = MAX_RETRY.min(delay * 2);
+            }
+        }
+    }
+
+    async fn serve_requests(&self, target: &Target) {
+        let _job = self.restic_jobs.acquire().await;
+        let (began, rules) = (Instant::now(), self.retention.rules(target));
+        let error = self.delete_expired(target, &rules).await.err();
+        let failure = error.as_ref().and_then(|error| error.downcast_ref());
+        let is_locked = matches!(failure, Some(Failure::Locked(_)));
+        let error = error.map(|error| format!("{error:#}"));
+        let mut reports = Vec::new();
+        for name in rules.into_keys() {
+            if !is_locked {
+                self.retention.finish(&name, began);
+            } else if !self.retention.postpone(&name, Instant::now()) {
+                continue;
+            }
+            if let Some(error) = &error {
+                tracing::warn!(volume = name, error, "cannot remove old snapshots");
+            }
+            let error = error.clone();
+            reports.push(VolumeReport::Retention { name, error });
+        }
+        for _ in 0..REPORT_ATTEMPTS {
+            if reports.is_empty() || self.client.report_storage(&reports).await.is_ok() {
+                return;
+            }
+            sleep(REPORT_RETRY_DELAY).await;
+        }
+    }
+
+    async fn delete_expired(&self, target: &Target, rules: &BTreeMap<String, Rules>) -> Result<()> {
+        let restic = Restic::new(&self.options, target.repository.clone()).await?;
+        let expired = snapshots::expired(&restic.snapshots(&[]).await?, &target.cluster, rules);
+        restic.forget(&expired, Duration::ZERO).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_outlasts_a_lock_and_its_wait_is_reported_once() {
+        let target = Target {
+            repository: Repository::parse(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p").unwrap(),
+            cluster: ClusterId::from_random(1),
+        };
+        let (queue, rules) = (Queue::default(), Rules::from([("last".to_owned(), 1)]));
+        let before = Instant::now() - Duration::from_millis(1);
+        for name in ["big", "small", "unruled"] {
+            queue.request(name, &target, &rules);
+        }
+        queue.request("unruled", &target, &Rules::new());
+        let (now, waiting) = (Instant::now(), || {
+            Vec::from_iter(queue.rules(&target).into_keys())
+        });
+        assert!(!queue.postpone("small", now));
+        queue.request("small", &target, &rules);
+        assert!(queue.postpone("small", now + LOCK_TIMEOUT));
+        assert!(!queue.postpone("small", now + LOCK_TIMEOUT));
+        queue.finish("big", before);
+        assert_eq!(waiting(), ["big", "small"]);
+        queue.finish("big", now);
+        queue.postpone("small", now + MAX_WAIT * 2);
+        assert!(waiting().is_empty());
+    }
+}
