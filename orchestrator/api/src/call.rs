@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use futures_util::{StreamExt as _, stream};
-use http::header::HOST;
+use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request};
 use orch_core::ids::NodeId;
 use orch_core::objects::{Level, Node};
 use orchd_cluster::rpc::control::Control;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ use crate::engine::upstream::exchange;
 use crate::error::ApiError;
 
 const MAX_JSON_BYTES: usize = 4 << 20;
+/// Enough for the snapshots of a large repository.
+const MAX_POST_RESPONSE_BYTES: usize = 128 << 20;
 const PARALLEL_REQUESTS: usize = 64;
 
 /// Sends a request without a body, and returns the body of a successful response.
@@ -30,7 +33,30 @@ pub async fn send(
         .method(method)
         .uri(path)
         .header(HOST, "orchd");
-    let request = request.body(Body::empty()).map_err(broken)?;
+    deliver(manager, node, request.body(Body::empty()).map_err(broken)?).await
+}
+
+/// Sends JSON, and returns the JSON of a successful response.
+pub async fn post<T: DeserializeOwned>(
+    manager: &Control,
+    node: &NodeId,
+    path: &str,
+    value: &impl Serialize,
+) -> Result<T, ApiError> {
+    let request = Request::post(path)
+        .header(HOST, "orchd")
+        .header(CONTENT_TYPE, "application/json");
+    let request = request.body(Body::from(serde_json::to_vec(value).map_err(broken)?));
+    let body = deliver(manager, node, request.map_err(broken)?).await?;
+    let bytes = to_bytes(body, MAX_POST_RESPONSE_BYTES).await;
+    serde_json::from_slice(&bytes.map_err(broken)?).map_err(broken)
+}
+
+async fn deliver(
+    manager: &Control,
+    node: &NodeId,
+    request: Request<Body>,
+) -> Result<Body, ApiError> {
     let response = exchange(manager.connect_to(node).await?, request).await;
     let (head, body) = response.map_err(broken)?.into_parts();
     if head.status.is_success() {

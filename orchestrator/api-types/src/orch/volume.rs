@@ -38,6 +38,10 @@ pub struct Volume {
     pub backup_error: String,
     /// Whether the node of a moved or restored copy has yet to put it in place.
     pub installing: bool,
+    /// The name of the secret that its backups and restores use by default; otherwise empty.
+    pub backup_repository: String,
+    /// Why its old snapshots could not be deleted; otherwise empty.
+    pub retention_error: String,
 }
 
 /// A copy of a volume on one node.
@@ -115,4 +119,43 @@ pub struct VolumeBackup {
 pub struct VolumeChanged {
     /// The ID of the operation that has begun, if any.
     pub operation: Option<String>,
+}
+
+/// `GET /orch/volume-snapshots`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeSnapshots {
+    /// By volume, oldest first.
+    pub snapshots: Vec<VolumeSnapshot>,
+    /// The repositories that could not be read.
+    pub errors: Vec<String>,
+}
+
+/// A snapshot of a volume in a restic repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeSnapshot {
+    /// restic's ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The name of the volume that was backed up.
+    pub volume: String,
+    /// The instant of its data, in RFC 3339.
+    pub time: String,
+    /// The bytes of its files, if known.
+    pub size: Option<u64>,
+    /// The ID of the cluster that has made it; otherwise empty.
+    pub cluster: String,
+    /// The ID of the sequence of writes that it belongs to; empty for a snapshot of 0.4.0.
+    pub timeline: String,
+    /// Whether the volume was empty at the beginning of that timeline.
+    pub started_empty: bool,
+    /// Whether its backup has finished.
+    pub complete: bool,
+    /// The name of the repository's secret.
+    pub repository: String,
+    /// Whether a restore takes this one. That holds for at most one snapshot of a volume.
+    pub default: bool,
+    /// For the default one: names another snapshot that may be the better choice; otherwise empty.
+    pub note: String,
 }

@@ -29,6 +29,7 @@ mod privileges;
 pub mod registry;
 pub mod scalar;
 pub mod service;
+pub mod snapshots;
 mod spelling;
 pub mod task;
 pub mod task_spec;

@@ -6,7 +6,7 @@ use orch_api_types::orch;
 use orch_core::objects::Volume;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::volume::{CopyStatus, Fate};
-use orch_core::storage::users_by_volume;
+use orch_core::storage::{default_repository, users_by_volume};
 use orch_core::store::State;
 use orch_core::volumes::{self, describe_operation};
 
@@ -122,6 +122,8 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
         next_backup: backups.plan.as_ref().map(|plan| rfc3339(plan.next_at)),
         backup_error: backups.error.clone().unwrap_or_default(),
         installing: (volume.current.iter()).any(|copy| copy.status == CopyStatus::Staged),
+        backup_repository: default_repository(state, volume).unwrap_or_default(),
+        retention_error: backups.retention_error.clone().unwrap_or_default(),
     }
 }
 

@@ -37,6 +37,8 @@ fn part(state: &State, volume: orch::Volume) -> Value {
         ("backup failed", "bad", volume.backup_error)
     } else if deadline.is_some_and(|deadline| deadline < now()) {
         ("backup overdue", "bad", String::new())
+    } else if !volume.retention_error.is_empty() {
+        ("retention failed", "bad", volume.retention_error)
     } else if volume.services.is_empty() {
         ("unused", "idle", String::new())
     } else {

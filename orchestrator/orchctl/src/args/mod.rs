@@ -72,7 +72,7 @@ pub use swarm::{
 };
 pub use system::{Events, FormatOnly, Page, Top};
 pub use task::{Attach, Cp, Exec, Logs, Stats};
-pub use volume::{VolumeCommand, VolumeRestore};
+pub use volume::{VolumeCommand, VolumeRestore, VolumeSnapshotsArgs};
 pub use why::Why;
 
 use crate::flags::Assignment;

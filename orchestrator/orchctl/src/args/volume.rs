@@ -50,6 +50,8 @@ pub enum VolumeCommand {
         #[arg(value_name = "VOLUME")]
         name: String,
     },
+    /// List the backups of volumes, as their repositories have them
+    Snapshots(VolumeSnapshotsArgs),
     /// Replace a volume by a backup, or create it from one; the replaced copy is kept
     Restore(VolumeRestore),
     /// Restore all volumes of a node that is lost for good, on other nodes
@@ -115,16 +117,33 @@ pub enum VolumeCommand {
     },
 }
 
+/// The arguments of `volume snapshots`.
+#[derive(Debug, Args)]
+pub struct VolumeSnapshotsArgs {
+    /// The secret that describes the repository [default: all that services and backups name]
+    #[arg(long, value_name = "SECRET")]
+    pub from: Option<String>,
+    /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+    #[arg(long, value_name = "FORMAT")]
+    pub format: Option<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// The volume that was backed up [default: all]
+    #[arg(value_name = "VOLUME")]
+    pub name: Option<String>,
+}
+
 /// The arguments of `volume restore`.
 #[derive(Debug, Args)]
 pub struct VolumeRestore {
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
-    /// The secret that describes the repository [default: that of the last backup]
+    /// The secret that describes the repository [default: the service's]
     #[arg(long, value_name = "SECRET")]
     pub from: Option<String>,
-    /// The ID of a restic snapshot [default: the last backup]
+    /// The ID of a restic snapshot [default: see "orchctl volume snapshots"]
     #[arg(long, value_name = "ID")]
     pub snapshot: Option<String>,
     /// The node to restore on [default: the volume's, if it is up]

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use orch_api_types::orch::Replaced;
 use serde_json::{Map, Value, json};
 
-use super::{each, fields, filters, inspect::inspect, warn};
+use super::{each, fields, filters, inspect::inspect, volume, warn};
 use crate::{
     args::{FileCommand, FileCreate, FileUpdate, ListFlags},
     client::{Client, Error, decode, segment},
@@ -42,7 +42,15 @@ pub async fn run(client: &Client, path: &str, command: FileCommand) -> Result<()
         }
         FileCommand::Rm { names } => {
             each(&names, async |name| {
+                // It may be named by its ID.
+                let secret = match path {
+                    "/secrets" => client.get(&one(name)).json::<StoredFile>().await.ok(),
+                    _ => None,
+                };
                 client.delete(&one(name)).done().await?;
+                if let Some(secret) = secret {
+                    volume::warn_of_removed_repository(client, &secret.spec.name).await;
+                }
                 Ok(name.to_owned())
             })
             .await

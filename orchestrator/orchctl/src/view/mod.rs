@@ -61,7 +61,7 @@ pub use time::seconds_since;
 pub use top::{Answer, Look, Table, TableRow, top};
 pub use trace::trace;
 pub use usage::{NODE_USAGE, TASK_USAGE, node_usage_rows, planned_memory, task_usage_rows};
-pub use volume::{VOLUMES, ago, volume_rows};
+pub use volume::{SNAPSHOTS, VOLUMES, ago, snapshot_rows, volume_rows};
 pub use waiting::waits_for;
 
 use std::cmp::Ordering;

@@ -1,7 +1,7 @@
-//! `volume ls`.
+//! `volume ls` and `volume snapshots`.
 
 use jiff::Timestamp;
-use orch_api_types::orch::Volume;
+use orch_api_types::orch::{Volume, VolumeSnapshot};
 
 use super::seconds_since;
 use crate::format::{Column, Listing, Row, decimal_size, human_duration};
@@ -22,6 +22,25 @@ pub const VOLUMES: Listing = Listing {
             {{.Backup}}\t{{.Status}}",
     quiet: "{{.Name}}",
     raw: "name: {{.Name}}\nnode: {{.Node}}\n",
+};
+
+/// The columns of `volume snapshots`.
+pub const SNAPSHOTS: Listing = Listing {
+    columns: &[
+        Column::new("ID", "ID"),
+        Column::new("Volume", "VOLUME"),
+        Column::new("Time", "TIME"),
+        Column::new("Age", "AGE"),
+        Column::new("Size", "SIZE"),
+        Column::new("Cluster", "CLUSTER"),
+        Column::new("Timeline", "TIMELINE"),
+        Column::new("Repository", "REPOSITORY"),
+        Column::new("Status", "STATUS"),
+    ],
+    table: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Size}}\t{{.Cluster}}\t{{.Timeline}}\t\
+            {{.Repository}}\t{{.Status}}",
+    quiet: "{{.ID}}",
+    raw: "id: {{.ID}}\nvolume: {{.Volume}}\n",
 };
 
 /// `5 minutes ago`, for a time in RFC 3339.
@@ -61,7 +80,33 @@ fn status(volume: &Volume) -> String {
         (None, problem, error) if problem.is_empty() && !error.is_empty() => {
             format!("its last backup has failed: {error}")
         }
+        (None, problem, _) if problem.is_empty() && !volume.retention_error.is_empty() => {
+            format!("its old snapshots remain: {}", volume.retention_error)
+        }
         (None, problem, _) => problem.clone(),
     };
     orch_api_types::text::printable(&text)
+}
+
+/// One row for each snapshot.
+pub fn snapshot_rows(snapshots: &[VolumeSnapshot], now: Timestamp) -> Vec<Row> {
+    let row = |snapshot: &VolumeSnapshot| {
+        let facts = [
+            snapshot.default.then_some("default"),
+            (!snapshot.complete).then_some("incomplete"),
+            snapshot.started_empty.then_some("started empty"),
+        ];
+        vec![
+            format!("{:.8}", snapshot.id),
+            orch_api_types::text::printable(&snapshot.volume),
+            format!("{:.19}Z", snapshot.time),
+            ago(&snapshot.time, now),
+            snapshot.size.map(decimal_size).unwrap_or_default(),
+            format!("{:.12}", snapshot.cluster),
+            format!("{:.12}", snapshot.timeline),
+            snapshot.repository.clone(),
+            Vec::from_iter(facts.into_iter().flatten()).join(", "),
+        ]
+    };
+    snapshots.iter().map(row).collect()
 }

@@ -79,6 +79,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/volumes/{name}/move", Operator, "volume.move"),
     change("POST /orch/volumes/{name}/backup", Operator, "volume.backup"),
     change("POST /orch/volumes/{name}/restore", Operator, "volume.restore"),
+    read("GET /orch/volume-snapshots", Operator, "volume.snapshots"),
     change("POST /orch/volumes/{name}/cancel", Operator, "volume.cancel"),
     change("POST /orch/volumes/{name}/adopt", Operator, "volume.adopt"),
     change("POST /orch/volumes/{name}/forget", Operator, "volume.forget"),

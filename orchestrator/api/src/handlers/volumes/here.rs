@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{Request, StatusCode};
 use orch_core::objects::options::files::FilesMode;
@@ -14,6 +14,7 @@ use orchd_node::engine::EngineVolume;
 use orchd_node::volumes::{Layout, disk_usage};
 use serde::{Deserialize, Serialize};
 
+use super::snapshots;
 use crate::Api;
 use crate::engine::proxy;
 use crate::error::ApiError;
@@ -35,7 +36,9 @@ pub(super) struct Found {
 }
 
 pub fn node_routes() -> Router<Api> {
-    Router::new().route(PATH, get(list).delete(remove))
+    Router::new()
+        .route(PATH, get(list).delete(remove))
+        .route(snapshots::NODE_PATH, post(snapshots::list_here))
 }
 
 async fn list(State(api): State<Api>, params: Params) -> Result<Json<Vec<Found>>, ApiError> {

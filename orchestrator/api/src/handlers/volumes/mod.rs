@@ -2,6 +2,7 @@
 
 mod claims;
 mod here;
+pub mod snapshots;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub fn routes() -> Router<Api> {
         .route("/orch/services/{id}/volumes/accept", post(claims::accept))
         .route("/orch/services/{id}/volumes/revert", post(claims::revert))
         .route("/orch/nodes/{id}/volumes/warnings", get(warnings))
+        .route("/orch/volume-snapshots", get(snapshots::list))
         .route("/orch/volumes", get(list))
         .route("/orch/volumes/{name}", get(inspect).delete(remove));
     for action in ACTIONS {

@@ -2,15 +2,18 @@
 
 mod operation;
 mod restore;
+mod snapshots;
 
 use anyhow::Result;
 use jiff::Timestamp;
 use orch_api_types::orch::{StackVolumes, Volumes};
+use serde_json::json;
 
 use super::inspect::inspect;
 use super::{each, fail_with, fields, service, warn};
 use crate::args::VolumeCommand;
 use crate::client::{Call, Client, segment};
+use crate::model::Service;
 use crate::progress::Wish;
 use crate::{output, view};
 
@@ -38,6 +41,7 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
             let call = act(client, &name, "backup").query("repository", &to.unwrap_or_default());
             operation::run(client, &name, call, &wait).await
         }
+        VolumeCommand::Snapshots(args) => snapshots::list(client, &args).await,
         VolumeCommand::Restore(args) => restore::restore(client, &args).await,
         VolumeCommand::Recover { yes, node } => restore::recover(client, &node, yes).await,
         VolumeCommand::Cancel { names } => for_each(&names, "cancel").await,
@@ -76,6 +80,23 @@ pub(super) async fn warn_of_left_data(client: &Client, node: &str, is_removal: b
         .query("removal", &is_removal.to_string())
         .json::<Vec<String>>();
     warn(&warnings.await.unwrap_or_default());
+}
+
+/// Says which services have lost the secret of their backups.
+pub(super) async fn warn_of_removed_repository(client: &Client, secret: &str) {
+    const LABEL: &str = "orch.volumes.backup.to";
+    let filters = json!({ "label": [format!("{LABEL}={secret}")] });
+    let call = client
+        .get("/services")
+        .query("filters", &filters.to_string());
+    let services: Vec<Service> = call.json().await.unwrap_or_default();
+    let names = Vec::from_iter(services.into_iter().map(|service| service.spec.name)).join(", ");
+    if !names.is_empty() {
+        warn(&[format!(
+            "Secret {secret} described the backup repository of {names}. Backups and restores fail \
+             until you create it again, or name another one in the label {LABEL}."
+        )]);
+    }
 }
 
 fn get<'a>(client: &'a Client, name: &str) -> Call<'a> {

@@ -1,0 +1,161 @@
+//! `/orch/volume-snapshots`: the backups of volumes, as their repositories list them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use futures_util::{StreamExt as _, stream};
+use orch_api_types::orch;
+use orch_core::ids::NodeId;
+use orch_core::objects::{Level, Node, Repository};
+use orch_core::snapshots::{Listed, VolumeSnapshot};
+use orch_core::storage::{named_repositories, read_repository};
+use orch_core::store::State as Store;
+use orchd_cluster::rpc::control::Control;
+use orchd_node::restic::{Failure, Restic};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::convert::snapshots::{self as convert, Contents};
+use crate::error::ApiError;
+use crate::wire::extract::Params;
+use crate::{Api, call};
+
+/// `POST` with the repository's variables. Only managers can call it.
+pub(super) const NODE_PATH: &str = "/orch/node-snapshots";
+/// Time for one repository, on all nodes that are asked.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for one other node, which may be down without the manager knowing it yet.
+const NODE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Each node that is asked learns the repository's password.
+const MAX_OTHER_NODES: usize = 5;
+const PARALLEL_REPOSITORIES: usize = 4;
+
+/// What a node has found.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Reading {
+    Snapshots(Vec<Listed>),
+    /// It lacks restic or the repository's directory, which another node may have.
+    Unable(String),
+    Failed(String),
+}
+
+/// `GET /orch/volume-snapshots?name=VOLUME&repository=SECRET`. Both are optional.
+pub(super) async fn list(
+    State(api): State<Api>,
+    params: Params,
+) -> Result<Json<orch::VolumeSnapshots>, ApiError> {
+    let given = |key| Some(params.text(key)).filter(|text| !text.is_empty());
+    Ok(Json(find(&api, given("name"), given("repository")).await?))
+}
+
+/// The snapshots of one volume or of all, in the repository of one secret or in all that the
+/// cluster names. A repository that cannot be read is among the result's errors.
+pub async fn find(
+    api: &Api,
+    name: Option<&str>,
+    secret: Option<&str>,
+) -> Result<orch::VolumeSnapshots, ApiError> {
+    let manager = api.manager()?;
+    let state = manager.state();
+    let mut named = named_repositories(&state, name);
+    if let Some(secret) = secret {
+        named = BTreeMap::from([(secret.to_owned(), named.remove(secret).unwrap_or_default())]);
+    }
+    let readings = stream::iter(named).map(|(secret, owners)| {
+        let (api, manager) = (api.clone(), manager.clone());
+        async move { read(&api, &manager, secret, &owners).await }
+    });
+    let readings: Vec<_> = readings.buffered(PARALLEL_REPOSITORIES).collect().await;
+    let (mut repositories, mut errors) = (Vec::new(), Vec::new());
+    for reading in readings {
+        match reading {
+            Ok(contents) => repositories.push(contents),
+            Err(error) => errors.push(error),
+        }
+    }
+    let snapshots = convert::describe(&state, &repositories, name, secret);
+    Ok(orch::VolumeSnapshots { snapshots, errors })
+}
+
+async fn read(
+    api: &Api,
+    manager: &Control,
+    secret: String,
+    owners: &BTreeSet<NodeId>,
+) -> Result<Contents, String> {
+    let repository = read_repository(&manager.state(), &secret)?;
+    let reading = timeout(TIMEOUT, read_anywhere(api, manager, &repository, owners)).await;
+    let reading = reading.unwrap_or_else(|_| Reading::Failed("it does not respond".to_owned()));
+    match reading {
+        Reading::Snapshots(listed) => Ok(Contents {
+            secret,
+            location: repository.location(),
+            snapshots: VolumeSnapshot::all(&listed),
+        }),
+        Reading::Unable(error) | Reading::Failed(error) => Err(format!(
+            "cannot read the repository of secret {secret}: {error}"
+        )),
+    }
+}
+
+async fn read_anywhere(
+    api: &Api,
+    manager: &Control,
+    repository: &Repository,
+    owners: &BTreeSet<NodeId>,
+) -> Reading {
+    let own = read_here(api, repository.clone()).await;
+    if matches!(own, Reading::Unable(_)) {
+        for node in other_nodes(&manager.state(), owners) {
+            let asking = call::post(manager, &node.id, NODE_PATH, repository.variables());
+            match timeout(NODE_TIMEOUT, asking).await {
+                Ok(Ok(Reading::Unable(_)) | Err(_)) | Err(_) => {}
+                Ok(Ok(reading)) => return reading,
+            }
+        }
+    }
+    own
+}
+
+/// The volumes' own nodes first, and then managers: both may have the secret anyway.
+fn other_nodes(state: &Store, owners: &BTreeSet<NodeId>) -> Vec<Arc<Node>> {
+    let nodes = state.nodes().cloned();
+    let nodes = nodes.filter(|node| node.may_serve() && node.level() >= Level::FIFTH);
+    let mut nodes = Vec::from_iter(nodes.filter(|node| node.name() != orchd_node::host::name()));
+    nodes.sort_by_key(|node| (!owners.contains(&node.id), node.manager.is_none()));
+    nodes.truncate(MAX_OTHER_NODES);
+    nodes
+}
+
+/// Responds at [`NODE_PATH`].
+pub(super) async fn list_here(
+    State(api): State<Api>,
+    Json(variables): Json<BTreeMap<String, String>>,
+) -> Result<Json<Reading>, ApiError> {
+    let repository = Repository::from_variables(variables).map_err(ApiError::bad_request)?;
+    Ok(Json(read_here(&api, repository).await))
+}
+
+async fn read_here(api: &Api, repository: Repository) -> Reading {
+    let is_directory = repository.is_directory();
+    let options = Arc::new(api.daemon.options().clone());
+    let listing = async {
+        Restic::new(&options, repository)
+            .await?
+            .snapshots(&[])
+            .await
+    };
+    match listing.await {
+        Ok(listed) => Reading::Snapshots(listed),
+        Err(error) => match error.downcast_ref() {
+            Some(Failure::NotInstalled(_)) => Reading::Unable(format!("{error:#}")),
+            Some(Failure::NoRepository(_)) if is_directory => Reading::Unable(format!("{error:#}")),
+            Some(Failure::NoRepository(_) | Failure::Locked(_)) | None => {
+                Reading::Failed(format!("{error:#}"))
+            }
+        },
+    }
+}

@@ -1,0 +1,36 @@
+//! `volume snapshots`.
+
+use anyhow::Result;
+use jiff::Timestamp;
+use orch_api_types::orch::VolumeSnapshots;
+
+use crate::args::VolumeSnapshotsArgs;
+use crate::client::Client;
+use crate::commands::{fail_with, warn};
+use crate::{output, view};
+
+/// The snapshots of one volume or of all, in the repository of the secret `from`, or else in all
+/// that the cluster names.
+pub(super) async fn fetch(
+    client: &Client,
+    name: Option<&str>,
+    from: Option<&str>,
+) -> Result<VolumeSnapshots> {
+    let call = client.get_orch("/volume-snapshots");
+    let call = call.query("name", name.unwrap_or_default());
+    let call = call.query("repository", from.unwrap_or_default());
+    Ok(call.json().await?)
+}
+
+pub(super) async fn list(client: &Client, args: &VolumeSnapshotsArgs) -> Result<()> {
+    let found = fetch(client, args.name.as_deref(), args.from.as_deref()).await?;
+    let rows = view::snapshot_rows(&found.snapshots, Timestamp::now());
+    output::list(&view::SNAPSHOTS.render(&rows, args.format.as_deref(), args.quiet)?)?;
+    let noted = (found.snapshots.iter()).filter(|snapshot| !snapshot.note.is_empty());
+    let notes = noted.map(|snapshot| format!("{}: {}", snapshot.volume, snapshot.note));
+    warn(&Vec::from_iter(notes));
+    if found.snapshots.is_empty() && found.errors.is_empty() && args.from.is_none() {
+        output::diagnostic("To read a repository that no service names, use --from SECRET.");
+    }
+    fail_with(found.errors)
+}
