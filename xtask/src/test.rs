@@ -207,6 +207,7 @@ fn run_part(
             // A scenario's namespace has no route to a registry.
             if part == Part::Heavy {
                 orch_lab::lab::volumes::minio()?;
+                xtask_base::restic::bring()?;
             }
             if part == Part::Upgrade {
                 releases::ALL.iter().try_for_each(Release::prepare)?;

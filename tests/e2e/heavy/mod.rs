@@ -3,5 +3,6 @@
 mod database;
 mod memory;
 mod policy;
+mod repository;
 mod s3;
 mod transfer;

@@ -40,13 +40,13 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         let saved = inside(owner, "db", LISTING)?;
 
         let restic = format!("RESTIC_PASSWORD=secret restic --no-cache -r {repository}");
-        operator.says(
-            &format!("{restic} snapshots --tag volume=db"),
+        operator.will_say(
+            &format!("{restic} snapshots --no-lock --tag volume=db"),
             &["2 snapshots"],
         )?;
         let plain = operator.manager.state().join("plain").display().to_string();
         let listing = format!(
-            "{restic} restore -q latest --target {plain} >/dev/null; cd {plain}/_data; {LISTING}"
+            "{restic} restore --no-lock -q latest --target {plain} >/dev/null; cd {plain}/_data; {LISTING}"
         );
         same(&lab::shell(operator.manager, &listing).ok()?, &saved)?;
         operator.run("orchctl volume restore db --as trial --to n1")?;
@@ -146,6 +146,10 @@ fn new_cluster(operator: &Operator<'_>, repository: &str, saved: &str) -> Result
     operator.says(
         "! orchctl volume restore --from offsite other",
         &["no snapshot of volume other"],
+    )?;
+    operator.says(
+        "orchctl volume snapshots --from offsite --format {{.Volume}}:{{.Status}}",
+        &["db:default"],
     )?;
     operator.run(&format!(
         "orchctl volume restore --from offsite db; {SERVICE} busybox:1.35 sleep 1d"

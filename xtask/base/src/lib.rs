@@ -11,6 +11,7 @@ pub mod engines;
 pub mod interrupt;
 pub mod package;
 pub mod phase;
+pub mod restic;
 pub mod setup;
 pub mod suite;
 pub mod wait;
