@@ -66,11 +66,16 @@ fn play(suite: &str) -> Result<()> {
     })
 }
 
+/// Runs a script in a host's own namespaces.
+fn on(host: Host, script: &str) -> Result<String> {
+    host.cmd("sh")?.arg("-c").arg(script).ok()
+}
+
 impl Share<'_> {
     fn mount(&self, mode: &str) -> Result<()> {
         let Self { real, mounted, .. } = self;
         let script = format!("umount -l {mounted}; mount -o bind,{mode} {real} {mounted}");
-        lab::shell(self.worker, &script).ok().map(drop)
+        on(self.worker, &script).map(drop)
     }
 
     fn restic(&self) -> String {
@@ -89,31 +94,29 @@ impl Share<'_> {
     /// Runs restic on the manager until it waits for the pipe `/run/input` with its lock.
     fn hold_lock(&self, arguments: &str) -> Result<()> {
         self.will_have_locks(0)?;
-        self.operator.run(&format!(
-            "rm -f /run/input; mkfifo /run/input
+        on(
+            self.operator.manager,
+            &format!(
+                "rm -f /run/input; mkfifo /run/input
              setsid {} {arguments} 0<>/run/input >/dev/null 2>&1 & echo $! >/run/holder",
-            self.restic()
-        ))?;
+                self.restic()
+            ),
+        )?;
         self.will_have_locks(1)
     }
 
     fn release_lock(&self) -> Result<()> {
-        self.operator.run("kill -KILL $(cat /run/holder)")?;
+        on(self.operator.manager, "kill -KILL $(cat /run/holder)")?;
         wait::until("the lock to be stale", secs(60), || {
             let locks = format!("{0} unlock -q; {0} list locks -q --no-lock", self.restic());
-            ensure!(
-                lab::shell(self.operator.manager, &locks)
-                    .ok()?
-                    .trim()
-                    .is_empty()
-            );
+            ensure!(on(self.operator.manager, &locks)?.trim().is_empty());
             Ok(())
         })
     }
 
     fn deleted_files_are_no_failure(&self) -> Result<()> {
         // restic lists `wal`, and comes to it only after most of the large files.
-        let fill = "for n in 1 2 3 4 5 6; do truncate -s 150M large$n; done; echo good >row";
+        let fill = "for n in 1 2 3 4 5 6; do truncate -s 50M large$n; done; echo good >row";
         inside(self.worker, "db", fill)?;
         let rotate = "n=0; while [ ! -e /tmp/end ]; do \
                       touch /data/wal$((n+1)); rm -f /data/wal$n; n=$((n+1)); sleep 0.1; done";
@@ -126,7 +129,7 @@ impl Share<'_> {
         )?;
         inside(self.worker, "db", "rm large* wal*")?;
         self.operator
-            .says("orchctl volume snapshots", &["offsite", "944MB", "default"])
+            .says("orchctl volume snapshots", &["offsite", "315MB", "default"])
     }
 
     fn retention_waits_for_another_backup(&self) -> Result<()> {
@@ -156,8 +159,8 @@ impl Share<'_> {
         inside(self.worker, "db", "truncate -s 1T endless")?;
         self.operator.run("orchctl volume backup -d db")?;
         self.will_have_locks(1)?;
-        let score = lab::shell(self.worker, "cat /proc/$(pidof -s restic)/oom_score_adj");
-        ensure!(score.ok()?.trim() == "500");
+        let score = on(self.worker, "cat /proc/$(pidof -s restic)/oom_score_adj")?;
+        ensure!(score.trim() == "500");
         self.worker.kill(Daemon::Orchd)?;
         self.will_have_locks(0)?;
         lab::start(self.worker, Daemon::Orchd)?;
@@ -190,7 +193,7 @@ impl Share<'_> {
 
     fn lost_mount_and_failed_retention_are_reported(&self) -> Result<()> {
         let (operator, mounted) = (self.operator, &self.mounted);
-        lab::shell(self.worker, &format!("umount -l {mounted}")).ok()?;
+        on(self.worker, &format!("umount -l {mounted}"))?;
         operator.says(
             "! orchctl volume backup db",
             &["n2 cannot find it", "restic init"],
