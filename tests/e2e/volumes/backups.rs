@@ -46,7 +46,8 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         )?;
         let plain = operator.manager.state().join("plain").display().to_string();
         let listing = format!(
-            "{restic} restore --no-lock -q latest --target {plain} >/dev/null; cd {plain}/_data; {LISTING}"
+            "{restic} restore --no-lock -q latest --target {plain} >/dev/null; \
+             cd {plain}/_data; {LISTING}"
         );
         same(&lab::shell(operator.manager, &listing).ok()?, &saved)?;
         operator.run("orchctl volume restore db --as trial --to n1")?;

@@ -43,7 +43,9 @@ const SYSTEM: [&str; 7] = [
 ];
 /// Gives up orchd's priority and its protection from the OOM killer: when memory is short, a copy
 /// or a backup should end before a task does.
-const DEMOTE: &str = r#"{ echo 500 >/proc/self/oom_score_adj; [ "$(nice)" -ge 0 ] || renice 0 $$; } >/dev/null 2>&1"#;
+const DEMOTE: &str = r#"{
+    echo 500 >/proc/self/oom_score_adj; [ "$(nice)" -ge 0 ] || renice 0 $$
+} >/dev/null 2>&1"#;
 /// Opens the read ends of the program's own output, so that SIGPIPE cannot cut its cleanup short.
 const HOLD_PIPES: &str = "3</proc/self/fd/1 4</proc/self/fd/2";
 /// Bytes of a program's messages that are kept.
