@@ -67,6 +67,7 @@ impl Host {
         let meminfo = self.read("meminfo")?;
         let bytes = |key| field(&meminfo, key)?.checked_mul(1024);
         let (total, available) = (bytes("MemTotal:")?, bytes("MemAvailable:")?);
+        let available = available.saturating_add(self.zfs_cache().unwrap_or(0));
         let Some((cgroup, total)) = self.limited(total, Cgroup::memory_limit) else {
             let used = total.saturating_sub(available);
             return Some((None, Fill { used, total }));
@@ -74,6 +75,18 @@ impl Host {
         // The machine may have less left than the limit allows.
         let used = cgroup.working_set()?.max(total.saturating_sub(available));
         Some((Some(cgroup), Fill { used, total }))
+    }
+
+    /// The bytes that ZFS gives back when memory is short. `MemAvailable` does not include them.
+    fn zfs_cache(&self) -> Option<u64> {
+        let statistics = self.read("spl/kstat/zfs/arcstats")?;
+        // Each line has a name, a type and a value.
+        let value = |name: &str| {
+            let mut lines = statistics.lines();
+            let line = lines.find(|line| line.split_whitespace().next() == Some(name))?;
+            line.split_whitespace().nth(2)?.parse::<u64>().ok()
+        };
+        Some(value("size")?.saturating_sub(value("c_min")?))
     }
 
     /// Its CPU time in nanoseconds, and its CPUs in billionths.

@@ -189,3 +189,16 @@ fn figures_are_unknown_without_a_controller_or_with_another_programs_process() {
         assert!(node.memory.is_some());
     }
 }
+
+#[test]
+fn cache_of_zfs_above_its_minimum_is_available_memory() {
+    let machine = Machine::new(&[], "0::/\n", "0::/\n");
+    for (size, used) in [(3 << 29, 1 << 30), (1 << 20, 2 << 30), (9_u64 << 30, 0)] {
+        let statistics = format!(
+            "9 1 0x01 147 39984 5 6\nname   type data\nc      4    1\nc_min  4    536870912\n\
+             size   4    {size}\ndata_size 4 7\n"
+        );
+        let (node, _) = machine.sample(&[("spl/kstat/zfs/arcstats", &statistics)]);
+        assert_eq!(node.memory, fill(used, 8 << 30), "{size}");
+    }
+}
