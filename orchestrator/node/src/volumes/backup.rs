@@ -1,6 +1,6 @@
 //! Backups and restores: gets a consistent view of the volumes, and hands it to restic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -16,6 +16,7 @@ use orch_units::decimal_size;
 use orchd_trust::durable;
 use tokio::time::{Instant, timeout};
 
+use super::freeze::Pause;
 use super::layout::{Description, MARKER, sync_file_system};
 use super::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, Tree};
 use super::retention::Target;
@@ -165,19 +166,22 @@ impl Worker {
     /// Completes a local copy while every container with one of the volumes is frozen.
     async fn copy_paused(&self, limit: Duration) -> Result<String> {
         let (mut copiers, ..) = self.pre_copy(true).await?;
-        let (mut permits, mut containers) = (Vec::new(), BTreeSet::new());
-        for name in &self.operation.volumes {
+        let (names, mut permits) = (&self.operation.volumes, Vec::new());
+        for name in names {
             permits.push(self.volumes.locks.acquire(name.clone()).await?);
-            let users = self.volumes.engine.volume_users(name).await?.into_iter();
-            containers.extend(users.filter(|user| !user.is_paused).map(|user| user.id));
         }
-        let (containers, began) = (Vec::from_iter(containers), Instant::now());
-        let finishing = self.pass(&mut copiers, "final pass", true);
-        let finished = self
-            .volumes
-            .while_frozen(&containers, limit, finishing)
-            .await?;
-        finished.ok_or_else(|| too_long(limit))?;
+        let began = Instant::now();
+        loop {
+            let left = limit.saturating_sub(began.elapsed());
+            let finishing = self.pass(&mut copiers, "final pass", true);
+            match self.volumes.while_frozen(names, left, finishing).await? {
+                Pause::Held => break,
+                Pause::Disturbed => {
+                    tracing::info!(?names, "a pause was disturbed, and is repeated")
+                }
+                Pause::Expired => return Err(too_long(limit)),
+            }
+        }
         Ok(format!(
             ", with a pause of {:.1}s",
             began.elapsed().as_secs_f64()

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::io::AsyncReadExt as _;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, timeout_at};
 
 use super::{Volumes, sandbox};
 use crate::engine::Engine;
@@ -20,6 +21,37 @@ use crate::options::Options;
 
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 const THAW_ATTEMPTS: usize = 300;
+/// How long the engine may take to notice that a container has exited.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+const EXIT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How a pause has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pause {
+    /// The work is done, and no container ran meanwhile.
+    Held,
+    /// A container has ended, started or resumed, so the work must be repeated. The engine resumes
+    /// a paused container in order to stop it.
+    Disturbed,
+    /// Its time was up.
+    Expired,
+}
+
+/// The IDs of the containers with some volumes.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Users {
+    running: BTreeSet<String>,
+    paused: BTreeSet<String>,
+}
+
+impl Users {
+    fn all_paused(&self) -> Self {
+        Self {
+            running: BTreeSet::new(),
+            paused: &self.paused | &self.running,
+        }
+    }
+}
 
 /// The second process.
 ///
@@ -74,21 +106,51 @@ impl Volumes {
         self.frozen().contains(container)
     }
 
-    /// Runs `work` while the containers are paused, for `limit` at most. `None` if that has passed.
-    pub(super) async fn while_frozen<T>(
+    /// Runs `work` while all containers with these volumes are paused, for `limit` at most. The
+    /// caller holds the volumes' locks, so that no task starts.
+    pub(super) async fn while_frozen(
         &self,
-        containers: &[String],
+        volumes: &BTreeSet<String>,
         limit: Duration,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<Option<T>> {
-        let _frozen = Frozen(self, containers);
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<Pause> {
+        let listed = self.users(volumes).await?;
+        let containers = Vec::from_iter(listed.running.iter().cloned());
+        let _frozen = Frozen(self, &containers);
         self.frozen().extend(containers.iter().cloned());
         tokio::fs::create_dir_all(self.frozen_directory()).await?;
-        for id in containers {
+        for id in &containers {
             tokio::fs::write(self.frozen_directory().join(id), "").await?;
         }
         // This limit begins before that of the second process, so it also ends first.
-        let deadline = tokio::time::Instant::now() + limit;
+        let deadline = Instant::now() + limit;
+        let mut child = self.start_freezer(&containers, limit)?;
+        let mut output = child.stdout.take().context("no output")?;
+        let working = async {
+            if output.read_u8().await.is_err() {
+                let cause = sandbox::summary(&sandbox::messages(child.stderr.take()).await);
+                let has_changed = self.users_change(volumes, &listed).await?;
+                ensure!(has_changed, "cannot pause the containers: {cause}");
+                return Ok(Pause::Disturbed);
+            }
+            let result = work.await;
+            ensure!(
+                child.try_wait()?.is_none(),
+                "the containers were thawed early"
+            );
+            match self.users(volumes).await? == listed.all_paused() {
+                true => result.map(|()| Pause::Held),
+                false => Ok(Pause::Disturbed),
+            }
+        };
+        let result = timeout_at(deadline, working).await;
+        if !child.wait().await.is_ok_and(|status| status.success()) {
+            thaw(&self.engine, &containers).await;
+        }
+        result.unwrap_or(Ok(Pause::Expired))
+    }
+
+    fn start_freezer(&self, containers: &[String], limit: Duration) -> Result<Child> {
         let mut command = Command::new("/proc/self/exe");
         command.arg0("orchd").arg(format!(
             "--engine=unix://{}",
@@ -100,31 +162,33 @@ impl Volumes {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut child = command.spawn().context("cannot pause the containers")?;
-        let (mut output, errors) = (
-            child.stdout.take().context("no output")?,
-            child.stderr.take(),
-        );
-        let working = async {
-            if output.read_u8().await.is_err() {
-                let cause = sandbox::summary(&sandbox::messages(errors).await);
-                anyhow::bail!("cannot pause the containers: {cause}");
+        command.spawn().context("cannot pause the containers")
+    }
+
+    async fn users(&self, volumes: &BTreeSet<String>) -> Result<Users> {
+        let mut users = Users::default();
+        for name in volumes {
+            for user in self.engine.volume_users(name).await? {
+                match user.is_paused {
+                    true => users.paused.insert(user.id),
+                    false => users.running.insert(user.id),
+                };
             }
-            let result = work.await?;
-            ensure!(
-                child.try_wait()?.is_none(),
-                "the containers were thawed early"
-            );
-            Ok(result)
-        };
-        let result = tokio::time::timeout_at(deadline, working)
-            .await
-            .ok()
-            .transpose();
-        if !child.wait().await.is_ok_and(|status| status.success()) {
-            thaw(&self.engine, containers).await;
         }
-        result
+        Ok(users)
+    }
+
+    /// Whether the volumes soon have other users than those `listed`. The engine refuses to pause a
+    /// container that has exited a moment before it stops listing it.
+    async fn users_change(&self, volumes: &BTreeSet<String>, listed: &Users) -> Result<bool> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while self.users(volumes).await? == *listed {
+            if Instant::now() > deadline {
+                return Ok(false);
+            }
+            tokio::time::sleep(EXIT_INTERVAL).await;
+        }
+        Ok(true)
     }
 
     /// Thaws the containers that an earlier run of orchd has paused.
