@@ -45,6 +45,15 @@ fn manager_continues_with_data_of_the_third_release() -> Result<()> {
     })
 }
 
+#[test]
+fn manager_continues_with_data_of_the_fourth_release() -> Result<()> {
+    on_hosts(1, |stage: &Stage| {
+        continue_from(stage, "62a85642", "4 (behind)")?;
+        let volumes = stage.orchctl(stage.host(1)?, "volume ls")?;
+        contains(&volumes, &["db", "dumped", "moving", "restored"])
+    })
+}
+
 /// Starts the current orchd on the state folder of an earlier release. The cluster in it has every
 /// kind of object, and a node n2 that is down. `node ls` must show n2 with `level`, the level of
 /// that release.

@@ -14,6 +14,7 @@ cargo xtask lab up --nodes 3 --no-init
 cargo xtask lab exec n1 -- sh "$golden/fill.sh" "$PWD/target/debug/orchctl" "$out" "$files/new_objects.sh"
 cargo xtask lab kill n1 orchd
 cp "$out/swarm.backup" "$out/swarm.key" "$files"
+if [ -d "$out/markers" ]; then cp -r "$out/markers" "$files"; fi
 tar -C /var/lib/orchd-lab/n1/orchd --sort=name --owner=0 --group=0 --numeric-owner --exclude=lock -c . |
     xz -9 >"$files/state.tar.xz"
 ls -l "$files"

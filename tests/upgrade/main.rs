@@ -1,8 +1,8 @@
 //! Hosts with two versions of orchd in one cluster: an earlier release and the current build.
 //!
-//! `cargo xtask test upgrade` builds all versions and runs this test as root. The hosts have
-//! systemd. orchd is installed from its Debian package, except for the first release, which had
-//! none.
+//! `cargo xtask test upgrade` builds the releases that the tests have in their names, and runs the
+//! tests as root. The hosts have systemd. orchd is installed from its Debian package, except for
+//! the first release, which had none.
 #![expect(clippy::print_stdout, reason = "a scenario says how far it is")]
 
 #[path = "../e2e/encryption/capture.rs"]
@@ -13,6 +13,7 @@ mod encryption;
 mod load;
 #[path = "../e2e/encryption/talkers.rs"]
 mod talkers;
+mod volumes;
 
 use std::path::PathBuf;
 
@@ -42,6 +43,11 @@ fn hosts_go_from_the_second_release_to_the_current_build_and_back_under_load() -
 #[test]
 fn hosts_go_from_the_third_release_to_the_current_build_and_back_under_load() -> Result<()> {
     go_to_today_and_back(&releases::THIRD)
+}
+
+#[test]
+fn hosts_go_from_the_fourth_release_to_the_current_build_and_back_under_load() -> Result<()> {
+    go_to_today_and_back(&releases::FOURTH)
 }
 
 fn go_to_today_and_back(old: &Release) -> Result<()> {

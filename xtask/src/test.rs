@@ -16,7 +16,7 @@ use std::thread;
 use anyhow::{Result, bail};
 use clap::ValueEnum;
 use orch_lab::lab;
-use orch_lab::releases::{self, Release};
+use orch_lab::releases;
 use orch_lab::vm;
 use xtask_base::cmd::Cmd;
 use xtask_base::ebpf;
@@ -209,12 +209,12 @@ fn run_part(
                 orch_lab::lab::volumes::minio()?;
                 xtask_base::restic::bring()?;
             }
-            if part == Part::Upgrade {
-                releases::ALL.iter().try_for_each(Release::prepare)?;
-            }
             for program in programs {
                 let mut names = program.tests(filter)?;
                 names.retain(|name| part.selects(name));
+                if part == Part::Upgrade {
+                    releases::prepare_for(&names)?;
+                }
                 held &= scenarios::play(program, names, &mut on_line)?;
             }
         }

@@ -16,7 +16,7 @@ use crate::StateDir;
 use crate::backup::{Backup, unseal};
 
 /// The commits of all releases.
-const RELEASES: [&str; 3] = ["f15e996", "b183286", "da33f5c5"];
+const RELEASES: [&str; 4] = ["f15e996", "b183286", "da33f5c5", "62a85642"];
 
 /// A file of a release.
 fn golden(release: &str, name: &str) -> PathBuf {
@@ -70,7 +70,8 @@ fn backup(release: &str) -> Backup {
 
 #[test]
 fn backup_of_each_release_is_read_with_every_object_and_field() {
-    for (release, (services, networks)) in RELEASES.into_iter().zip([(7, 3), (8, 3), (10, 4)]) {
+    let expected = [[2, 7, 3, 2], [2, 8, 3, 2], [2, 10, 4, 2], [2, 17, 5, 3]];
+    for (release, expected) in RELEASES.into_iter().zip(expected) {
         let state = backup(release).state;
         let counts = [
             state.nodes().count(),
@@ -78,9 +79,23 @@ fn backup_of_each_release_is_read_with_every_object_and_field() {
             state.networks().count(),
             state.files().count(),
         ];
-        assert_eq!(counts, [2, services, networks, 2], "{release}");
+        assert_eq!(counts, expected, "{release}");
         assert!(state.tasks().any(|task| task.service().is_none()));
     }
+}
+
+#[test]
+fn backup_of_the_fourth_release_has_each_kind_that_is_new_in_it() {
+    let state = backup("62a85642").state;
+    assert_eq!(state.volumes().count(), 4);
+    assert_eq!(state.operations().count(), 3);
+    assert_eq!(state.artifacts().count(), 2);
+    assert_eq!(state.tokens().count(), 2);
+    assert_eq!(state.bans().count(), 1);
+    assert_eq!(state.floating_ips().count(), 1);
+    assert!(state.claims().count() > 0 && state.stats().count() > 0);
+    let volume = state.volume(&"db".to_owned()).unwrap();
+    assert!(volume.old_copies.len() >= 2 && volume.backups.last.is_some());
 }
 
 #[test]

@@ -17,6 +17,8 @@ use crate::lab::{self, Daemon, Host};
 #[derive(Debug, Clone, Copy)]
 pub struct Release {
     commit: &'static str,
+    /// How the names of tests call it.
+    ordinal: &'static str,
     /// Version that this release's orchd states with `--version`.
     pub version: &'static str,
     /// Whether the release has a Debian package. The first release had a script that installed its
@@ -28,6 +30,7 @@ pub struct Release {
 /// that all nodes of a cluster understand.
 pub const FIRST: Release = Release {
     commit: "f15e996",
+    ordinal: "first",
     version: "0.1.0",
     has_package: false,
 };
@@ -35,17 +38,35 @@ pub const FIRST: Release = Release {
 /// that all nodes of a cluster understand.
 pub const SECOND: Release = Release {
     commit: "b183286",
+    ordinal: "second",
     version: "0.2.0",
     has_package: true,
 };
 /// Version 0.3. Its orchd works in clusters up to level 3.
 pub const THIRD: Release = Release {
     commit: "da33f5c5",
+    ordinal: "third",
     version: "0.3.0",
     has_package: true,
 };
+/// Version 0.4. Its orchd works in clusters up to level 4.
+pub const FOURTH: Release = Release {
+    commit: "62a85642",
+    ordinal: "fourth",
+    version: "0.4.0",
+    has_package: true,
+};
 /// All releases, oldest first.
-pub const ALL: [Release; 3] = [FIRST, SECOND, THIRD];
+const ALL: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
+
+/// Builds the releases that these tests have in their names, as in `..._the_third_release_...`.
+pub fn prepare_for(tests: &[String]) -> Result<()> {
+    let is_named = |release: &&Release| {
+        let words = format!("{}_release", release.ordinal);
+        tests.iter().any(|test| test.contains(&words))
+    };
+    ALL.iter().filter(is_named).try_for_each(Release::prepare)
+}
 
 /// Folder of the built releases. It is outside of the workspace, so that all clones of the
 /// repository on this machine share it.
@@ -77,7 +98,7 @@ impl Release {
     }
 
     /// Builds this release, unless that was done on this machine before.
-    pub fn prepare(&self) -> Result<()> {
+    fn prepare(&self) -> Result<()> {
         if self.files().exists() {
             return Ok(());
         }
@@ -136,7 +157,7 @@ impl Release {
     }
 
     /// Installs this release on a full host, in place of any other release, and waits until its
-    /// orchd answers. [`Self::prepare`] must have built the release.
+    /// orchd answers. [`prepare_for`] must have built the release.
     pub fn install(&self, host: Host) -> Result<()> {
         if self.has_package {
             return lab::install_package(host, &self.package());
