@@ -15,6 +15,7 @@ use orch_dataplane::{Check, VXLAN_PORT};
 use orchd_daemon::preflight::{self, Role};
 use orchd_daemon::{Member, Membership};
 use orchd_link::{ClockOffset, PORT};
+use orchd_node::volumes::check_programs;
 use orchd_node::{agent, doctor};
 use orchd_trust::seal::SealError;
 use serde_json::{Value, json};
@@ -125,10 +126,13 @@ pub async fn doctor(
     let port = role.data_path_port;
     let mut checks = preflight::checks(api.daemon.options(), role).await?;
     checks.extend(preflight::membership(&api.daemon.membership()));
-    if let Ok(manager) = api.manager() {
-        checks.extend(preflight::unfit_nodes(&manager.state()));
-        checks.extend(super::addresses::checks(&manager.state()));
-        checks.push(full_sockets(&api, &manager.state()));
+    let state = api.manager().ok().map(|manager| manager.state());
+    let volumes = api.daemon.volumes();
+    checks.extend(check_programs(api.daemon.options(), volumes.as_ref(), state.as_ref()).await);
+    if let Some(state) = &state {
+        checks.extend(preflight::unfit_nodes(state));
+        checks.extend(super::addresses::checks(state));
+        checks.push(full_sockets(&api, state));
     }
     if let Some(plane) = api.daemon.plane() {
         let prober = plane.look(|plane| Ok(plane.prober())).await?;

@@ -2,13 +2,11 @@
 //!
 //! rsync compares the whole tree by size and time. The files that the source suspects of other
 //! changes are handled before that: small ones are deleted, and large ones are updated in place.
+//! Whatever a later pass has written is then compared with the source by content.
 
-use std::ffi::OsStr;
-use std::fs;
+mod verify;
+
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,7 +17,6 @@ use http::header::{CONNECTION, UPGRADE};
 use hyper_util::rt::TokioIo;
 use orch_core::agent::volume::Marker;
 use orch_core::ids::CopyId;
-use orch_core::objects::Content;
 use orchd_trust::durable;
 use serde::de::DeserializeOwned;
 use tokio::io::copy_bidirectional_with_sizes;
@@ -28,18 +25,20 @@ use tokio_util::io::InspectReader;
 
 use super::admit::HAS_OPTIONS;
 use super::layout::DATA;
+use super::programs::RSYNC;
 use super::protocol::{
-    self, Action, BUFFER, Mode, OPERATIONS_PATH, Request, Stream, Survey, UPGRADE_PROTOCOL,
+    self, Action, BUFFER, Mode, OPERATIONS_PATH, RECEIVER, Request, Stream, Survey,
+    UPGRADE_PROTOCOL,
 };
+use super::remap::RootIds;
 use super::sandbox::{self, Sandbox, VOLUME, View};
 use super::scan::Usage;
 use super::source::socket_pair;
+use super::unverified::Unverified;
 use super::worker::{check_space, guard_disk};
-use super::{Layout, Volumes, on_disk};
+use super::{Layout, Volumes, digest, on_disk, suspects};
 use crate::bulk;
 
-/// Suspects of at least this many bytes are updated in place.
-const LARGE_FILE: u64 = 1 << 20;
 /// Beyond these, a final pass that compares everything is worse than an abort.
 const SMALL_VOLUME_BYTES: u64 = 256 << 20;
 const SMALL_VOLUME_FILES: u64 = 20_000;
@@ -52,10 +51,6 @@ const FINAL_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// An attempt that receives this many bytes has made progress.
 const PROGRESS_BYTES: u64 = 32 << 20;
-/// Starts rsync with the stream as descriptor 3, to which its remote shell connects it. Like ssh,
-/// that shell must end with the other side: rsync waits for it.
-const RECEIVER: &str = r#"exec 3<&0 </dev/null
-    exec rsync --blocking-io --rsh "sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'" "$@""#;
 
 /// Why a pass has failed.
 enum Fault {
@@ -89,6 +84,7 @@ pub(super) struct Copier {
     since: Option<u64>,
     /// The scan for the first pass.
     first: Option<Survey>,
+    unverified: Unverified,
     /// Counts the bytes of all passes.
     received: Arc<AtomicU64>,
 }
@@ -201,9 +197,10 @@ impl Copier {
             }
         };
         let layout = volumes.make_room(name, &survey.labels, operation).await?;
-        let checked = layout.clone();
+        let directory = layout.root().to_owned();
+        let own_ids = on_disk(move || RootIds::of_volume(&directory)).await?;
         ensure!(
-            on_disk(move || checked.root_group()).await? == survey.root_group,
+            survey.root_ids.is_none_or(|ids| ids == own_ids),
             "the two engines differ in their option userns-remap"
         );
         Ok(Self {
@@ -215,6 +212,7 @@ impl Copier {
             usage: survey.usage,
             since: None,
             first: Some(survey),
+            unverified: Unverified::default(),
             received: Arc::clone(received),
         })
     }
@@ -284,28 +282,49 @@ impl Copier {
         self.usage = survey.usage;
         // A file that rsync skips in an empty copy is missing, so the next pass notices it.
         let data = self.layout.partial(&self.operation).join(DATA);
-        let is_fresh = !tokio::fs::try_exists(data).await?;
-        let is_small =
-            self.usage.bytes <= SMALL_VOLUME_BYTES && self.usage.files <= SMALL_VOLUME_FILES;
-        let is_complete = match survey.suspects {
-            None if is_final && survey.is_incremental && !is_small => {
-                return Err(anyhow!("the final pass would have to compare all files").into());
+        let is_fresh = !tokio::fs::try_exists(&data).await?;
+        let is_complete = self.transfer(&survey, is_final).await?;
+        // Without change times, the final pass writes all files again.
+        let is_worth_verifying = is_final || (survey.is_incremental && !is_fresh);
+        let mut damaged = None;
+        if survey.has_digests && is_worth_verifying {
+            if survey.suspects.is_none() {
+                let files = on_disk(move || digest::all_files(&data)).await?;
+                self.unverified.add(files);
             }
-            None => self.receive(Mode::Everything, Vec::new(), is_final).await?,
-            Some(suspects) => {
-                let copy = self.layout.partial(&self.operation);
-                let list = on_disk(move || prepare_suspects(&copy, &suspects)).await?;
-                let listed = list.is_empty() || self.receive(Mode::Listed, list, is_final).await?;
-                self.receive(Mode::Tree, Vec::new(), is_final).await? && listed
-            }
-        };
+            damaged = self.verify((!is_final).then_some(survey.token)).await?;
+        }
         if is_final {
             self.request::<()>(Action::Verify(survey.fingerprint))
                 .await?;
+            if let Some(path) = damaged {
+                return Err(Fault::Fatal(anyhow!(
+                    "the copy of file {} differs from the source even after it was sent again: \
+                     check rsync and the disks on both nodes",
+                    digest::shown(&path)
+                )));
+            }
         } else if is_complete || is_fresh {
             self.since = Some(survey.token);
         }
         Ok(())
+    }
+
+    /// Returns false if rsync has skipped files because tasks were changing them.
+    async fn transfer(&mut self, survey: &Survey, is_final: bool) -> Result<bool, Fault> {
+        let Some(paths) = survey.suspects.clone() else {
+            let is_small =
+                self.usage.bytes <= SMALL_VOLUME_BYTES && self.usage.files <= SMALL_VOLUME_FILES;
+            if is_final && survey.is_incremental && !is_small {
+                return Err(anyhow!("the final pass would have to compare all files").into());
+            }
+            return self.receive(Mode::Everything, Vec::new(), is_final).await;
+        };
+        self.unverified.add(paths.iter().map(|path| path.0.clone()));
+        let copy = self.layout.partial(&self.operation);
+        let list = on_disk(move || suspects::prepare(&copy, &paths)).await?;
+        let listed = list.is_empty() || self.receive(Mode::Listed, list, is_final).await?;
+        Ok(self.receive(Mode::Tree, Vec::new(), is_final).await? && listed)
     }
 
     async fn request<T: DeserializeOwned>(
@@ -318,13 +337,14 @@ impl Copier {
 
     /// Runs rsync. Returns false if it has skipped files because tasks were changing them.
     async fn receive(&self, mode: Mode, list: Vec<u8>, is_final: bool) -> Result<bool, Fault> {
+        let version = RSYNC.installed(&self.volumes.options).await.ok();
         let ((), stream) = self.request(Action::Send(mode)).await?;
         let view = View::Write(self.layout.partial(&self.operation));
         let sandbox = Sandbox::isolated(&self.volumes.options, view);
         let ((mut own, other), mut command) = (socket_pair()?, sandbox.command("sh"));
         command
             .args(["-c", RECEIVER, "rsync"])
-            .args(mode.receiver_options().split(' '));
+            .args(mode.receiver_options(version).split(' '));
         command
             .args([format!("source:{VOLUME}/"), format!("{VOLUME}/")])
             .stdin(other);
@@ -371,29 +391,6 @@ fn judge(code: Option<i32>, messages: &str, is_final: bool) -> Result<bool, Faul
     }
 }
 
-/// Deletes the suspects in a partial copy, but for those that can be updated in place. Returns the
-/// list of these. A file with several names cannot: the source may have parted them.
-fn prepare_suspects(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> {
-    let (copy, mut list) = (copy.canonicalize()?, Vec::new());
-    for suspect in suspects {
-        let relative = Path::new(DATA).join(OsStr::from_bytes(&suspect.0));
-        let path = copy.join(&relative);
-        // The copy has the container's symbolic links, and the path is from another node.
-        let is_inside =
-            || path.starts_with(&copy) && path.canonicalize().is_ok_and(|of| of == path);
-        match fs::symlink_metadata(&path) {
-            Ok(found) if !found.is_file() || !is_inside() => {}
-            Ok(found) if found.nlink() == 1 && found.len() >= LARGE_FILE => {
-                list.extend(relative.as_os_str().as_bytes());
-                list.push(0);
-            }
-            Ok(_) => fs::remove_file(&path)?,
-            Err(_) => {}
-        }
-    }
-    Ok(list)
-}
-
 impl Volumes {
     /// Creates the directory for an operation's copy, and the engine's volume if there is none.
     /// Refuses a volume of that name whose data the cluster knows nothing about.
@@ -432,40 +429,5 @@ impl Volumes {
             durable::create_dir(&layout.partial(&id)).map(|()| layout)
         });
         Ok(preparing.await?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn suspects_are_deleted_or_listed_and_never_lead_out_of_the_copy() {
-        let root = tempfile::tempdir().unwrap();
-        let (copy, outside) = (root.path().join("copy"), root.path().join("outside"));
-        let data = copy.join(DATA);
-        fs::create_dir_all(&data).unwrap();
-        fs::write(&outside, "").unwrap();
-        std::os::unix::fs::symlink(root.path(), data.join("escape")).unwrap();
-        for (name, size) in [("small", 1), ("large", LARGE_FILE), ("linked", LARGE_FILE)] {
-            fs::File::create(data.join(name))
-                .unwrap()
-                .set_len(size)
-                .unwrap();
-        }
-        fs::hard_link(data.join("linked"), data.join("other")).unwrap();
-        let absolute = outside.to_str().unwrap();
-        let names = [
-            "small",
-            "large",
-            "linked",
-            "new",
-            "escape/outside",
-            "../../outside",
-            absolute,
-        ];
-        let list = prepare_suspects(&copy, &names.map(|name| Content(name.into()))).unwrap();
-        assert_eq!(list, b"_data/large\0");
-        assert!(outside.exists() && !data.join("small").exists() && !data.join("linked").exists());
     }
 }

@@ -12,7 +12,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use orch_content::unpack::RECORD;
@@ -105,11 +105,6 @@ impl Layout {
         Ok(fs::read_dir(self.root.join(DATA))?.next().is_none())
     }
 
-    /// The group that owns the directory. It differs between engines with another `userns-remap`.
-    pub(super) fn root_group(&self) -> io::Result<u32> {
-        Ok(fs::metadata(&self.root)?.gid())
-    }
-
     /// The complete copies beside the data.
     pub(super) fn copies(&self) -> Vec<CopyId> {
         let id = |path: PathBuf| CopyId::parse(path.file_name()?.to_str()?).ok();
@@ -171,9 +166,10 @@ impl Layout {
         self.set_aside()?;
         let data = self.root.join(DATA);
         fs::DirBuilder::new().mode(0o755).create(&data)?;
-        // With `userns-remap`, the directory's group is the containers' root.
-        let root = self.root_group()?;
-        std::os::unix::fs::chown(&data, Some(root), Some(root))?;
+        let root = super::remap::RootIds::of_volume(&self.root)?;
+        if root.user != 0 {
+            std::os::unix::fs::chown(&data, Some(root.user), Some(root.group))?;
+        }
         self.mark(next)
     }
 

@@ -8,21 +8,31 @@
 //! | `worker` | runs this node's operations, and reports their progress |
 //! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |
 //! | `scan` | finds the files that may have changed since an earlier pass |
+//! | `suspects` | prepares a copy for these files |
+//! | `digest`, `unverified` | compare the two ends of a copy by content |
+//! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
 //! | `sandbox` | confines the programs that read or write a container's files |
 
 mod admit;
 mod backup;
 mod copier;
+mod digest;
 mod freeze;
 mod keeper;
 mod layout;
+mod programs;
 mod protocol;
+#[cfg(test)]
+mod released;
+mod remap;
 pub mod restic;
 mod retention;
 mod sandbox;
 mod scan;
 mod source;
+mod suspects;
+mod unverified;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -35,6 +45,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 pub use freeze::freeze;
 pub use layout::Layout;
+pub use programs::check_programs;
 pub use protocol::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
 pub use scan::disk_usage;
 

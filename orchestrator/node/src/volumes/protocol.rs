@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+use super::programs::Version;
+use super::remap::RootIds;
 use super::scan::Usage;
 
 /// `POST PATH/ID` with an upgrade: a stream to the source of an operation.
@@ -37,6 +39,12 @@ pub(super) enum Action {
     Send(Mode),
     /// Fails if the volume has changed since the scan with this fingerprint.
     Verify(Fingerprint),
+    /// Asks for the digests of paths below `_data`, if the source [has them](Survey::has_digests).
+    /// With `since`, a file that has changed since that scan is not read.
+    Digest {
+        paths: Vec<Content>,
+        since: Option<u64>,
+    },
 }
 
 pub(super) type Fingerprint = [u8; 16];
@@ -53,8 +61,14 @@ pub(super) struct Survey {
     /// Whether the source's file system allows fewer suspects than all files.
     pub is_incremental: bool,
     pub labels: Labels,
-    /// Differs between engines with another `userns-remap`.
+    /// Always 0, which a target with 0.4.0 requires.
     pub root_group: u32,
+    /// `None` from 0.4.0, whose `userns-remap` is unknown.
+    #[serde(default)]
+    pub root_ids: Option<RootIds>,
+    /// Whether the source knows [`Action::Digest`], as 0.4.0 does not.
+    #[serde(default)]
+    pub has_digests: bool,
 }
 
 /// Which files a run of rsync compares by content.
@@ -68,16 +82,26 @@ pub(super) enum Mode {
     Listed,
 }
 
+/// Starts rsync with the stream as descriptor 3, to which its remote shell connects it. Like ssh,
+/// that shell must end with the other side: rsync waits for it.
+pub(super) const RECEIVER: &str = r#"exec 3<&0 </dev/null
+    exec rsync --blocking-io --rsh "sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'" "$@""#;
 const SHARED: &str = "--timeout=120";
+/// An older receiver that makes holes in place keeps the old bytes where a file now ends in zeros,
+/// and reports success. The sender's version and its option `-S` make no difference.
+const MAKES_HOLES_IN_PLACE: Version = Version::new(3, 3);
 
 impl Mode {
-    pub(super) fn receiver_options(self) -> String {
+    /// The options for an rsync of this version, if that is known.
+    pub(super) fn receiver_options(self, version: Option<Version>) -> String {
+        let makes_holes = version.is_some_and(|version| version >= MAKES_HOLES_IN_PLACE);
+        let sparse = if makes_holes { "S" } else { "" };
         let tree = "--numeric-ids --delete --partial --modify-window=-1";
         match self {
             Self::Everything => format!("-aHAXSI {tree} {SHARED}"),
             Self::Tree => format!("-aHAXS {tree} {SHARED}"),
             Self::Listed => format!(
-                "-tSI --inplace --files-from=/input --from0 --no-implied-dirs \
+                "-t{sparse}I --inplace --files-from=/input --from0 --no-implied-dirs \
                  --ignore-missing-args {SHARED}"
             ),
         }
@@ -113,3 +137,6 @@ pub(super) async fn read<T: DeserializeOwned>(stream: &mut impl Stream) -> io::R
     stream.take(length.into()).read_to_end(&mut bytes).await?;
     rmp_serde::from_slice(&bytes).map_err(io::Error::other)
 }
+
+#[cfg(test)]
+mod tests;

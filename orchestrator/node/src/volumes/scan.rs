@@ -120,7 +120,8 @@ pub(super) fn has_reliable_change_times(path: &Path) -> bool {
     statfs(path).is_ok_and(|found| reliable.contains(&found.filesystem_type()))
 }
 
-fn stamp(path: &[u8], metadata: &Metadata) -> u128 {
+/// A file's entry in a [`Baseline`].
+pub(super) fn stamp(path: &[u8], metadata: &Metadata) -> u128 {
     let mut digest = Sha256::new();
     digest.update(metadata.ino().to_le_bytes());
     digest.update(metadata.len().to_le_bytes());

@@ -1,6 +1,7 @@
 //! The end of a copy that has the data. It serves only the operations of its own assignment.
 
 use std::collections::BTreeMap;
+use std::fs::Metadata;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,9 +18,11 @@ use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional_with_sizes};
 use tokio::net::UnixStream;
 
 use super::admit::HAS_OPTIONS;
+use super::digest::{self, Digest};
 use super::protocol::{self, Action, BUFFER, Fingerprint, Mode, Request, Stream, Survey};
+use super::remap::RootIds;
 use super::sandbox::{self, Program, Sandbox, VOLUME, View};
-use super::scan::{Baseline, Scan, has_reliable_change_times};
+use super::scan::{Baseline, Scan, has_reliable_change_times, stamp};
 use super::{Layout, Volumes, on_disk};
 use crate::engine::EngineVolume;
 
@@ -87,6 +90,9 @@ impl Volumes {
             }
             Action::Verify(expected) => {
                 reply(stream, self.verify(&operation, volume, expected).await).await
+            }
+            Action::Digest { paths, since } => {
+                reply(stream, self.digests(id, volume, paths, since).await).await
             }
             Action::Send(mode) => match self.start_sender(&volume.layout, mode).await {
                 Err(error) => reply(stream, Err::<(), _>(error)).await,
@@ -186,10 +192,39 @@ impl Volumes {
                     .map(|paths| paths.into_iter().map(Content).collect()),
                 is_incremental: has_reliable_change_times(data),
                 labels: volume.found.labels,
-                root_group: layout.root_group()?,
+                root_group: 0,
+                root_ids: Some(RootIds::of_volume(layout.root())?),
+                has_digests: true,
             })
         });
         scanning.await.context("cannot scan its files")
+    }
+
+    async fn digests(
+        &self,
+        id: &CopyId,
+        volume: Readable,
+        paths: Vec<Content>,
+        since: Option<u64>,
+    ) -> Result<Vec<Digest>> {
+        let (all, key) = (Arc::clone(&self.baselines), (id.clone(), volume.found.name));
+        let is_at_rest = move |path: &[u8], metadata: &Metadata| {
+            let Some(token) = since else {
+                return true;
+            };
+            let all = all.lock().unwrap_or_else(PoisonError::into_inner);
+            let baseline = all.get(&key).and_then(|baselines| baselines.get(&token));
+            baseline.is_some_and(|baseline| baseline.contains(&stamp(path, metadata)))
+        };
+        let copy = volume.layout.root().to_owned();
+        tokio::select! {
+            read = digest::read(&self.options, copy, paths, is_at_rest) => {
+                read.context("cannot read its files")
+            }
+            () = self.until(|next| !next.operations.contains_key(id)) => {
+                bail!("the operation has ended")
+            }
+        }
     }
 
     fn take_baselines(&self, key: &(CopyId, String)) -> BTreeMap<u64, Baseline> {

@@ -17,12 +17,12 @@ pub use orch_core::snapshots::Listed;
 use orch_core::time::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::output::{Exit, Version};
+use self::output::Exit;
 use self::process::Run;
+use super::programs::{OLDEST_RESTIC, Version};
 use super::sandbox::{self, View};
 use crate::options::Options;
 
-const OLDEST: Version = Version::new(0, 14);
 const FIRST_WITH_SPARSE: Version = Version::new(0, 15);
 /// Time for the first contact with a repository.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -104,7 +104,7 @@ impl Restic {
         let mut restic = Self {
             options: Arc::clone(options),
             repository,
-            version: OLDEST,
+            version: OLDEST_RESTIC,
             bytes_done: AtomicU64::new(0),
             awaited_lock: Mutex::default(),
         };
@@ -112,10 +112,10 @@ impl Restic {
         // A build without a version number is a recent one.
         restic.version = Version::parse(&output).unwrap_or(FIRST_WITH_SPARSE);
         ensure!(
-            restic.version >= OLDEST,
+            restic.version >= OLDEST_RESTIC,
             Failure::NotInstalled(format!(
-                "{} has restic {}: install {OLDEST} or newer, for example from restic.net into \
-                 /usr/local/bin",
+                "{} has restic {}: install {OLDEST_RESTIC} or newer, for example from \
+                 restic.net into /usr/local/bin",
                 crate::host::name(),
                 restic.version
             ))

@@ -1,6 +1,5 @@
 //! Interprets what the supported versions of restic print.
 
-use std::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -22,31 +21,6 @@ const ENOENT: i64 = nix::errno::Errno::ENOENT as i64;
 const MAX_MESSAGES: usize = 64 << 10;
 /// With this many errors that do not say that their file is gone, a backup has failed in any case.
 const MAX_UNREAD: usize = 10_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version {
-    major: u32,
-    minor: u32,
-}
-
-impl Version {
-    pub(super) const fn new(major: u32, minor: u32) -> Self {
-        Self { major, minor }
-    }
-
-    /// Reads `restic 0.14.0 compiled with ...`.
-    pub(super) fn parse(output: &str) -> Option<Self> {
-        let mut numbers = output.strip_prefix("restic ")?.split('.');
-        let mut next = || numbers.next()?.parse().ok();
-        Some(Self::new(next()?, next()?))
-    }
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
-}
 
 /// A line that `--json` causes.
 #[derive(Debug, Default, Deserialize)]
@@ -306,13 +280,5 @@ mod tests {
             assert!(lock.contains("exclusively by PID 7 on n2") && lock.ends_with("(3s ago)"));
         }
         assert_eq!(exit(1, &["Fatal: wrong password"]).lock(), None);
-    }
-
-    #[test]
-    fn versions_are_compared_as_numbers() {
-        let parse = |version| Version::parse(&format!("restic {version} compiled with go1.19.8"));
-        assert!(parse("0.9.6").unwrap() < parse("0.14.0").unwrap());
-        assert!(parse("0.18.1-dev").unwrap() < parse("1.0.0").unwrap());
-        assert_eq!(parse("unknown"), None);
     }
 }

@@ -1,0 +1,89 @@
+//! Prepares a partial copy for the files that rsync would skip because of their size and time.
+
+use std::ffi::OsStr;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use orch_core::objects::Content;
+
+use super::layout::DATA;
+
+/// Suspects of at least this many bytes are updated in place.
+const LARGE_FILE: u64 = 1 << 20;
+
+/// Deletes the suspects in a partial copy, but for those that can be updated in place. Returns the
+/// list of these for rsync.
+pub(super) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> {
+    let (copy, mut list) = (copy.canonicalize()?, Vec::new());
+    for suspect in suspects {
+        let Some((path, found)) = find(&copy, suspect) else {
+            continue;
+        };
+        // The source may have parted the names of a file. And rsync rejects a name such as `a\[b`
+        // as one that it has not asked for, because it reads its own list as patterns.
+        if found.len() >= LARGE_FILE && found.nlink() == 1 && !suspect.0.contains(&b'\\') {
+            list.extend([DATA.as_bytes(), b"/", &suspect.0, b"\0"].concat());
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(list)
+}
+
+/// Deletes files of a partial copy, so that rsync sends them whole.
+pub(super) fn delete(copy: &Path, paths: &[Content]) -> io::Result<()> {
+    let copy = copy.canonicalize()?;
+    let mut files = paths.iter().filter_map(|path| find(&copy, path));
+    files.try_for_each(|(path, _)| fs::remove_file(path))
+}
+
+/// A regular file in the data of a copy, whose own path is canonical.
+fn find(copy: &Path, relative: &Content) -> Option<(PathBuf, Metadata)> {
+    let data = copy.join(DATA);
+    let path = data.join(OsStr::from_bytes(&relative.0));
+    let found = fs::symlink_metadata(&path).ok().filter(Metadata::is_file)?;
+    // The copy has the container's symbolic links, and the path is from another node.
+    let is_inside = path.starts_with(&data) && path.canonicalize().ok()? == path;
+    is_inside.then_some((path, found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suspects_are_deleted_or_listed_and_never_lead_out_of_the_copy() {
+        let root = tempfile::tempdir().unwrap();
+        let (copy, outside) = (root.path().join("copy"), root.path().join("outside"));
+        let data = copy.join(DATA);
+        fs::create_dir_all(&data).unwrap();
+        fs::write(&outside, "").unwrap();
+        std::os::unix::fs::symlink(root.path(), data.join("escape")).unwrap();
+        for (name, size) in [("small", 1), ("large", LARGE_FILE), ("linked", LARGE_FILE)] {
+            fs::File::create(data.join(name))
+                .unwrap()
+                .set_len(size)
+                .unwrap();
+        }
+        fs::hard_link(data.join("linked"), data.join("other")).unwrap();
+        let absolute = outside.to_str().unwrap();
+        let names = [
+            "small",
+            "large",
+            "linked",
+            "new",
+            "escape/outside",
+            "../../outside",
+            absolute,
+        ];
+        let names = names.map(|name| Content(name.into()));
+        let list = prepare(&copy, &names).unwrap();
+        assert_eq!(list, b"_data/large\0");
+        assert!(outside.exists() && !data.join("small").exists() && !data.join("linked").exists());
+        delete(&copy, &names).unwrap();
+        assert!(outside.exists() && !data.join("large").exists());
+    }
+}
