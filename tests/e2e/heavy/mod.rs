@@ -2,6 +2,7 @@
 
 mod database;
 mod memory;
+mod old_rsync;
 mod policy;
 mod repository;
 mod s3;

@@ -36,6 +36,7 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         ))?;
         let owner = operator.owner("db")?;
         inside(owner, "db", ODD_FILES)?;
+        super::verification::stop_during_the_pause_is_no_failure(operator, owner)?;
         each_mode_saves(operator)?;
         let saved = inside(owner, "db", LISTING)?;
 

@@ -1,7 +1,8 @@
 //! Tracked volumes with the real rsync and restic. The kill matrix and S3 are in `heavy`.
 
 mod backups;
-mod moves;
+pub mod moves;
+mod verification;
 
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host};

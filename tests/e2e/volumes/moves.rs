@@ -1,16 +1,21 @@
 //! Moves by command and by drain, and tasks that wait instead of starting on the wrong data.
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::volumes::{MMAP_WRITER, inside};
+use orch_lab::lab::volumes::{MMAP_WRITER, inside, use_old_rsync};
 use orch_lab::lab::{self, Host, Options};
 
-use super::{LISTING, ODD_FILES, Operator};
+use super::{LISTING, ODD_FILES, Operator, verification};
 use crate::harness::in_unwatched_lab;
 
 const CREATE: &str = "orchctl service create -q --stop-grace-period 5s --restart-delay 100ms";
 
 #[test]
 fn data_follows_its_task_and_no_task_starts_without_it() -> Result<()> {
+    play(&[3])
+}
+
+/// The volumes move between n2 and n3. The hosts with these numbers have rsync 3.2.7.
+pub fn play(with_old_rsync: &[usize]) -> Result<()> {
     // On a tmpfs, a move would compare all contents and skip no file.
     let options = Options {
         disk: Some(2048),
@@ -21,12 +26,16 @@ fn data_follows_its_task_and_no_task_starts_without_it() -> Result<()> {
             stage,
             manager: stage.host(1)?,
         };
+        for number in with_old_rsync {
+            use_old_rsync(stage.host(*number)?)?;
+        }
         operator.run("orchctl swarm update --volumes move")?;
         operator.run("orchctl node update --availability drain n1")?;
         lab::on_all(&stage.cluster.hosts()[1..], |host| {
             MMAP_WRITER.import_into(host)
         })?;
         everything_arrives(operator)?;
+        verification::cleared_end_arrives(operator, [stage.host(2)?, stage.host(3)?])?;
         mapped_writes_survive(operator)?;
         symbolic_links_lead_nowhere(operator)?;
         missing_data_is_not_replaced(operator)

@@ -12,6 +12,7 @@ pub mod interrupt;
 pub mod package;
 pub mod phase;
 pub mod restic;
+pub mod rsync;
 pub mod setup;
 pub mod suite;
 pub mod wait;

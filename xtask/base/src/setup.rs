@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use crate::arch::Arch;
 use crate::cmd::Cmd;
 use crate::engines::Engine;
-use crate::{compose, suite};
+use crate::{compose, rsync, suite};
 
 pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find, nightly};
 
@@ -210,6 +210,7 @@ pub fn run() -> Result<()> {
             .chain(COMPILERS),
     )?;
     compose::bring()?;
+    rsync::bring()?;
     Engine::all().iter().try_for_each(|engine| engine.bring())
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::secs;
-use xtask_base::{setup, workspace};
+use xtask_base::{rsync, setup, workspace};
 
 use super::host::{Daemon, Host};
 use super::images::{Image, busybox};
@@ -36,6 +36,25 @@ pub fn minio() -> Result<PathBuf> {
         setup::from_conda_forge("minio-server", &prefix)?;
     }
     Ok(prefix.join("bin/minio"))
+}
+
+/// Gives a thin host Debian 12's original rsync.
+pub fn use_old_rsync(host: Host) -> Result<()> {
+    overlay_programs(host, &Path::new(rsync::ROOT).join("usr"))
+}
+
+/// Runs `work` while a thin host has the files of the directory `usr` in its `/usr`.
+pub fn with_programs(host: Host, usr: &Path, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    overlay_programs(host, usr)?;
+    work()?;
+    host.cmd("umount")?.words("--lazy /usr").ok().map(drop)
+}
+
+/// A mount of a single file would not do: rsync's sandbox leaves out the mounts below `/usr`.
+fn overlay_programs(host: Host, usr: &Path) -> Result<()> {
+    let layers = format!("lowerdir={}:/usr", usr.display());
+    let mount = host.cmd("mount")?.words("-t overlay programs /usr -o");
+    mount.arg(layers).ok().map(drop)
 }
 
 /// The directory of a volume, as the host sees it.
