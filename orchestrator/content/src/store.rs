@@ -1,7 +1,6 @@
 //! A directory of blobs. A file has its digest as its name only when it is complete, verified and
 //! durable.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -19,8 +18,6 @@ const RESERVE: u64 = 128 << 20;
 /// Bytes between two syncs. On ext4, a sync of the Raft log waits for other files' dirty pages.
 const SYNC_INTERVAL: u64 = 16 << 20;
 const BUFFER: usize = 256 << 10;
-/// How long a blob is kept without a user: an upload is complete before its image is recorded.
-const GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
 /// The blobs in one directory. All methods block.
 #[derive(Debug, Clone)]
@@ -57,7 +54,7 @@ impl Store {
         self.find(&blob.digest) == Some(*blob)
     }
 
-    /// Like [`Self::find`], and restarts the blob's grace period.
+    /// Like [`Self::find`], and makes the blob count as new.
     pub fn retain(&self, digest: &Digest) -> Option<Blob> {
         self.open(digest)
             .ok()?
@@ -66,9 +63,9 @@ impl Store {
         self.find(digest)
     }
 
-    /// Ends a blob's grace period, so that the next sweep removes it unless it is in use.
+    /// Makes a blob count as old, so that the next sweep removes it unless it is in use.
     pub fn release(&self, digest: &Digest) {
-        // If this fails, the blob is gone, or goes after its grace period.
+        // If this fails, the blob is gone, or goes later.
         drop(
             self.open(digest)
                 .and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)),
@@ -149,8 +146,19 @@ impl Store {
         Ok(is_corrupt)
     }
 
-    /// Removes the blobs and downloads that are neither `in_use` nor in their grace period.
-    pub fn sweep(&self, in_use: &BTreeSet<Digest>) -> io::Result<()> {
+    /// All complete blobs.
+    pub fn blobs(&self) -> Vec<Blob> {
+        let entries = fs::read_dir(&self.directory)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let digests = entries.filter_map(|entry| Digest::from_hex(entry.file_name().to_str()?));
+        digests.filter_map(|digest| self.find(&digest)).collect()
+    }
+
+    /// Removes the blobs, downloads and temporary files that `may_delete` selects by their digest
+    /// and age.
+    pub fn sweep(&self, may_delete: impl Fn(Option<Digest>, Duration) -> bool) -> io::Result<()> {
         let Ok(entries) = fs::read_dir(&self.directory) else {
             return Ok(());
         };
@@ -161,7 +169,7 @@ impl Store {
                 .and_then(|stem| Digest::from_hex(stem.to_str()?));
             let modified = path.metadata().and_then(|file| file.modified()).ok();
             let age = modified.and_then(|time| time.elapsed().ok());
-            if age > Some(GRACE_PERIOD) && digest.is_none_or(|digest| !in_use.contains(&digest)) {
+            if may_delete(digest, age.unwrap_or_default()) {
                 fs::remove_file(&path).map_err(at(&path))?;
             }
         }

@@ -1,6 +1,5 @@
 //! Tests of the blob store, image archives and file archives.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -64,7 +63,9 @@ fn sweep_keeps_blobs_that_are_in_use_or_new() {
     let blobs = [b"a", b"b", b"c"].map(|content| store.add(&mut &content[..]).unwrap());
     store.release(&blobs[0].digest);
     store.release(&blobs[1].digest);
-    store.sweep(&BTreeSet::from([blobs[0].digest])).unwrap();
+    let is_unused =
+        |digest, age: std::time::Duration| digest != Some(blobs[0].digest) && age.as_secs() > 3600;
+    store.sweep(is_unused).unwrap();
     assert_eq!(blobs.map(|blob| store.has(&blob)), [true, false, true]);
 }
 

@@ -1,5 +1,6 @@
 //! Decides which nodes keep the copies of each [`Artifact`], who may fetch it, and when it goes.
 
+pub mod removal;
 #[cfg(test)]
 mod tests;
 
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::NodeId;
-use crate::objects::artifact::{CopyState, Digest, Inventory};
+use crate::objects::artifact::{CopyState, Digest, Inventory, Redundancy, Standing};
 use crate::objects::node::{Availability, Role};
 use crate::objects::{Artifact, Level, Node, Task};
 use crate::store::{ObjectKey, State, Tx};
@@ -72,20 +73,18 @@ pub fn peers_with_image(state: &State, task: &Task) -> Vec<NodeId> {
 /// Stores a node's report. Returns the loaded images that it may remove, if it is low on space.
 pub fn report(tx: &mut Tx<'_>, node: &NodeId, inventory: &Inventory) -> BTreeSet<Digest> {
     for old in Vec::from_iter(tx.artifacts().cloned()) {
-        let copy = inventory
-            .copies
-            .get(&old.id)
-            .filter(|_| old.holders.contains_key(node));
+        let copy = reported_copy(tx, &old, node, inventory);
         let is_loaded = inventory.loaded.contains(&old.id);
-        if copy.is_none_or(|copy| old.holders[node] == *copy)
-            && is_loaded == old.loaded.contains(node)
-        {
+        let is_recorded =
+            |copy| old.holders.get(node) == Some(copy) && !old.unconfirmed.contains(node);
+        if copy.is_none_or(is_recorded) && is_loaded == old.loaded.contains(node) {
             continue;
         }
         let mut artifact = Artifact::clone(&old);
-        artifact
-            .holders
-            .extend(copy.map(|copy| (node.clone(), copy.clone())));
+        if let Some(copy) = copy {
+            artifact.holders.insert(node.clone(), copy.clone());
+            artifact.unconfirmed.remove(node);
+        }
         artifact.loaded.retain(|other| other != node);
         artifact.loaded.extend(is_loaded.then(|| node.clone()));
         store(tx, artifact);
@@ -97,6 +96,69 @@ pub fn report(tx: &mut Tx<'_>, node: &NodeId, inventory: &Inventory) -> BTreeSet
         .filter(|_| inventory.is_low_on_space);
     let unnamed = loaded.filter(|id| tx.artifact(id).is_none_or(|known| known.names.is_empty()));
     unused(tx, unnamed.copied().collect())
+}
+
+/// A node that is not a holder becomes one only if no other copy is left: a holder may fetch the
+/// artifact.
+fn reported_copy<'a>(
+    state: &State,
+    artifact: &Artifact,
+    node: &NodeId,
+    inventory: &'a Inventory,
+) -> Option<&'a CopyState> {
+    if artifact.holders.contains_key(node) {
+        return inventory.copies.get(&artifact.id);
+    }
+    let is_last = inventory.offered.contains(&artifact.id) && sources(state, artifact).count() == 0;
+    is_last.then_some(&CopyState::Stored)
+}
+
+/// The holders that are recorded with a complete copy, and are not lost.
+fn sources<'a>(state: &'a State, artifact: &'a Artifact) -> impl Iterator<Item = &'a NodeId> {
+    let is_alive = |id: &&NodeId| state.node(id).is_some_and(|node| !node.is_lost());
+    artifact.stored_on().filter(is_alive)
+}
+
+/// What a node needs to know before it deletes something of its former artifacts.
+pub fn standing(state: &State, node: &NodeId, inventory: &Inventory) -> Standing {
+    let redundancy = |artifact: &Artifact| {
+        let confirmed = sources(state, artifact)
+            .filter(|other| *other != node && !artifact.unconfirmed.contains(*other));
+        match confirmed.count() >= COPIES {
+            true => Redundancy::Enough,
+            false => Redundancy::TooFew,
+        }
+    };
+    let known = inventory.former.iter().filter_map(|id| state.artifact(id));
+    Standing {
+        version: state.version(),
+        known: known
+            .map(|artifact| (artifact.id, redundancy(artifact)))
+            .collect(),
+    }
+}
+
+/// Notes that the state may be older than the nodes' disks. No copy is given up for one that its
+/// holder has not confirmed since.
+pub(crate) fn doubt_copies(tx: &mut Tx<'_>) {
+    for old in Vec::from_iter(tx.artifacts().cloned()) {
+        tx.put(Artifact {
+            unconfirmed: old.stored_on().cloned().collect(),
+            ..Artifact::clone(&old)
+        });
+    }
+}
+
+/// Makes a node a holder of the artifacts whose blobs it has got from a backup.
+pub(crate) fn record_restored(tx: &mut Tx<'_>, node: &NodeId, blobs: &BTreeSet<Digest>) {
+    for old in Vec::from_iter(tx.artifacts().cloned()) {
+        if old.blobs.iter().all(|blob| blobs.contains(&blob.digest)) {
+            let mut artifact = Artifact::clone(&old);
+            artifact.holders.insert(node.clone(), CopyState::Stored);
+            artifact.unconfirmed.remove(node);
+            store(tx, artifact);
+        }
+    }
 }
 
 /// Removes the artifacts that have had neither a name nor a user for some time. Holders report
@@ -150,6 +212,9 @@ pub(crate) fn replicate(tx: &mut Tx<'_>) {
 pub(crate) fn store(tx: &mut Tx<'_>, mut artifact: Artifact) {
     artifact.holders = holders(tx, &artifact);
     artifact.loaded.retain(|node| tx.node(node).is_some());
+    artifact
+        .unconfirmed
+        .retain(|node| artifact.holders.contains_key(node));
     tx.put(artifact);
 }
 
@@ -179,7 +244,8 @@ fn holders(state: &State, artifact: &Artifact) -> BTreeMap<NodeId, CopyState> {
         )
     });
     candidates.truncate(COPIES);
-    let is_safe = candidates.len() == COPIES && candidates.iter().all(|node| is_stored(node));
+    let is_confirmed = |node: &Node| is_stored(node) && !artifact.unconfirmed.contains(&node.id);
+    let is_safe = candidates.len() == COPIES && candidates.iter().all(|node| is_confirmed(node));
     let others = artifact
         .holders
         .iter()

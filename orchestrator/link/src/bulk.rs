@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use orch_core::objects::artifact::{Digest, Inventory};
+use orch_core::objects::artifact::{Digest, Inventory, Standing};
 use orch_core::objects::operation::VolumeReport;
 use orch_proto::{ReportArtifactsRequest, ReportStorageRequest};
 use orchd_trust::pki::tls;
@@ -17,6 +17,15 @@ use tokio_rustls::client::TlsStream;
 
 use super::connection::CONNECT_TIMEOUT;
 use super::{ManagerClient, RpcError, call_back, wire};
+
+/// The leader's response to a report of artifacts.
+#[derive(Debug)]
+pub struct ArtifactVerdict {
+    /// The loaded images that nothing needs, if the node is low on space.
+    pub unused_images: BTreeSet<Digest>,
+    /// `None` from a leader before 0.5.0.
+    pub standing: Option<Standing>,
+}
 
 impl ManagerClient {
     /// Opens a connection for bulk transfers to any manager.
@@ -35,11 +44,11 @@ impl ManagerClient {
         response.await.map(drop)
     }
 
-    /// Reports which artifacts this node has. Returns the loaded images that it may remove.
+    /// Reports which artifacts this node has.
     pub async fn report_artifacts(
         &self,
         inventory: &Inventory,
-    ) -> Result<BTreeSet<Digest>, RpcError> {
+    ) -> Result<ArtifactVerdict, RpcError> {
         let request = ReportArtifactsRequest {
             inventory: wire::encode(inventory)?,
         };
@@ -47,6 +56,13 @@ impl ManagerClient {
             request,
             |mut c, r| async move { c.report_artifacts(r).await },
         );
-        wire::decode_answer(&response.await?.removable)
+        let response = response.await?;
+        let standing = Some(&response.standing).filter(|bytes| !bytes.is_empty());
+        Ok(ArtifactVerdict {
+            unused_images: wire::decode_answer(&response.removable)?,
+            standing: standing
+                .map(|bytes| wire::decode_answer(bytes))
+                .transpose()?,
+        })
     }
 }

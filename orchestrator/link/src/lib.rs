@@ -37,6 +37,7 @@ use std::net::SocketAddr;
 
 use orchd_trust::pki::PkiError;
 
+pub use bulk::ArtifactVerdict;
 pub use client::ManagerClient;
 pub use clock::ClockOffset;
 pub use search::{LocalManager, Manager};

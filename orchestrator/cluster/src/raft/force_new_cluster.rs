@@ -3,17 +3,12 @@
 use std::path::Path;
 
 use orch_core::consensus::{EntryType, LogStore as _};
-use orch_core::store::{Change, State};
+use orch_core::store::{Change, State, UNKNOWN_VERSIONS};
 use orchd_trust::seal::Seal;
 
 use super::RaftError;
 use super::log::Log;
 use super::record::{self, Position};
-
-/// Number of versions that a cluster may have used after its backup was made. They are skipped,
-/// because nodes that kept running would mistake new data for the data that they have by that
-/// version.
-const UNKNOWN_VERSIONS: u64 = 1 << 32;
 
 /// Makes a log in the empty folder `dir`, for a group whose only member is `member`. The group
 /// begins with `state` after `changes`.

@@ -1,6 +1,7 @@
 //! The dispatcher's calls: sessions, heartbeats, reports, attachments.
 
 mod admission;
+mod artifacts;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -385,11 +386,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<ReportArtifactsResponse>, Status> {
         let node = Peer::of(&request)?.node;
         let inventory = wire::decode_request("inventory", &request.into_inner().inventory)?;
-        let report = self
-            .manager
-            .write(move |tx| Ok(orch_core::artifacts::report(tx, &node, &inventory)));
-        let removable = wire::encode(&report.await.map_err(write_refused)?)?;
-        Ok(Response::new(ReportArtifactsResponse { removable }))
+        let response = artifacts::report(&self.manager, node, inventory).await;
+        response.map(Response::new)
     }
 
     async fn report_storage(

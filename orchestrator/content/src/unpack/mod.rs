@@ -54,6 +54,11 @@ impl Directory {
         Record::load(&self.0).is_some_and(|record| record.matches(&self.0))
     }
 
+    /// Whether it has no files but those that were put there. It may never have got them.
+    pub fn has_only_own_files(&self) -> bool {
+        self.record().is_ok_and(|record| record.matches(&self.0))
+    }
+
     /// Brings the files up to date, as far as `wanted` allows. `archive` is opened only if needed.
     pub fn update<R: Read>(
         &self,

@@ -185,3 +185,41 @@ fn older_image_stays_while_a_spec_or_a_rollback_needs_it() {
         [2, 3, 4].map(id)
     );
 }
+
+#[test]
+fn copy_that_a_restored_record_lacks_is_kept_and_becomes_the_source() {
+    let mut bench = cluster();
+    copy(&mut bench, 1, CopyState::Stored);
+    let (manager, last) = (bench.node(0), bench.node(3));
+    let offer = Inventory {
+        former: [id(1)].into(),
+        offered: [id(1)].into(),
+        ..Inventory::default()
+    };
+    let redundancy = |bench: &Bench| standing(&bench.state, &last, &offer).known[&id(1)];
+    assert_eq!(redundancy(&bench), Redundancy::Enough);
+    let address = (crate::fixture::underlay(0), 2377).into();
+    let restoring = |tx: &mut Tx<'_>| control::force_new_cluster(tx, &manager, 7, address);
+    bench.write(restoring).unwrap();
+    say(&mut bench, 3, &offer);
+    assert_eq!(held_on(&bench), [0, 1]);
+    assert_eq!(redundancy(&bench), Redundancy::TooFew);
+
+    let restored = bench.state.clone();
+    copy(&mut bench, 0, CopyState::Stored);
+    copy(&mut bench, 1, CopyState::Stored);
+    assert_eq!(redundancy(&bench), Redundancy::Enough);
+
+    bench.state = restored;
+    copy(&mut bench, 0, CopyState::Pending);
+    copy(&mut bench, 1, CopyState::Pending);
+    say(&mut bench, 3, &offer);
+    assert!(
+        bench
+            .state
+            .artifact(&id(1))
+            .unwrap()
+            .stored_on()
+            .eq([&last])
+    );
+}

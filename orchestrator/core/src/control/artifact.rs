@@ -62,7 +62,9 @@ pub fn put_artifact(tx: &mut Tx<'_>, upload: Upload) -> Result<(), ControlError>
             names: BTreeSet::new(),
             holders: BTreeMap::new(),
             loaded: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
         });
+    artifact.unconfirmed.remove(&upload.node);
     artifact.holders.insert(upload.node, CopyState::Stored);
     if let Some(name) = name {
         let previous = tx

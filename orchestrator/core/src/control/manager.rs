@@ -107,6 +107,7 @@ pub fn force_new_cluster(
     this.spec.role = Role::Manager;
     this.manager = Some(ManagerStatus { raft_id, address });
     tx.put(this);
+    crate::artifacts::doubt_copies(tx);
     Ok(())
 }
 

@@ -29,6 +29,9 @@ pub struct Artifact {
     pub holders: BTreeMap<NodeId, CopyState>,
     /// The nodes that have loaded it into their engines.
     pub loaded: BTreeSet<NodeId>,
+    /// The holders that have not reported since the cluster went back to an earlier state.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed: BTreeSet<NodeId>,
 }
 
 /// What an image was built for.
@@ -60,6 +63,30 @@ pub struct Inventory {
     pub loaded: BTreeSet<Digest>,
     /// Whether it wants to know which of these it may remove.
     pub is_low_on_space: bool,
+    /// The artifacts that it was assigned earlier, and of which something is left.
+    #[serde(default)]
+    pub former: BTreeSet<Digest>,
+    /// Those of them of which it still has a complete copy.
+    #[serde(default)]
+    pub offered: BTreeSet<Digest>,
+}
+
+/// What the leader knows about a node's [former](Inventory::former) artifacts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// The version of its state.
+    pub version: u64,
+    /// Those that the cluster has.
+    pub known: BTreeMap<Digest, Redundancy>,
+}
+
+/// Whether an artifact can do without one node's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Redundancy {
+    /// Enough other nodes have confirmed their copies.
+    Enough,
+    /// They have not.
+    TooFew,
 }
 
 /// What a node knows about an artifact that it holds, or that one of its tasks needs.

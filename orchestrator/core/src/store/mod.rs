@@ -19,6 +19,6 @@ pub use encoding::{DecodeError, decode, encode_entry, encode_state, size};
 pub use index::{Holders, Load, TakenAddresses};
 pub use kinds::{Object, ObjectKey, State};
 pub use merge::merged;
-pub use state::{ApplyError, Change};
+pub use state::{ApplyError, Change, UNKNOWN_VERSIONS, continues};
 pub use tables::Changed;
 pub use tx::{Entropy, Tx};

@@ -6,6 +6,17 @@ use super::kinds::{Object, ObjectKey, State};
 use crate::objects::Level;
 use crate::objects::token::RemoteApi;
 
+/// Number of versions that a cluster may have used after its backup was made. They are skipped,
+/// because nodes that kept running would mistake new data for the data that they have by that
+/// version.
+pub const UNKNOWN_VERSIONS: u64 = 1 << 32;
+
+/// Whether the state at version `later` has everything that was committed at version `earlier`,
+/// because the cluster has not gone back to a backup or to one manager's log in between.
+pub fn continues(earlier: u64, later: u64) -> bool {
+    earlier <= later && earlier / UNKNOWN_VERSIONS == later / UNKNOWN_VERSIONS
+}
+
 /// One step of a transaction: the unit of the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use orch_content::{Blob, Digest, disk_space};
-use orch_core::objects::artifact::{AssignedArtifact, CopyState, Inventory};
-use orch_core::objects::options::files::{FilesMode, VolumeFiles};
+use orch_core::artifacts::removal::{Evidence, Holdings};
+use orch_core::dispatch::Assignment;
+use orch_core::objects::artifact::{AssignedArtifact, CopyState, Inventory, Redundancy, Standing};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -29,11 +30,7 @@ impl Artifacts {
     /// Never ends by itself.
     pub(crate) async fn keep(self) {
         let (failures, failed) = watch::channel(Failures::new());
-        tokio::join!(
-            self.fetch_copies(failures),
-            self.report(failed),
-            self.free_space()
-        );
+        tokio::join!(self.fetch_copies(failures), self.report_and_sweep(failed));
     }
 
     /// Waits until this node has other artifacts than `known`, or for the next check.
@@ -96,41 +93,84 @@ impl Artifacts {
             .map(|_| true)
     }
 
-    async fn report(&self, failed: watch::Receiver<Failures>) {
+    async fn report_and_sweep(&self, failed: watch::Receiver<Failures>) {
+        // Without an assignment, everything would look unused.
+        let mut assigned = self.assigned.clone();
+        if assigned.wait_for(Option::is_some).await.is_err() {
+            return;
+        }
         let mut reported = self.client.reported();
         let mut due = Instant::now() + REPORT_INTERVAL;
         let mut loaded = Vec::new();
         let mut has_reported = false;
+        let mut saved = self.load_holdings().await;
+        let mut holdings = saved.clone();
         loop {
             let assignment = self.assignment();
+            holdings.follow(&assignment, SystemTime::now().into());
+            self.save_holdings(&holdings, &mut saved).await;
             loaded = self.loaded_images().await.unwrap_or(loaded);
             let failures = failed.borrow().clone();
-            let inventory = Inventory {
-                copies: self.copies(&assignment.artifacts, &failures).await,
-                loaded: loaded.iter().map(|(digest, _)| *digest).collect(),
-                is_low_on_space: !loaded.is_empty() && self.is_low_on_space().await,
-            };
+            let inventory = self
+                .inventory(&assignment, &holdings, &failures, &loaded)
+                .await;
+            let mut unused_images = BTreeSet::new();
             // Most nodes never have anything, and an older leader does not know the call.
             has_reported |= inventory != Inventory::default();
-            if has_reported
-                && (reported.lacks(&inventory)
-                    || inventory.is_low_on_space
-                    || Instant::now() >= due)
-            {
+            let is_due = inventory.is_low_on_space || Instant::now() >= due;
+            if has_reported && (reported.lacks(&inventory) || is_due) {
                 match self.client.report_artifacts(&inventory).await {
-                    Ok(removable) => {
+                    Ok(verdict) => {
+                        // An older leader speaks only through the assignment.
+                        let standing = verdict.standing.unwrap_or_else(|| Standing {
+                            version: assignment.version,
+                            known: BTreeMap::new(),
+                        });
+                        let now = SystemTime::now().into();
+                        self.release(holdings.settle(&inventory.former, &standing, now))
+                            .await;
+                        due = Instant::now() + report_interval(&inventory, &standing);
+                        unused_images = verdict.unused_images;
                         reported.note(inventory);
-                        due = Instant::now() + REPORT_INTERVAL;
-                        self.remove_images(&loaded, &removable).await;
                     }
                     Err(error) => tracing::debug!(%error, "artifacts are not reported yet"),
                 }
             }
+            self.save_holdings(&holdings, &mut saved).await;
+            let evidence = Evidence::new(&self.assignment(), &holdings, unused_images);
+            self.sweep(evidence, &loaded).await;
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = self.next_change(&assignment.artifacts) => {}
             }
         }
+    }
+
+    async fn inventory(
+        &self,
+        assignment: &Assignment,
+        holdings: &Holdings,
+        failures: &Failures,
+        loaded: &[(Digest, String)],
+    ) -> Inventory {
+        let mut inventory = Inventory {
+            copies: self.copies(&assignment.artifacts, failures).await,
+            loaded: loaded.iter().map(|(digest, _)| *digest).collect(),
+            is_low_on_space: !loaded.is_empty() && self.is_low_on_space().await,
+            ..Inventory::default()
+        };
+        for (id, blobs) in Vec::from_iter(holdings.former(assignment)) {
+            inventory.former.insert(*id);
+            if !blobs.is_empty() && self.has_all(blobs).await {
+                inventory.offered.insert(*id);
+            }
+        }
+        inventory
+    }
+
+    async fn has_all(&self, blobs: &[Blob]) -> bool {
+        let missing = self.missing(blobs).await;
+        missing.is_ok_and(|missing| missing.is_empty())
     }
 
     async fn copies(
@@ -140,10 +180,7 @@ impl Artifacts {
     ) -> BTreeMap<Digest, CopyState> {
         let mut copies = BTreeMap::new();
         for (id, artifact) in assigned.iter().filter(|(_, artifact)| artifact.is_held) {
-            let is_stored = self
-                .missing(&artifact.blobs)
-                .await
-                .is_ok_and(|blobs| blobs.is_empty());
+            let is_stored = self.has_all(&artifact.blobs).await;
             let state = match failures.get(id) {
                 _ if is_stored => CopyState::Stored,
                 Some(reason) => CopyState::Failed(reason.clone()),
@@ -180,72 +217,13 @@ impl Artifacts {
         });
         measuring.await.unwrap_or(false)
     }
+}
 
-    async fn remove_images(&self, loaded: &[(Digest, String)], removable: &BTreeSet<Digest>) {
-        for (_, name) in loaded
-            .iter()
-            .filter(|(digest, _)| removable.contains(digest))
-        {
-            // The engine refuses while a container of the task history has the image.
-            if self.engine.remove_image(name).await.is_ok() {
-                tracing::info!(
-                    image = name,
-                    "removed an unused image, because the disk is low on space"
-                );
-            }
-        }
-    }
-
-    /// Removes the blobs and read-only volumes that nothing here needs.
-    async fn free_space(&self) {
-        // Without an assignment, everything would look unused.
-        drop(
-            self.assigned
-                .clone()
-                .wait_for(Option::is_some)
-                .await
-                .map(drop),
-        );
-        let mut previous = Assigned::new();
-        loop {
-            let assignment = self.assignment();
-            let digests = |artifact: &AssignedArtifact| {
-                Vec::from_iter(artifact.blobs.iter().map(|blob| blob.digest))
-            };
-            let in_use: BTreeSet<Digest> =
-                assignment.artifacts.values().flat_map(digests).collect();
-            let dropped = previous
-                .iter()
-                .filter(|(id, old)| old.is_held && !assignment.artifacts.contains_key(id));
-            let dropped: Vec<Digest> = dropped.flat_map(|(_, old)| digests(old)).collect();
-            let sweeping = self.on_disk(move |store| {
-                dropped.iter().for_each(|digest| store.release(digest));
-                store.sweep(&in_use)
-            });
-            if let Err(error) = sweeping.await {
-                tracing::warn!(%error, "cannot remove unused blobs");
-            }
-            self.remove_unused_volumes().await;
-            previous.clone_from(&assignment.artifacts);
-            self.next_change(&previous).await;
-        }
-    }
-
-    async fn remove_unused_volumes(&self) {
-        for volume in self.engine.volumes().await.unwrap_or_default() {
-            let is_used = |archive| {
-                let tasks = &self.assignment().tasks;
-                tasks
-                    .iter()
-                    .any(|task| task.spec.container.archives().any(|id| id == archive))
-            };
-            let files = VolumeFiles::from_labels(&volume.labels).ok().flatten();
-            if files
-                .is_some_and(|files| files.mode == FilesMode::ReadOnly && !is_used(files.archive))
-            {
-                // If a container still has it, the next check removes it.
-                drop(self.engine.remove_volume(&volume.name).await);
-            }
-        }
+/// A copy that the cluster may still need is offered again soon.
+fn report_interval(inventory: &Inventory, standing: &Standing) -> Duration {
+    let is_needed = |id| standing.known.get(id) == Some(&Redundancy::TooFew);
+    match inventory.offered.iter().any(is_needed) {
+        true => CHECK_INTERVAL,
+        false => REPORT_INTERVAL,
     }
 }

@@ -5,13 +5,16 @@
 //! | `download` | fetches blobs from a manager, which relays them from the nodes that have them |
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
-//! | `keeper` | keeps the assigned copies, reports them, and frees space |
+//! | `keeper` | keeps the assigned copies, and reports them |
+//! | `sweep` | deletes what `orch_core::artifacts::removal` allows |
 
 mod download;
 mod files;
 mod image;
 mod keeper;
+mod sweep;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use orch_content::{Digest, Store};
@@ -38,6 +41,8 @@ pub fn store(options: &Options) -> Store {
 #[derive(Clone)]
 pub(crate) struct Artifacts {
     store: Store,
+    /// The file with the node's [`Holdings`](orch_core::artifacts::removal::Holdings).
+    holdings_file: PathBuf,
     engine: Engine,
     client: ManagerClient,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
@@ -56,6 +61,7 @@ impl Artifacts {
     ) -> Self {
         Self {
             store: store(options),
+            holdings_file: options.state_dir.join("agent/holdings"),
             engine: Engine::new(&options.engine_socket),
             client,
             assigned,
