@@ -7,12 +7,14 @@
 //! do, [`handlers`] serve the cluster's resources and [`engine`] everything else. [`wire`] and
 //! [`convert`] parse and render.
 //! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
-//! them. [`metrics`] and [`page`] have listeners of their own.
+//! them. [`cluster_backup`] saves both, with the state, in a restic repository.
+//! [`metrics`] and [`page`] have listeners of their own.
 
 mod access;
 mod audit;
 mod bulk;
 mod call;
+mod cluster_backup;
 mod convert;
 mod engine;
 mod error;
@@ -35,7 +37,7 @@ use orchd_daemon::{Daemon, LifecycleError, Member, Membership};
 use orchd_node::engine::Engine;
 use orchd_node::sockets::Socket;
 use orchd_trust::seal::SealError;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use access::identify::Attempts;
@@ -74,6 +76,8 @@ struct Api {
     recorded: page::Recorded,
     audit: AuditLog,
     attempts: Arc<Attempts>,
+    /// One permit, for the restore from a repository that is in progress.
+    restores: Arc<Semaphore>,
     /// The settings of the API over TLS that this manager follows, and why it cannot listen.
     remote_listener: watch::Sender<ListenerStatus>,
 }
@@ -102,6 +106,7 @@ impl Api {
             recorded: page::Recorded::default(),
             audit: AuditLog::open(daemon.options().state_dir.join("audit")),
             attempts: Arc::default(),
+            restores: Arc::new(Semaphore::new(1)),
             remote_listener: watch::Sender::default(),
             daemon,
         }
@@ -176,6 +181,8 @@ async fn answer(
             .clone()
             .run_until_cancelled_owned(bulk::relay::serve(api.clone())),
     );
+    let backing_up = cluster_backup::save::follow(api.clone());
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(backing_up));
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);

@@ -12,12 +12,12 @@ use percent_encoding::percent_decode_str;
 
 use crate::engine::{containers, execs, proxy, prune, registry};
 use crate::error::ApiError;
-use crate::handlers::bans;
 use crate::handlers::{
     addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
     nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
     tokens, usage, volumes,
 };
+use crate::handlers::{backup_schedule, bans};
 use crate::server::freshness;
 use crate::wire::version;
 use crate::{Api, metrics, page, remote};
@@ -64,6 +64,10 @@ pub fn of_the_host() -> Router<Api> {
         .route("/orch/net/services", get(net::services))
         .route("/orch/net/trace", get(net::trace))
         .route("/orch/swarm/restore", post(backup::restore))
+        .route(
+            "/orch/swarm/restore-snapshot",
+            post(backup::restore_snapshot),
+        )
         .route("/orch/swarm/address", post(swarm::set_address))
         .route("/swarm/init", post(swarm::init))
         .route("/swarm/join", post(swarm::join))
@@ -135,6 +139,7 @@ pub fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
         .merge(addresses::routes())
+        .merge(backup_schedule::routes())
         .merge(bans::routes())
         .merge(net::policy::routes())
         .merge(tokens::routes())

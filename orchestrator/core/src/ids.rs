@@ -120,6 +120,8 @@ id_types! {
     FileId,
     /// Identifies a copy of a volume, and the operation that makes it.
     CopyId,
+    /// Identifies one attempt to back up the cluster.
+    BackupId,
     /// Identifies an API token.
     TokenId,
 }

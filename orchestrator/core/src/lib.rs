@@ -9,6 +9,7 @@ mod alarm;
 pub mod allocate;
 pub mod artifacts;
 mod bans;
+pub mod cluster_backup;
 pub mod consensus;
 pub mod control;
 pub mod difference;

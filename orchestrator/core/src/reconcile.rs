@@ -24,7 +24,10 @@ use crate::scope::{Scope, Unit};
 use crate::store::usage::Usage;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
-use crate::{allocate, artifacts, floating, level, orchestrate, outage, schedule, storage, trust};
+use crate::{
+    allocate, artifacts, cluster_backup, floating, level, orchestrate, outage, schedule, storage,
+    trust,
+};
 use shortage::Shortages;
 
 /// Time between two complete passes. They only check the others, so they can be rare.
@@ -89,7 +92,14 @@ impl Pass {
         let storage_at = storage::run(&mut tx, scope, clockwork);
         let bans_at =
             (*scope == Scope::All).then(|| bans::delete_expired(&mut tx, COMPLETE_PERIOD));
-        let times = [outage_at.flatten(), storage_at, bans_at.flatten()];
+        let backup_at = (*scope == Scope::All && clockwork == Clockwork::Runs)
+            .then(|| cluster_backup::follow_schedule(&mut tx));
+        let times = [
+            outage_at.flatten(),
+            storage_at,
+            bans_at.flatten(),
+            backup_at.flatten(),
+        ];
         let complete_at = times.into_iter().flatten().min();
         orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
         // Again, for the new tasks.
@@ -268,6 +278,7 @@ fn concerns_all(before: &State, state: &State) -> bool {
         || nodes.next().is_some()
         || has_other_networks
         || state.changed_floating_ips(before).next().is_some()
+        || state.changed_backup_schedules(before).next().is_some()
         || storage::has_changed(before, state)
 }
 

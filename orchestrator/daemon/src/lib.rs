@@ -27,7 +27,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use orch_core::control::ControlError;
+use orch_core::control::{ControlError, Origin};
 use orch_core::ids::NodeId;
 use orch_core::objects::cluster::RootCa;
 use orch_core::objects::node::{Availability, Role};
@@ -133,6 +133,8 @@ pub struct RestoreRequest {
     pub addresses: WantedAddresses,
     /// The cluster's state.
     pub backup: Backup,
+    /// The snapshot that had it, if it does not come from a file.
+    pub origin: Option<Origin>,
 }
 
 /// `swarm join`.

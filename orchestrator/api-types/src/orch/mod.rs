@@ -6,6 +6,7 @@
 mod access;
 mod address;
 mod artifact;
+mod backup_schedule;
 mod cluster;
 mod net;
 mod plan;
@@ -22,6 +23,7 @@ pub use access::{
 };
 pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
+pub use backup_schedule::{BackupSchedule, BackupScheduleSpec, RestoredSwarm, SwarmSnapshot};
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
 };

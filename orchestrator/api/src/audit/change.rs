@@ -84,6 +84,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         Command::Token(TokenCommand::Remove(id)) => state.token(id).map(|it| it.name.clone()),
         Command::Volume(_)
         | Command::Address(_)
+        | Command::Backup(_)
         | Command::Token(_)
         | Command::UpdateCluster { .. } => None,
     })

@@ -1,4 +1,5 @@
 //! `/orch/swarm/backup` and `/orch/swarm/restore`: the cluster as one sealed file.
+//! `/orch/swarm/restore-snapshot`: the cluster from a restic repository.
 
 use axum::Json;
 use axum::body::Body;
@@ -7,15 +8,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use orch_api_types::orch;
+use orch_core::cluster_backup::separation;
 use orchd_cluster::manager;
 use orchd_daemon::backup::Backup;
 use orchd_daemon::{RestoreRequest, WantedAddresses};
 use orchd_trust::seal::UnlockKey;
 use serde::Deserialize;
 
-use crate::Api;
+use super::backup_schedule::{decode_repository, render_snapshot};
 use crate::error::ApiError;
-use crate::wire::extract::{parse, read_within};
+use crate::wire::extract::{JsonBody, parse, read_within};
+use crate::{Api, cluster_backup};
 
 /// Largest request body in bytes: a snapshot of raft, at most 1 GiB, in base 64.
 const BODY_LIMIT: usize = (1 << 30) / 3 * 4;
@@ -29,6 +32,17 @@ struct RestoreBody {
     data_path_addr: String,
     key: String,
     backup: String,
+}
+
+/// What `swarm restore --from` posts.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+struct SnapshotBody {
+    listen_addr: String,
+    advertise_addr: String,
+    data_path_addr: String,
+    repository: String,
+    snapshot: Option<String>,
 }
 
 /// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
@@ -67,7 +81,32 @@ pub async fn restore(
             data_path: body.data_path_addr,
         },
         backup: Backup::open(&file, &key)?,
+        origin: None,
     };
     let node = api.daemon.restore(request).await?;
     Ok(Json(node.to_string()))
+}
+
+/// `POST /orch/swarm/restore-snapshot`.
+pub async fn restore_snapshot(
+    State(api): State<Api>,
+    JsonBody(body): JsonBody,
+) -> Result<Json<orch::RestoredSwarm>, ApiError> {
+    let body: SnapshotBody = serde_json::from_value(body)
+        .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?;
+    let file = decode_repository(&body.repository)?;
+    let request = cluster_backup::restore::Request {
+        repository: separation::parse(&file.0).map_err(ApiError::bad_request)?,
+        snapshot: body.snapshot.filter(|id| !id.is_empty()),
+        addresses: WantedAddresses {
+            listen: body.listen_addr,
+            advertise: body.advertise_addr,
+            data_path: body.data_path_addr,
+        },
+    };
+    let (node, saved) = cluster_backup::restore::restore(&api, request).await?;
+    Ok(Json(orch::RestoredSwarm {
+        node_id: node.to_string(),
+        snapshot: render_snapshot(&saved),
+    }))
 }

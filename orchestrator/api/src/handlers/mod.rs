@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod artifacts;
 pub mod audit;
 pub mod backup;
+pub mod backup_schedule;
 pub mod bans;
 pub mod encryption;
 pub mod event_log;

@@ -36,6 +36,7 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
         services(&state, sheet);
         volume_switches(&state, sheet);
         super::volumes::describe(&state, sheet);
+        super::backup::describe(&state, sheet);
         super::addresses::describe(&state, sheet);
         each_node(&state, sheet);
         nodes(&state, &manager.group(), sheet);

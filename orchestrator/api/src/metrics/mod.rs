@@ -2,6 +2,7 @@
 //! between two scrapes.
 
 mod addresses;
+mod backup;
 mod cluster;
 mod host;
 mod requests;

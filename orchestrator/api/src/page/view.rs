@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use orch_core::cluster_backup;
 use orch_core::control::{encryption_warnings, task_name};
 use orch_core::health::{Condition, Health};
 use orch_core::objects::node::{Availability, NodeState};
@@ -50,6 +51,8 @@ pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> V
             .map(|(host, why)| format!("Node {host}: {why}")),
     );
     warnings.extend(encryption_warnings(state).into_iter().take(WARNINGS));
+    let backups = cluster_backup::problem(state, now()).filter(|_| *scope == Scope::Cluster);
+    warnings.extend(backups.map(|problem| format!("Swarm backups: {problem}.")));
     let mut addresses = Vec::from_iter(state.floating_ips().map(|ip| address::render(state, ip)));
     for address in &mut addresses {
         address

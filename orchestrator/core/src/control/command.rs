@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{AddressCommand, TokenCommand, VolumeCommand, features, floating, storage, token};
-use super::{BanCommand, ban, policy};
+use super::{BackupCommand, BanCommand, backup_schedule, ban, policy};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -64,6 +64,8 @@ pub enum Command {
     Address(AddressCommand),
     /// A change of the tokens, or of the API over TLS.
     Token(TokenCommand),
+    /// A change of the cluster's own backups.
+    Backup(BackupCommand),
     /// A change of the bans.
     Ban(BanCommand),
     /// Sets or removes the label `orch.only`.
@@ -174,6 +176,7 @@ pub fn run(
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
         Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
+        Command::Backup(change) => return Ok(backup_schedule::run(tx, change)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
         Command::Token(command) => token::run(tx, command),
         Command::Ban(command) => ban::run(tx, &command),

@@ -137,6 +137,13 @@ const FEATURES: &[Feature] = &[
             matches!(command, Command::Ban(_)) || ports.any(|port| port.sources.rate.is_some())
         })
     },
+    Feature {
+        name: "a backup schedule",
+        level: Level::FIFTH,
+        version: "0.5.0",
+        is_used: |_, command| matches!(command, Command::Backup(_)),
+        concerns_all_nodes: false,
+    },
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),
@@ -262,6 +269,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Volume(_)
         | Command::Address(_)
         | Command::Token(_)
+        | Command::Backup(_)
         | Command::Ban(_)
         | Command::RestrictNetwork { .. }
         | Command::RemoveService(_)

@@ -108,6 +108,7 @@ pub fn force_new_cluster(
     this.manager = Some(ManagerStatus { raft_id, address });
     tx.put(this);
     crate::artifacts::doubt_copies(tx);
+    crate::cluster_backup::begin_series(tx);
     Ok(())
 }
 

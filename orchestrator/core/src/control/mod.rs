@@ -8,6 +8,7 @@ mod access;
 mod add_on;
 mod artifact;
 mod attachment;
+mod backup_schedule;
 mod balancing;
 mod ban;
 mod canary;
@@ -39,6 +40,7 @@ pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_imag
 pub use attachment::{
     AttachRequest, AttachmentNames, attach, detach, name_attachment, sync_attachments,
 };
+pub use backup_schedule::{BackupCommand, Origin, restore_snapshot};
 pub use ban::BanCommand;
 pub use canary::promote_service;
 pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster};

@@ -6,6 +6,7 @@
 
 pub mod artifact;
 mod attachment;
+pub mod backup_schedule;
 mod balance;
 pub mod ban;
 mod claim;
@@ -45,6 +46,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use artifact::Artifact;
+pub use backup_schedule::BackupSchedule;
 pub use balance::{Balance, Move};
 pub use ban::Ban;
 pub use claim::{ClaimKey, EarlierCopy, VolumeClaim, VolumeCopy};

@@ -39,6 +39,7 @@ fn parse_secret(state: &State, name: &str) -> Result<(FileId, Repository), Strin
     })?;
     let repository = Repository::parse(&secret.spec.data.0)
         .map_err(|error| format!("secret {name} does not describe a repository: {error}"))?;
+    crate::cluster_backup::separation::check_file(state, &secret.spec)?;
     Ok((secret.id.clone(), repository))
 }
 

@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::tables::{Changed, changed, stored_kinds};
-use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId, TokenId};
+use crate::ids::{ClusterId, CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, Ban, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation, Service,
-    ServiceStats, StoredFile, Task, Token, Volume, VolumeClaim,
+    Artifact, BackupSchedule, Ban, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation,
+    Service, ServiceStats, StoredFile, Task, Token, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -135,6 +135,14 @@ stored_kinds! {
         table: bans,
         get: ban,
         changed: changed_bans,
+    }
+    /// The schedule of the cluster's own backups.
+    BackupSchedule(BackupSchedule) {
+        key: id as ClusterId,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: backup_schedules,
+        get: backup_schedule,
+        changed: changed_backup_schedules,
     }
 }
 

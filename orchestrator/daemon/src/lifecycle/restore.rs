@@ -74,7 +74,10 @@ impl Owner {
         };
         let mut entropy = Entropy::from_seed(rand::random());
         let mut tx = Tx::new(state, manager::now(), &mut entropy);
-        let node = control::restore(&mut tx, host)?;
+        let node = match &request.origin {
+            Some(origin) => control::restore_snapshot(&mut tx, host, origin)?,
+            None => control::restore(&mut tx, host)?,
+        };
         let changes = tx.into_changes();
         let credentials = certify(cluster, &node).await?;
         let others = managers(state);

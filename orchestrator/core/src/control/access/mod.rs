@@ -16,6 +16,7 @@ pub use service::drop_short_aliases;
 use stack::Deployer;
 
 use super::{Command, ControlError, VolumeCommand};
+use crate::cluster_backup::separation;
 use crate::ids::{ServiceId, TokenId};
 use crate::objects::task::TaskOwner;
 use crate::objects::token::{Rights, Role};
@@ -66,6 +67,12 @@ impl Actor {
                 field,
                 format!("this change needs the role {needed}"),
             ));
+        }
+        // A deployer could guess passwords with this, and cannot back up to a secret of its own.
+        if let Command::CreateFile { spec, .. } | Command::ReplaceFile { spec, .. } = command
+            && role.includes(Role::Operator)
+        {
+            separation::check_file(state, spec).map_err(ControlError::InvalidArgument)?;
         }
         self.as_deployer(state, |deployer| deployer.check_command(command))
     }
@@ -164,7 +171,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::SwitchEncryption { .. }
         | Command::UpdateNode { .. }
         | Command::RemoveNode { .. } => Role::Operator,
-        Command::UpdateCluster { .. } | Command::Token(_) => Role::Admin,
+        Command::UpdateCluster { .. } | Command::Token(_) | Command::Backup(_) => Role::Admin,
     }
 }
 
@@ -206,6 +213,7 @@ impl Deployer<'_> {
             Command::Volume(VolumeCommand::Remove(name)) => self.check_any_volume(name),
             Command::Volume(_)
             | Command::Rebalance(_)
+            | Command::Backup(_)
             | Command::Ban(_)
             | Command::Address(_)
             | Command::SwitchEncryption { .. }

@@ -190,7 +190,8 @@ pub fn has_options(labels: &Labels) -> bool {
     LABELS.iter().any(|label| labels.contains_key(*label))
 }
 
-fn parse_retention(text: &str) -> Result<BTreeMap<String, u32>, &'static str> {
+/// Parses a list such as `daily=7,weekly=4`. The error says what would be valid.
+pub fn parse_retention(text: &str) -> Result<BTreeMap<String, u32>, &'static str> {
     let rule = |rule: &str| {
         let (period, count) = rule.split_once('=')?;
         let period = period.trim().to_ascii_lowercase();

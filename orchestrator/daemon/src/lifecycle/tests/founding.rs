@@ -138,6 +138,7 @@ fn backup_is_restored_only_when_no_manager_is_left() {
     let request = RestoreRequest {
         addresses: host.init_request().addresses,
         backup,
+        origin: None,
     };
     let again = request.clone();
     let refused = host.does(async |owner| owner.restore(request).await);

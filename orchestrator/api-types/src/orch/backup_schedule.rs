@@ -1,0 +1,63 @@
+//! The backups of the cluster to a restic repository.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /orch/swarm/backup-schedule`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct BackupScheduleSpec {
+    /// The file with restic's environment, in base64.
+    pub repository: String,
+    /// Such as `0 3 * * *`.
+    pub schedule: String,
+    /// Such as `daily=7,weekly=4`; empty keeps all snapshots.
+    pub keep: String,
+}
+
+/// `GET /orch/swarm/backup-schedule`. It never has the repository's settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BackupSchedule {
+    /// Empty if there is none.
+    pub schedule: String,
+    /// The number of snapshots to keep, by period.
+    pub keep: BTreeMap<String, u32>,
+    /// When the next backup begins.
+    pub next_at: Option<String>,
+    /// When the backup in progress began.
+    pub running_since: Option<String>,
+    /// The last successful backup.
+    pub last: Option<SwarmSnapshot>,
+    /// What is wrong; usually empty.
+    pub problem: String,
+    /// Why the last attempt has failed.
+    pub error: String,
+    /// Why old snapshots could not be removed.
+    pub retention_error: String,
+}
+
+/// A snapshot with the cluster's state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SwarmSnapshot {
+    /// restic's ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// When the state was read.
+    pub taken_at: String,
+    /// The images and files that it lacks.
+    pub missing: Vec<String>,
+}
+
+/// `POST /orch/swarm/restore-snapshot`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RestoredSwarm {
+    /// The node that is its manager now.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// What was restored.
+    pub snapshot: SwarmSnapshot,
+}

@@ -1,0 +1,166 @@
+//! Takes the backups that the state asks for, while this manager leads.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use orch_core::cluster_backup::snapshots::{self, Snapshot, TAG};
+use orch_core::cluster_backup::{self, Job, separation};
+use orch_core::objects::Repository;
+use orch_core::objects::backup_schedule::SavedCluster;
+use orch_core::snapshots::{VolumeSnapshot, host};
+use orchd_cluster::manager::now;
+use orchd_cluster::rpc::control::Control;
+use orchd_daemon::backup::Backup;
+use orchd_node::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic};
+
+use super::blobs::Collector;
+use super::staging::Staging;
+use crate::Api;
+
+/// How long retention waits for the backup of another cluster. The next backup tries again.
+const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause before an outcome is written again.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Runs for as long as the daemon does.
+pub async fn follow(api: Api) {
+    Staging::remove_leftovers(api.daemon.options());
+    let mut membership = api.daemon.follow();
+    loop {
+        if let Ok(manager) = api.manager() {
+            serve(&api, &manager).await;
+        }
+        if membership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns when the manager has stopped.
+async fn serve(api: &Api, manager: &Control) -> Option<()> {
+    let (mut states, mut leadership) = (manager.manager().watch(), manager.manager().leadership());
+    let due = || cluster_backup::job(&manager.state()).filter(|_| manager.manager().leads());
+    loop {
+        let job = due();
+        let working = async {
+            if let Some(job) = &job {
+                carry_out(api, manager, job).await;
+            }
+            pending().await
+        };
+        let replaced = async {
+            while due() == job {
+                tokio::select! {
+                    changed = states.changed() => changed.ok()?,
+                    changed = leadership.changed() => changed.ok()?,
+                }
+            }
+            Some(())
+        };
+        tokio::select! {
+            () = working => {}
+            is_running = replaced => is_running?,
+        }
+    }
+}
+
+async fn carry_out(api: &Api, manager: &Control, job: &Job) {
+    let result = match separation::parse(&job.settings.repository.0) {
+        Ok(repository) => {
+            let saved = save(api, manager, job, &repository).await;
+            saved.map_err(|error| describe(&error, &repository))
+        }
+        Err(error) => Err(error),
+    };
+    let node = orchd_node::host::name();
+    let result = result.map_err(|error| format!("cannot back up the swarm on {node}: {error}"));
+    match &result {
+        Ok(saved) => tracing::info!(snapshot = saved.snapshot, "backed up the swarm"),
+        Err(error) => tracing::warn!("{error}"),
+    }
+    loop {
+        let (id, result) = (job.id.clone(), result.clone());
+        let writing = manager.manager().write(move |tx| {
+            cluster_backup::finish(tx, &id, result);
+            Ok(())
+        });
+        if writing.await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(WRITE_RETRY_DELAY).await;
+    }
+}
+
+fn describe(error: &anyhow::Error, repository: &Repository) -> String {
+    separation::without_settings(&format!("{error:#}"), repository)
+}
+
+async fn save(
+    api: &Api,
+    manager: &Control,
+    job: &Job,
+    repository: &Repository,
+) -> Result<SavedCluster> {
+    let restic = open(api, job, repository).await?;
+    let (state, taken_at) = (manager.state(), now());
+    let staging = Staging::create(api.daemon.options())?;
+    let collector = Collector {
+        manager,
+        own: api.store(),
+        staged: staging.blobs(),
+    };
+    let missing = cluster_backup::missing(&state, &collector.collect(&state).await?);
+    let mut snapshot = Snapshot {
+        id: String::new(),
+        cluster: host(&state.cluster().context("there is no swarm")?.id),
+        series: job.series,
+        taken_at,
+        manager: orchd_node::host::name(),
+        is_complete: missing.is_empty(),
+    };
+    staging.write_state(Backup { taken_at, state }).await?;
+    let saving = restic.back_up(NewSnapshot {
+        tree: staging.tree(),
+        host: snapshot.cluster.clone(),
+        tags: snapshot.tags(),
+        time: taken_at,
+        deletions: Deletions::Fail,
+    });
+    snapshot.id = saving.await?;
+    drop(staging);
+    let retention = apply_retention(&restic, job, &snapshot).await;
+    Ok(SavedCluster {
+        snapshot: snapshot.id,
+        taken_at,
+        missing,
+        retention_error: retention.err().map(|error| describe(&error, repository)),
+    })
+}
+
+async fn open(api: &Api, job: &Job, repository: &Repository) -> Result<Restic> {
+    let options = Arc::new(api.daemon.options().clone());
+    if !job.is_new_repository {
+        let opened = Restic::open(&options, repository.clone(), IfMissing::Fail).await;
+        return opened.map_err(|error| match error.downcast_ref() {
+            Some(Failure::NoRepository(_)) => error.context(
+                "the repository of earlier backups is gone or unreachable. Bring it back, or \
+                 remove the schedule and set it again to begin a new one",
+            ),
+            Some(Failure::NotInstalled(_) | Failure::Locked(_)) | None => error,
+        });
+    }
+    let restic = Restic::open(&options, repository.clone(), IfMissing::Create).await?;
+    ensure!(
+        VolumeSnapshot::all(&restic.snapshots(&[]).await?).is_empty(),
+        "the repository has backups of volumes, so workers can read it: use one of its own"
+    );
+    Ok(restic)
+}
+
+async fn apply_retention(restic: &Restic, job: &Job, latest: &Snapshot) -> Result<()> {
+    let all = Snapshot::all(&restic.snapshots(&[TAG]).await?);
+    let expired = snapshots::expired(&all, latest, &job.settings.keep);
+    restic.forget(&expired, RETENTION_LOCK_TIMEOUT).await
+}

@@ -1,0 +1,125 @@
+//! The schedule of the cluster's own backups: what admins ask for, and the restore of a snapshot.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::ControlError;
+use super::manager::{Successor, restore};
+use crate::artifacts;
+use crate::cluster_backup::{self, separation};
+use crate::ids::{BackupId, NodeId};
+use crate::objects::artifact::Digest;
+use crate::objects::backup_schedule::{BackupSettings, SavedCluster};
+use crate::objects::timetable::Timetable;
+use crate::objects::{BackupSchedule, Meta};
+use crate::store::{ObjectKey, Tx};
+
+const MAX_FILE_BYTES: usize = 64 << 10;
+
+/// A change of the cluster's backups. Each one cancels a backup in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupCommand {
+    /// Takes a backup with these settings, and keeps them if that succeeds.
+    Set(BackupSettings),
+    /// Takes a backup now.
+    Run,
+    /// Removes the schedule. The snapshots stay.
+    Remove,
+}
+
+/// Runs a command; returns the attempt that it has begun.
+pub(super) fn run(
+    tx: &mut Tx<'_>,
+    command: BackupCommand,
+) -> Result<Option<BackupId>, ControlError> {
+    let known = cluster_backup::record(tx).cloned();
+    let known = known.filter(|record| record.settings.is_some() || record.attempt.is_some());
+    let is_being_set = |record: &BackupSchedule| {
+        let mut attempts = record.attempt.iter();
+        attempts.any(|attempt| attempt.new_settings.is_some())
+    };
+    let (mut record, new_settings) = match (command, known) {
+        (BackupCommand::Set(settings), known) => {
+            check_settings(tx, &settings).map_err(ControlError::InvalidArgument)?;
+            (known.map_or_else(|| new_record(tx), Ok)?, Some(settings))
+        }
+        (BackupCommand::Run | BackupCommand::Remove, None) => {
+            return Err(ControlError::FailedPrecondition(
+                "this swarm has no backup schedule: see \"orchctl swarm backup-schedule set\""
+                    .to_owned(),
+            ));
+        }
+        (BackupCommand::Run, Some(record)) if is_being_set(&record) => {
+            return Err(ControlError::FailedPrecondition(
+                "the first backup with new settings is in progress: wait for it".to_owned(),
+            ));
+        }
+        (BackupCommand::Run, Some(record)) => (record, None),
+        (BackupCommand::Remove, Some(record)) => {
+            tx.remove(ObjectKey::BackupSchedule(record.id));
+            return Ok(None);
+        }
+    };
+    let attempt = cluster_backup::attempt(tx, new_settings);
+    let id = attempt.id.clone();
+    // If new settings fail, the scheduled backup that they have canceled is still due.
+    if let Some(canceled) = record.attempt.replace(attempt)
+        && canceled.new_settings.is_none()
+    {
+        record.next_at = Some(canceled.began_at);
+    }
+    tx.put(record);
+    Ok(Some(id))
+}
+
+fn check_settings(tx: &Tx<'_>, settings: &BackupSettings) -> Result<(), String> {
+    let schedule = &settings.schedule;
+    Timetable::parse(schedule)
+        .map_err(|expected| format!("invalid schedule {schedule:?}: expected {expected}"))?;
+    if settings.repository.0.len() > MAX_FILE_BYTES {
+        return Err("the repository's file is larger than 64 KiB: is it the right one?".to_owned());
+    }
+    separation::check_repository(tx, &separation::parse(&settings.repository.0)?)
+}
+
+fn new_record(tx: &Tx<'_>) -> Result<BackupSchedule, ControlError> {
+    let cluster = tx.cluster();
+    let cluster = cluster.ok_or_else(|| ControlError::not_found("swarm", "default"))?;
+    Ok(BackupSchedule {
+        id: cluster.id.clone(),
+        meta: Meta::default(),
+        settings: None,
+        series: tx.now(),
+        next_at: None,
+        attempt: None,
+        outcome: None,
+        last: None,
+        error: None,
+    })
+}
+
+/// The snapshot from which a state comes.
+#[derive(Debug, Clone, Default)]
+pub struct Origin {
+    /// The snapshot.
+    pub saved: SavedCluster,
+    /// The blobs that the restoring host has got from it.
+    pub blobs: BTreeSet<Digest>,
+}
+
+/// Like [`restore`], for the state in a snapshot. The host holds the restored images and files from
+/// its first assignment on.
+pub fn restore_snapshot(
+    tx: &mut Tx<'_>,
+    host: Successor,
+    origin: &Origin,
+) -> Result<NodeId, ControlError> {
+    // The state was read during the attempt that made the snapshot.
+    if let Some(job) = cluster_backup::job(tx) {
+        cluster_backup::finish(tx, &job.id, Ok(origin.saved.clone()));
+    }
+    let node = restore(tx, host)?;
+    artifacts::record_restored(tx, &node, &origin.blobs);
+    Ok(node)
+}
