@@ -67,8 +67,8 @@ pub use service_spec::{
 };
 pub use stack::{ComposeFiles, ResolveImage, StackCommand, StackDeploy, StackPs};
 pub use swarm::{
-    Availability, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand, SwarmInit, SwarmJoin,
-    SwarmRestore, SwarmSettings, TokenRole, UnlockKey,
+    Availability, BackupScheduleCommand, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand,
+    SwarmInit, SwarmJoin, SwarmRestore, SwarmSettings, TokenRole, UnlockKey,
 };
 pub use system::{Events, FormatOnly, Page, Top};
 pub use task::{Attach, Cp, Exec, Logs, Stats};

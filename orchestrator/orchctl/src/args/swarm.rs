@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
 
+use super::system::FormatOnly;
 use crate::flags::{ExternalCa, GoDuration};
 
 /// Verbs on the swarm itself.
@@ -41,6 +42,9 @@ pub enum SwarmCommand {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
+    /// Back up the swarm with its images and files to a restic repository, on a schedule
+    #[command(subcommand)]
+    BackupSchedule(BackupScheduleCommand),
     /// Restore a swarm from a backup, with this node as its only manager
     Restore(SwarmRestore),
     /// Migrate a running Docker Swarm's nodes and the given services to orchd
@@ -199,18 +203,49 @@ pub struct SetAddress {
     pub manager: Vec<String>,
 }
 
+/// `swarm backup-schedule`
+#[derive(Debug, Subcommand)]
+pub enum BackupScheduleCommand {
+    /// Set the schedule and the repository, and take the first backup
+    Set {
+        /// File with RESTIC_REPOSITORY, RESTIC_PASSWORD and the backend's variables
+        #[arg(long, value_name = "FILE")]
+        repository_file: PathBuf,
+        /// When backups begin, such as "0 3 * * *" or @hourly
+        #[arg(long, value_name = "SCHEDULE")]
+        schedule: String,
+        /// Snapshots to keep, such as daily=7,weekly=4 [default: all]
+        #[arg(long, value_name = "RULES")]
+        keep: Option<String>,
+    },
+    /// Display the schedule and the last backup
+    #[command(alias = "inspect")]
+    Show(FormatOnly),
+    /// Take a backup now
+    Run,
+    /// Remove the schedule; the snapshots stay in the repository
+    #[command(alias = "remove")]
+    Rm,
+}
+
 /// `swarm restore`
 #[derive(Debug, Args)]
 pub struct SwarmRestore {
     /// Read the backup key from this file instead of standard input
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
+    /// Restore from the repository in this file, as given to "swarm backup-schedule set"
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "key_file"])]
+    pub from: Option<PathBuf>,
+    /// Snapshot to restore with --from [default: the newest]
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    pub snapshot: Option<String>,
     /// Its addresses.
     #[command(flatten)]
     pub addresses: AddressFlags,
     /// Backup file created by "swarm backup"
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "from")]
+    pub file: Option<PathBuf>,
 }
 
 /// `swarm adopt`

@@ -1,4 +1,4 @@
-//! `swarm backup` and `swarm restore`: the swarm as a file.
+//! `swarm backup` and `swarm restore`: the swarm as a file, or from a repository.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -6,10 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use orch_api_types::orch::Backup;
-use serde_json::json;
+use jiff::Timestamp;
+use orch_api_types::orch::{Backup, RestoredSwarm};
+use serde_json::{Value, json};
 
-use super::swarm::manager_address;
+use super::swarm::{locks_managers, manager_address};
 use crate::{args::SwarmRestore, client::Client, input, model::Swarm, output, view};
 
 /// Writes the backup to a file, and prints the key that opens it.
@@ -26,31 +27,62 @@ pub async fn make(client: &Client, quiet: bool, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Lets the daemon continue the swarm from the file.
+/// Lets the daemon continue the swarm from the file or the repository.
 pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
-    let shown = |path: &Path| format!("cannot read {}", path.display());
-    let content = fs::read(&args.file).with_context(|| shown(&args.file))?;
-    let key = match &args.key_file {
-        Some(path) => fs::read_to_string(path).with_context(|| shown(path))?,
-        None => input::secret("Enter backup key: ")?,
-    };
-    let request = json!({
+    let mut request = json!({
         "ListenAddr": args.addresses.listen_addr,
         "AdvertiseAddr": args.addresses.advertise_addr.as_deref().unwrap_or_default(),
         "DataPathAddr": args.addresses.data_path_addr.as_deref().unwrap_or_default(),
-        "Key": key.trim(),
-        "Backup": STANDARD.encode(content),
     });
+    if let Some(repository) = &args.from {
+        request["Repository"] = json!(read_as_base64(repository)?);
+        request["Snapshot"] = json!(args.snapshot);
+        return restore_snapshot(client, &request).await;
+    }
+    let file = args
+        .file
+        .as_ref()
+        .context("name a backup file, or --from")?;
+    request["Backup"] = json!(read_as_base64(file)?);
+    let key = match &args.key_file {
+        Some(path) => fs::read_to_string(path).with_context(|| cannot_read(path))?,
+        None => input::secret("Enter backup key: ")?,
+    };
+    request["Key"] = json!(key.trim());
     let call = client.post_orch("/swarm/restore").body(&request)?;
-    let node_id: String = call.json().await?;
+    show_restored(client, &call.json::<String>().await?).await
+}
+
+async fn restore_snapshot(client: &Client, request: &Value) -> Result<()> {
+    let call = client.post_orch("/swarm/restore-snapshot").body(request)?;
+    let restored: RestoredSwarm = call.json().await?;
+    let snapshot = view::swarm_snapshot(&restored.snapshot, Timestamp::now());
+    output::line(&format!("Restored snapshot {snapshot}."))?;
+    if let Some(warning) = view::missing_artifacts(&restored.snapshot) {
+        output::diagnostic(&warning);
+    }
+    show_restored(client, &restored.node_id).await?;
+    let swarm: Value = client.get("/swarm").json().await?;
+    if locks_managers(&swarm["Spec"]) {
+        output::line(view::STILL_LOCKED)?;
+    }
+    Ok(output::line(view::AFTER_RESTORE)?)
+}
+
+async fn show_restored(client: &Client, node_id: &str) -> Result<()> {
     let swarm: Swarm = client.get("/swarm").json().await?;
-    let address = manager_address(client, &node_id).await?;
-    output::print(&view::restored(
-        &node_id,
-        &swarm.join_tokens.worker,
-        &address,
-    ))?;
-    Ok(())
+    let address = manager_address(client, node_id).await?;
+    let text = view::restored(node_id, &swarm.join_tokens.worker, &address);
+    Ok(output::print(&text)?)
+}
+
+/// A file's bytes as they are: the daemon knows what they may be.
+pub(super) fn read_as_base64(path: &Path) -> Result<String> {
+    Ok(STANDARD.encode(fs::read(path).with_context(|| cannot_read(path))?))
+}
+
+fn cannot_read(path: &Path) -> String {
+    format!("cannot read {}", path.display())
 }
 
 /// Writes a file that only its owner may read, whole or not at all.

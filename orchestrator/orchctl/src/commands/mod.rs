@@ -5,6 +5,7 @@ mod address;
 mod adopt;
 mod attach;
 mod backup;
+mod backup_schedule;
 mod ban;
 mod compose;
 mod context;

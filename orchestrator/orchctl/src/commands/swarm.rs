@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use orch_api_types::orch::CheckResult;
 use serde_json::{Value, json};
 
-use super::{adopt, backup, swarm_ca};
+use super::{adopt, backup, backup_schedule, swarm_ca};
 use crate::{
     args::{
         JoinToken, SetAddress, SwarmCommand, SwarmInit, SwarmJoin, SwarmSettings, TokenRole,
@@ -29,6 +29,7 @@ pub async fn run(client: &Client, command: SwarmCommand) -> Result<()> {
         SwarmCommand::SetAddress(args) => set_address(client, &args).await,
         SwarmCommand::Backup { quiet, file } => backup::make(client, quiet, &file).await,
         SwarmCommand::Adopt(args) => adopt::run(client, &args).await,
+        SwarmCommand::BackupSchedule(command) => backup_schedule::run(client, command).await,
         SwarmCommand::Restore(args) => backup::restore(client, &args).await,
     }
 }
@@ -199,7 +200,7 @@ async fn show_unlock_key(client: &Client) -> Result<()> {
 }
 
 /// Whether managers wait for the unlock key in a swarm with this spec.
-fn locks_managers(spec: &Value) -> bool {
+pub(super) fn locks_managers(spec: &Value) -> bool {
     spec["EncryptionConfig"]["AutoLockManagers"] == true
 }
 

@@ -3,6 +3,7 @@
 mod access;
 mod address;
 mod artifact;
+mod backup_schedule;
 mod ban;
 mod context;
 mod doctor;
@@ -36,6 +37,10 @@ use orch_api_types::{failure, image};
 pub use access::{AUDIT, TOKENS, audit_row, remote_api, token_rows};
 pub use address::{ADDRESSES, address_rows};
 pub use artifact::{IMAGES, image_rows};
+pub use backup_schedule::{
+    AFTER_RESTORE, STILL_LOCKED, backup_schedule, keep_repository_file, missing_artifacts,
+    short_snapshot, swarm_snapshot,
+};
 pub use ban::{BANS, ban_rows};
 pub use context::{CONTEXTS, context_rows};
 pub use doctor::doctor;
