@@ -1,6 +1,7 @@
 //! Gigabyte transfers and kill matrices, which `cargo xtask test heavy` runs outside of CI.
 
 mod database;
+mod disaster;
 mod memory;
 mod old_rsync;
 mod policy;

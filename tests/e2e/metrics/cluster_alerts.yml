@@ -151,6 +151,36 @@ tests:
                 last attempt failed. `orchctl volume backup data` tries again.
       - {alertname: OrchdBackupOverdue, eval_time: 11m, exp_alerts: []}
 
+  - name: backup of the swarm is overdue or incomplete until the next one succeeds
+    interval: 1m
+    input_series:
+      - series: 'orchd_swarm_backup_deadline_timestamp_seconds{job="orchd", instance="n1"}'
+        values: 300x9 3600x5
+      - series: 'orchd_swarm_backup_missing_artifacts{job="orchd", instance="n1"}'
+        values: 2x9 0x5
+    alert_rule_test:
+      - {alertname: OrchdSwarmBackupOverdue, eval_time: 4m, exp_alerts: []}
+      - alertname: OrchdSwarmBackupOverdue
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: orchd, severity: critical}
+            exp_annotations:
+              summary: The last successful backup of the swarm is too old.
+              description: >-
+                Run `orchctl swarm backup-schedule show` on a manager to see why the last attempt
+                failed. `orchctl swarm backup-schedule run` tries again.
+      - alertname: OrchdSwarmBackupIncomplete
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: orchd, severity: warning}
+            exp_annotations:
+              summary: The last backup of the swarm lacks images or files.
+              description: >-
+                Run `orchctl swarm backup-schedule show` on a manager to see which. Bring back a
+                node that has them, or push them again.
+      - {alertname: OrchdSwarmBackupOverdue, eval_time: 11m, exp_alerts: []}
+      - {alertname: OrchdSwarmBackupIncomplete, eval_time: 11m, exp_alerts: []}
+
   - name: move is reported if it keeps failing
     interval: 1m
     input_series:

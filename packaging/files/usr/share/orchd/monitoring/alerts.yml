@@ -84,6 +84,26 @@ groups:
             Run `orchctl volume inspect {{ $labels.volume }}` on a manager to see why the
             last attempt failed. `orchctl volume backup {{ $labels.volume }}` tries again.
 
+      - alert: OrchdSwarmBackupOverdue
+        expr: >-
+          time() > max by (job)
+          (last_over_time(orchd_swarm_backup_deadline_timestamp_seconds[2m]))
+        labels: {severity: critical}
+        annotations:
+          summary: The last successful backup of the swarm is too old.
+          description: >-
+            Run `orchctl swarm backup-schedule show` on a manager to see why the last attempt
+            failed. `orchctl swarm backup-schedule run` tries again.
+
+      - alert: OrchdSwarmBackupIncomplete
+        expr: min by (job) (last_over_time(orchd_swarm_backup_missing_artifacts[2m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup of the swarm lacks images or files.
+          description: >-
+            Run `orchctl swarm backup-schedule show` on a manager to see which. Bring back a
+            node that has them, or push them again.
+
       - alert: OrchdVolumeMoveFailed
         expr: min by (job, volume) (last_over_time(orchd_volume_move_failed[2m])) == 1
         for: 15m
