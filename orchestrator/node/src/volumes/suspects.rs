@@ -3,9 +3,11 @@
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use orch_core::objects::Content;
 
@@ -13,11 +15,15 @@ use super::layout::DATA;
 
 /// Suspects of at least this many bytes are updated in place.
 const LARGE_FILE: u64 = 1 << 20;
+/// Nanoseconds since the epoch: the years 1971 to 1979, which no program gives to all its files.
+const UNLIKELY_TIMES: Range<u64> = 40_000_000_000_000_000..300_000_000_000_000_000;
 
-/// Deletes the suspects in a partial copy, but for those that can be updated in place. Returns the
-/// list of these for rsync.
+/// Returns the list of the suspects that rsync can update in place. The others get a modification
+/// time that the source will not have, so that rsync replaces them. They are not deleted, because
+/// the source may vanish before it has sent them.
 pub(super) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> {
     let (copy, mut list) = (copy.canonicalize()?, Vec::new());
+    let other_time = UNIX_EPOCH + Duration::from_nanos(rand::random_range(UNLIKELY_TIMES));
     for suspect in suspects {
         let Some((path, found)) = find(&copy, suspect) else {
             continue;
@@ -27,7 +33,7 @@ pub(super) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> 
         if found.len() >= LARGE_FILE && found.nlink() == 1 && !suspect.0.contains(&b'\\') {
             list.extend([DATA.as_bytes(), b"/", &suspect.0, b"\0"].concat());
         } else {
-            fs::remove_file(path)?;
+            fs::File::open(path)?.set_modified(other_time)?;
         }
     }
     Ok(list)
@@ -55,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suspects_are_deleted_or_listed_and_never_lead_out_of_the_copy() {
+    fn suspects_are_backdated_or_listed_and_never_lead_out_of_the_copy() {
         let root = tempfile::tempdir().unwrap();
         let (copy, outside) = (root.path().join("copy"), root.path().join("outside"));
         let data = copy.join(DATA);
@@ -82,7 +88,9 @@ mod tests {
         let names = names.map(|name| Content(name.into()));
         let list = prepare(&copy, &names).unwrap();
         assert_eq!(list, b"_data/large\0");
-        assert!(outside.exists() && !data.join("small").exists() && !data.join("linked").exists());
+        let is_backdated = |path: &Path| fs::metadata(path).unwrap().mtime() < 400_000_000;
+        let files = [data.join("small"), data.join("linked"), outside.clone()];
+        assert_eq!(files.map(|path| is_backdated(&path)), [true, true, false]);
         delete(&copy, &names).unwrap();
         assert!(outside.exists() && !data.join("large").exists());
     }
