@@ -2,9 +2,10 @@
 
 use crate::dispatch::TaskReport;
 use crate::ids::NodeId;
+use crate::objects::options::placement;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Task, UNHEALTHY, task::TaskStatus};
-use crate::store::Tx;
+use crate::store::{Tx, continues};
 use crate::task_state::{Actor, TaskState, may_move};
 
 /// Stores a node's reports. Ignores those about unknown tasks, about tasks of other nodes, and
@@ -20,10 +21,25 @@ pub fn report_tasks(tx: &mut Tx<'_>, node: &NodeId, reports: &[TaskReport]) {
             continue;
         }
         let task = Task::clone(current);
-        if let Some(task) = advanced(task, &report.status, tx.now()) {
+        let mut status = report.status.clone();
+        if went_with_the_cluster(&task, &status, tx.version()) {
+            status.state = TaskState::Shutdown;
+        }
+        if let Some(task) = advanced(task, &status, tx.now()) {
             tx.put(task);
         }
     }
+}
+
+/// Whether a restored cluster finds the container of a task gone that always fails over. It has not
+/// failed then, just as a task on a lost node has not.
+fn went_with_the_cluster(task: &Task, status: &TaskStatus, version: u64) -> bool {
+    let TaskOwner::Service { labels, .. } = &task.owner else {
+        return false;
+    };
+    (status.state, &status.container) == (TaskState::Failed, &None)
+        && !continues(task.meta.version, version)
+        && placement::always_fails_over(labels) == Ok(true)
 }
 
 /// The task after the report; `None` if the report is outdated or changes nothing.

@@ -40,7 +40,8 @@ pub(super) fn replace_ended(
             // The newest task decides, as it does on whether the slot is live.
             let again = slot
                 .newest()
-                .is_some_and(|newest| should_restart(newest, slot));
+                .is_some_and(|newest| should_restart(newest, slot))
+                || was_replaced_before_a_restore(&task);
             if task.ran_out_of_memory() {
                 tx.update_stats(&service.id, |stats| stats.oom_kills += 1);
             }
@@ -53,6 +54,12 @@ pub(super) fn replace_ended(
             }
         }
     }
+}
+
+/// Whether a wanted task was shut down. Only a cluster that has since gone back to an earlier state
+/// can have ordered that, and its successor is stopped now because this state lacks it.
+fn was_replaced_before_a_restore(task: &Task) -> bool {
+    task.status.state == TaskState::Shutdown && !task.runs_once
 }
 
 /// Whether another task of the slot stays and takes the place of one that has `ended`. An older
