@@ -1,6 +1,5 @@
 //! Decides which nodes keep the copies of each [`Artifact`], who may fetch it, and when it goes.
 
-pub mod removal;
 #[cfg(test)]
 mod tests;
 

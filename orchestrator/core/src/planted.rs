@@ -56,11 +56,19 @@ pub enum Fault {
     IgnoreMarker,
     /// A floating IP stays with a node that is lost.
     KeepLostHolder,
+    /// A restored cluster resumes its operations, and its nodes delete a copy on its order alone.
+    TrustOlderRecord,
+    /// A node deletes the copy of an aborted move although its source is gone.
+    DeleteWithoutSource,
+    /// A restore takes the snapshot that the record names, and not the repository's newest one.
+    RestoreRecordedSnapshot,
+    /// A drain stops a task whose volume is being backed up.
+    StopDuringBackup,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 29] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -86,6 +94,10 @@ impl Fault {
         Self::DeleteSourceEarly,
         Self::IgnoreMarker,
         Self::KeepLostHolder,
+        Self::TrustOlderRecord,
+        Self::DeleteWithoutSource,
+        Self::RestoreRecordedSnapshot,
+        Self::StopDuringBackup,
     ];
 }
 

@@ -23,6 +23,12 @@ impl Timestamp {
         self.0
     }
 
+    /// For messages: `2026-01-31 23:59:00 UTC`.
+    pub fn to_utc_text(self) -> String {
+        let time = jiff::Timestamp::from_nanosecond(self.0.into()).unwrap_or_default();
+        time.strftime("%F %T UTC").to_string()
+    }
+
     /// How long after `earlier` this is; zero when it is not after it.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

@@ -251,7 +251,7 @@ impl ManagerClient {
 
     /// Reports which local volumes this host's engine has.
     pub async fn report_volumes(&self, volumes: &HostVolumes) -> Result<(), RpcError> {
-        let request = wire::volumes_request(volumes);
+        let request = wire::volumes_request(volumes)?;
         self.call(request, |mut c, r| async move { c.report_volumes(r).await })
             .await
             .map(drop)

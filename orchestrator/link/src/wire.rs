@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use orch_core::objects::disk::DiskVolumes;
 use orch_core::objects::{HostVolumes, VolumeMark};
 use orch_proto::ReportVolumesRequest;
 use orchd_trust::pki::RootCertificate;
@@ -74,25 +75,31 @@ pub fn issued(
 }
 
 /// A node's volumes as it reports them.
-pub(crate) fn volumes_request(volumes: &HostVolumes) -> ReportVolumesRequest {
+pub(crate) fn volumes_request(volumes: &HostVolumes) -> Result<ReportVolumesRequest, Status> {
     let numbers = |marks: &BTreeSet<VolumeMark>| marks.iter().map(|mark| mark.0).collect();
-    ReportVolumesRequest {
+    Ok(ReportVolumesRequest {
         volumes: volumes.names.iter().cloned().collect(),
         marks: numbers(&volumes.marks),
         shared: numbers(&volumes.shared),
         unchanged: numbers(&volumes.unchanged),
         stacks: volumes.stacks.iter().cloned().collect(),
-    }
+        copies: encode(&volumes.copies)?,
+    })
 }
 
 /// The volumes in a node's report.
-pub fn volumes(request: ReportVolumesRequest) -> HostVolumes {
+pub fn volumes(request: ReportVolumesRequest) -> Result<HostVolumes, Status> {
     let marks = |numbers: Vec<u32>| numbers.into_iter().map(VolumeMark).collect();
-    HostVolumes {
+    let copies = match request.copies.as_slice() {
+        [] => DiskVolumes::new(),
+        bytes => decode_request("list of copies", bytes)?,
+    };
+    Ok(HostVolumes {
         names: request.volumes.into_iter().collect(),
         marks: marks(request.marks),
         shared: marks(request.shared),
         unchanged: marks(request.unchanged),
         stacks: request.stacks.into_iter().collect(),
-    }
+        copies,
+    })
 }

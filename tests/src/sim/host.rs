@@ -12,8 +12,10 @@ use orch_core::level::Level;
 use orch_core::objects::FileMount;
 use orch_core::objects::node::Role;
 use orch_core::objects::task::TaskStatus;
+use orch_core::store::State;
 use orch_core::time::Timestamp;
 
+use super::user::volumes;
 use super::{Violation, ensure};
 
 /// An action that a host asks the simulated world for.
@@ -63,7 +65,7 @@ pub(super) struct Host {
     /// Its tracked volumes.
     pub disk: super::storage::Disk,
     /// The names of those that each started task mounts.
-    pub mounts: BTreeMap<TaskId, Vec<String>>,
+    mounts: BTreeMap<TaskId, Vec<String>>,
     /// Tasks that ever ran here.
     started: BTreeSet<TaskId>,
     receiver: SessionReceiver,
@@ -126,21 +128,54 @@ impl Host {
     /// Replaces the host's assignment, and lets the agent decide about every task and container.
     /// Returns the reports to send and the engine actions to begin.
     pub(super) fn assign(&mut self, assignment: Assignment) -> Vec<Wish> {
+        let mut wishes = Vec::new();
         for task in &assignment.tasks {
             let own = self
                 .statuses
                 .remove(&task.id)
                 .unwrap_or_else(|| task.status.clone());
+            if agent::is_unreported(&own, &task.status) {
+                let (id, status) = (task.id.clone(), own.clone());
+                wishes.push(Wish::Report(TaskReport { id, status }));
+            }
             self.statuses
                 .insert(task.id.clone(), agent::furthest(own, &task.status));
         }
         let mut concerned: BTreeSet<TaskId> = self.statuses.keys().cloned().collect();
         concerned.extend(self.containers.keys().cloned());
         self.assignment = Some(assignment);
-        concerned
-            .into_iter()
-            .flat_map(|id| self.drive(&id))
-            .collect()
+        wishes.extend(concerned.into_iter().flat_map(|id| self.drive(&id)));
+        wishes
+    }
+
+    /// Provides the tracked volumes of a task that is about to start. Returns whether it may.
+    pub(super) fn mount_volumes(&mut self, id: &TaskId, state: &State) -> bool {
+        let assignment = self.assignment.clone().unwrap_or_default();
+        let task = assignment.tasks.iter().find(|task| task.id == *id);
+        let names = task
+            .or_else(|| state.task(id))
+            .map(|task| volumes::of(task));
+        let names = names.unwrap_or_default();
+        let is_admitted = names.iter().all(|name| {
+            self.disk.0.entry(name.clone()).or_default();
+            let volume = assignment.volumes.get(name);
+            volume.is_some_and(|volume| self.disk.provide(&self.id, volume) == Ok(true))
+        });
+        self.mounts.insert(id.clone(), names);
+        is_admitted
+    }
+
+    /// Allows tasks whose containers are gone to run again. A restored cluster may have them as
+    /// pending, and nothing on a host shows that they have run.
+    pub(super) fn forget_removed_tasks(&mut self) {
+        self.started
+            .retain(|task| self.containers.contains_key(task));
+    }
+
+    /// The tracked volumes of the running tasks, once for each task.
+    pub(super) fn mounted_volumes(&self) -> Vec<String> {
+        let mounts = self.running().filter_map(|task| self.mounts.get(task));
+        mounts.flatten().cloned().collect()
     }
 
     /// Asks the agent for the next steps of one task, until it has to wait, and updates the task's

@@ -11,10 +11,11 @@ use orch_core::fitness::{FitnessReport, HostFault, report_fitness};
 use orch_core::ids::{ClusterId, NodeId};
 use orch_core::level::Level;
 use orch_core::objects::cluster::{JoinTokens, RootCa};
+use orch_core::objects::disk::DiskVolumes;
 use orch_core::objects::floating::AddressReports;
 use orch_core::objects::node::{Availability, NodeDescription, Role};
 use orch_core::objects::operation::VolumeReport;
-use orch_core::objects::{ClusterSpec, GenericResource, GenericResources};
+use orch_core::objects::{ClusterSpec, GenericResource, GenericResources, HostVolumes};
 use orch_core::store::Tx;
 
 use super::dice::Dice;
@@ -42,6 +43,8 @@ pub(super) enum Intent {
     Report(NodeId, Vec<TaskReport>),
     /// A node reports on its volumes.
     Storage(NodeId, Vec<VolumeReport>),
+    /// A node reports the copies on its disk.
+    Copies(NodeId, DiskVolumes),
     /// A node reports on the floating IPs.
     Addresses(NodeId, AddressReports),
     /// A node reports whether its engine is broken.
@@ -134,6 +137,7 @@ impl Intent {
                 orch_core::storage::report(tx, node, reports.clone());
                 Ok(())
             }
+            Self::Copies(node, copies) => report_copies(tx, node, copies),
             Self::Addresses(node, reports) => control::report_addresses(tx, node, reports.clone()),
             Self::Fitness(node, is_broken) => {
                 let fault = is_broken.then(|| HostFault {
@@ -185,6 +189,14 @@ fn attach(tx: &mut Tx<'_>, node: &NodeId, request: &AttachRequest) -> Result<Out
         "attaching twice gives two tasks"
     );
     Ok(Outcome::Committed)
+}
+
+fn report_copies(tx: &mut Tx<'_>, node: &NodeId, copies: &DiskVolumes) -> Result<(), ControlError> {
+    let volumes = HostVolumes {
+        copies: copies.clone(),
+        ..HostVolumes::default()
+    };
+    control::report_volumes(tx, node, volumes)
 }
 
 fn promote(tx: &mut Tx<'_>, id: &NodeId, group: &Group) -> Result<(), ControlError> {

@@ -209,7 +209,7 @@ fn volume_of(service: &str) -> Option<Mount> {
     Some(mount(name))
 }
 
-fn mount(name: &str) -> Mount {
+pub(super) fn mount(name: &str) -> Mount {
     let source = MountSource::Volume {
         name: Some(name.to_owned()),
         labels: Labels::new(),

@@ -36,6 +36,6 @@ pub use policy::{Ban, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Sugges
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
-    Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation, VolumeOutcome,
-    VolumeSnapshot, VolumeSnapshots, Volumes,
+    LostVolume, SurvivingCopy, Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation,
+    VolumeOutcome, VolumeRecovery, VolumeSnapshot, VolumeSnapshots, Volumes,
 };

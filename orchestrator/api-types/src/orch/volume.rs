@@ -38,6 +38,12 @@ pub struct Volume {
     pub backup_error: String,
     /// Whether the node of a moved or restored copy has yet to put it in place.
     pub installing: bool,
+    /// The requests that wait for the operation in progress.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub queued_operations: Vec<VolumeOperation>,
+    /// How a few operations before the last one have ended, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_operations: Vec<VolumeOutcome>,
     /// The name of the secret that its backups and restores use by default; otherwise empty.
     pub backup_repository: String,
     /// Why its old snapshots could not be deleted; otherwise empty.
@@ -63,6 +69,12 @@ pub struct VolumeCopy {
     pub unused_since: Option<String>,
     /// When it is deleted automatically, in RFC 3339.
     pub delete_at: Option<String>,
+    /// For one that tasks do not use: the time of its data, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
+    /// Whether it is the remainder of an interrupted operation, whose source is missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
 }
 
 /// A move, backup or restore in progress.
@@ -127,6 +139,8 @@ pub struct VolumeChanged {
 pub struct VolumeSnapshots {
     /// By volume, oldest first.
     pub snapshots: Vec<VolumeSnapshot>,
+    /// The secrets of the repositories that could not be read.
+    pub unread_repositories: Vec<String>,
     /// The repositories that could not be read.
     pub errors: Vec<String>,
 }
@@ -158,4 +172,54 @@ pub struct VolumeSnapshot {
     pub default: bool,
     /// For the default one: names another snapshot that may be the better choice; otherwise empty.
     pub note: String,
+}
+
+/// `GET /orch/volume-recovery`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeRecovery {
+    /// The nodes that have yet to report to a restored cluster. No volume is listed until they do.
+    pub awaited_nodes: Vec<String>,
+    /// By name.
+    pub volumes: Vec<LostVolume>,
+    /// The repositories that could not be read.
+    pub errors: Vec<String>,
+    /// The IDs of the nodes that are down while another node with their name is up.
+    pub replaced_nodes: Vec<String>,
+}
+
+/// A volume that tasks cannot use, with its best source: a copy, a snapshot, or neither.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct LostVolume {
+    /// Its name.
+    pub name: String,
+    /// The name of the node that had its current copy; otherwise empty.
+    pub node: String,
+    /// The IDs of its operation in progress and of its last one.
+    pub known_operations: Vec<String>,
+    /// The copy to adopt.
+    pub copy: Option<SurvivingCopy>,
+    /// The snapshot to restore.
+    pub snapshot: Option<VolumeSnapshot>,
+    /// Whether its repository may have a better source, and could not be read.
+    pub repository_unread: bool,
+    /// A volume without any source that must be on the same node; otherwise empty.
+    pub blocked_by: String,
+}
+
+/// A complete copy of a lost volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SurvivingCopy {
+    /// Its ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Its node's name.
+    pub node: String,
+    /// Its node's ID.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// The time of its data, in RFC 3339.
+    pub as_of: Option<String>,
 }

@@ -8,6 +8,7 @@
 //! a slow receiver slows its source and nothing else. It serves the receivers in [`relay`], and a
 //! source responds in [`source`]. Volumes need both directions, which `stream` carries.
 
+pub mod evidence;
 pub mod relay;
 pub mod source;
 mod stream;

@@ -12,6 +12,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{Method, Request, StatusCode};
 use orch_content::{Blob, Digest};
+use orch_core::agent::deletion::Evidence;
 use orch_core::artifacts;
 use orch_core::ids::{NodeId, TaskId};
 use orch_core::objects::Task;
@@ -19,7 +20,7 @@ use orch_core::store::State as Store;
 use orch_core::task_state::TaskState;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::artifacts::{BLOBS_PATH, TASK_IMAGES_PATH};
-use orchd_node::volumes::OPERATIONS_PATH;
+use orchd_node::volumes::{EVIDENCE_PATH, OPERATIONS_PATH};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rand::seq::SliceRandom as _;
 
@@ -83,6 +84,7 @@ pub async fn serve(api: Api) {
             .route(&format!("{BLOBS_PATH}/{{digest}}"), get(blob))
             .route(&format!("{TASK_IMAGES_PATH}/{{task}}"), get(task_image))
             .route(&format!("{OPERATIONS_PATH}/{{id}}"), post(operation))
+            .route(&format!("{EVIDENCE_PATH}/{{name}}"), get(evidence))
             .with_state(Relay {
                 api: api.clone(),
                 manager,
@@ -184,6 +186,10 @@ async fn operation(
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
     super::stream::relay(&relay.manager, (&relay.receiver, &id), request).await
+}
+
+async fn evidence(State(relay): State<Relay>, Path(name): Path) -> Json<Evidence> {
+    Json(super::evidence::gather(&relay.manager, &name).await)
 }
 
 async fn task_image(

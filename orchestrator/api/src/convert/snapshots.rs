@@ -59,10 +59,9 @@ fn of_volume(
     let newest = choices
         .iter()
         .max_by_key(|(_, chosen)| chosen.snapshot.time);
-    let taken = match &default {
-        Some(default) => choices.iter().find(|(secret, _)| *secret == default),
-        None => newest,
-    };
+    // The label may name a new repository that has no backup yet.
+    let labeled = (choices.iter()).find(|(secret, _)| Some(*secret) == default.as_ref());
+    let taken = labeled.or(newest);
     let mut rows = Vec::new();
     for Contents {
         secret, snapshots, ..

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api_types::orch;
-use orch_core::objects::Volume;
+use orch_core::objects::disk::DiskCopy;
 use orch_core::objects::options::volumes::Policy;
-use orch_core::objects::volume::{CopyStatus, Fate};
+use orch_core::objects::volume::{CopyStatus, Fate, Outcome};
+use orch_core::objects::{Node, Volume};
 use orch_core::storage::{default_repository, users_by_volume};
 use orch_core::store::State;
 use orch_core::volumes::{self, describe_operation};
@@ -23,6 +24,9 @@ pub fn all(state: &State) -> BTreeMap<String, orch::Volume> {
         let names = node.description.iter().flat_map(|known| &known.volumes);
         for name in names.filter(|name| !node.shares_volume(name)) {
             add_untracked(state, &mut all, name, node.name());
+            if let Some(volume) = all.get_mut(name).filter(|_| state.volume(name).is_none()) {
+                volume.copies.extend(copies_beside(node, name));
+            }
         }
     }
     let mut users = users_by_volume(state);
@@ -50,6 +54,22 @@ pub fn all(state: &State) -> BTreeMap<String, orch::Volume> {
             .sort_by(|a, b| (!a.current, &a.node).cmp(&(!b.current, &b.node)));
     }
     all
+}
+
+/// The copies that a restore has set aside in a volume without a record.
+fn copies_beside(node: &Node, name: &str) -> Vec<orch::VolumeCopy> {
+    let copies = node
+        .disk_volume(name)
+        .into_iter()
+        .flat_map(|disk| &disk.copies);
+    let beside = copies.filter(|copy| !copy.is_in_place && !copy.is_staged());
+    let described = beside.map(|copy| orch::VolumeCopy {
+        node: node.name().to_owned(),
+        id: copy.id.to_string(),
+        as_of: copy.as_of.map(rfc3339),
+        ..orch::VolumeCopy::default()
+    });
+    described.collect()
 }
 
 /// Adds a node's volume, unless the record accounts for it.
@@ -90,7 +110,7 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
         name: volume.name.clone(),
         policy: volume.policy.as_str().to_owned(),
         services: Vec::new(),
-        copies: copies(volume),
+        copies: copies(state, volume),
         problem: problem
             .or_else(|| Some(format!("its move has failed: {}", failed_move?.error)))
             .unwrap_or_default(),
@@ -107,13 +127,17 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
                     .and_then(|of| of.as_millis().try_into().ok()),
             }
         }),
-        last_operation: volume.outcome.as_ref().map(|outcome| orch::VolumeOutcome {
-            id: outcome.id.to_string(),
-            kind: outcome.kind.as_str().to_owned(),
-            ended_at: rfc3339(outcome.at),
-            succeeded: outcome.is_success,
-            message: outcome.message.clone(),
-        }),
+        queued_operations: (volume.queue.iter())
+            .map(|queued| orch::VolumeOperation {
+                id: queued.id.to_string(),
+                kind: queued.request.kind().as_str().to_owned(),
+                volumes: vec![volume.name.clone()],
+                status: "queued".to_owned(),
+                ..orch::VolumeOperation::default()
+            })
+            .collect(),
+        last_operation: volume.outcome.as_ref().map(outcome),
+        earlier_operations: volume.earlier_outcomes.iter().map(outcome).collect(),
         last_backup: backups.last.as_ref().map(|last| orch::VolumeBackup {
             snapshot: last.id.clone(),
             repository: last.repository.clone(),
@@ -127,12 +151,24 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
     }
 }
 
-fn copies(volume: &Volume) -> Vec<orch::VolumeCopy> {
+fn outcome(outcome: &Outcome) -> orch::VolumeOutcome {
+    orch::VolumeOutcome {
+        id: outcome.id.to_string(),
+        kind: outcome.kind.as_str().to_owned(),
+        ended_at: rfc3339(outcome.at),
+        succeeded: outcome.is_success,
+        message: outcome.message.clone(),
+    }
+}
+
+fn copies(state: &State, volume: &Volume) -> Vec<orch::VolumeCopy> {
+    // The last size that a lost node has reported may be that of the empty volume.
+    let is_up = |id| state.node(id).is_some_and(|node| node.may_serve());
     let current = volume.current.iter().map(|copy| orch::VolumeCopy {
         node: copy.place.hostname.clone(),
         id: copy.id.to_string(),
         current: true,
-        size: volume.size,
+        size: volume.size.filter(|_| is_up(&copy.place.node)),
         ..orch::VolumeCopy::default()
     });
     let old = volume.old_copies.iter().filter_map(|copy| {
@@ -141,7 +177,11 @@ fn copies(volume: &Volume) -> Vec<orch::VolumeCopy> {
             Fate::Kept => None,
             Fate::Deleted => return None,
         };
+        let node = state.node(&copy.place.node);
+        let on_disk = node.and_then(|node| node.disk_volume(&volume.name)?.copy(&copy.id));
         Some(orch::VolumeCopy {
+            as_of: on_disk.and_then(|found| found.as_of).map(rfc3339),
+            incomplete: on_disk.is_some_and(DiskCopy::is_incomplete),
             node: copy.place.hostname.clone(),
             id: copy.id.to_string(),
             unused_since: Some(rfc3339(copy.since)),

@@ -11,7 +11,6 @@ use orch_core::objects::Labels;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::{Control, Freshness};
-use orchd_node::volumes::Volumes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -63,9 +62,12 @@ pub async fn volumes(
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
     const ANONYMOUS_ONLY: u16 = 42;
-    let tracked = api.daemon.volumes().filter(Volumes::has_tracked);
+    let guarded = match api.daemon.volumes() {
+        Some(volumes) => volumes.guarded().await?,
+        None => Default::default(),
+    };
     let is_old_client = client.is_before(ANONYMOUS_ONLY);
-    if tracked.is_none() && (is_old_client || !api.upstream.is_before(ANONYMOUS_ONLY).await?) {
+    if guarded.is_empty() && (is_old_client || !api.upstream.is_before(ANONYMOUS_ONLY).await?) {
         return proxy::forward(&api.upstream, request).await;
     }
     let filters = Filters::parse(params.text("filters"), &["all", "label", NOT_LABELLED])?;
@@ -78,7 +80,7 @@ pub async fn volumes(
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
     for volume in used["Volumes"].as_array().into_iter().flatten() {
         let name = volume["Name"].as_str().unwrap_or_default();
-        if !prunable.includes_volume(volume) || tracked.iter().any(|of| of.is_tracked(name)) {
+        if !prunable.includes_volume(volume) || guarded.contains(name) {
             continue;
         }
         let path = format!("/volumes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));

@@ -173,5 +173,8 @@ pub async fn remove_here(
             }
         }
     }
+    if let Some(volumes) = api.daemon.volumes().filter(|_| !removed.volumes.is_empty()) {
+        volumes.flush_report().await;
+    }
     Ok(Json(removed))
 }

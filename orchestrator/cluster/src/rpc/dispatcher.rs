@@ -372,7 +372,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<ReportVolumesRequest>,
     ) -> Result<Response<ReportVolumesResponse>, Status> {
         let node = Peer::of(&request)?.node;
-        let volumes = wire::volumes(request.into_inner());
+        let volumes = wire::volumes(request.into_inner())?;
         self.manager
             .write(move |tx| control::report_volumes(tx, &node, volumes))
             .await

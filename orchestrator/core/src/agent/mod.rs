@@ -1,6 +1,8 @@
 //! A task has only one container, which is never started twice. After a restart of the daemon, the
 //! container is found again by its label.
 
+pub mod deletion;
+pub mod holdings;
 #[cfg(test)]
 mod tests;
 pub mod volume;
@@ -290,6 +292,12 @@ pub fn cannot_stop(status: &TaskStatus, refusal: &Refusal) -> Option<TaskStatus>
         message,
         ..status.clone()
     })
+}
+
+/// Whether the managers' status of a task is behind the node's `own`. They may have lost a report
+/// that they had taken, by a restore of the cluster, so the node sends it again.
+pub fn is_unreported(own: &TaskStatus, stored: &TaskStatus) -> bool {
+    own.state > stored.state && own.state > TaskState::Assigned
 }
 
 /// The further one of two statuses of a task.

@@ -5,7 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::CopyId;
+use crate::ids::{CopyId, NodeId};
+use crate::objects::Volume;
+use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
+use crate::objects::operation::CopyEvent;
+use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, CurrentCopy};
 use crate::planted::{self, Fault};
 
@@ -55,6 +59,8 @@ pub struct Found {
 pub enum Admission {
     /// Nothing.
     Ready,
+    /// Ask again when the leader has verified the record.
+    Wait,
     /// Let the engine create it, and ask again.
     Create,
     /// Mark its content as the current copy.
@@ -67,14 +73,20 @@ pub enum Admission {
     Refuse(&'static str),
 }
 
-/// Compares a node's volume with the record. `aborts` is the record's count.
-pub fn admission(current: &CurrentCopy, aborts: u64, found: &Found) -> Admission {
+/// Compares a node's volume with the `current` copy of its record.
+pub fn admission(record: &Volume, current: &CurrentCopy, found: &Found) -> Admission {
     use CopyStatus as S;
-    let marker = found.marker.as_ref();
+    let (marker, aborts) = (found.marker.as_ref(), record.aborts);
+    let is_replaced = matches!(
+        marker,
+        Some(Marker::Released { .. } | Marker::Superseded(_))
+    );
     match (
         marker.filter(|of| of.copy() == Some(&current.id)),
         current.status,
     ) {
+        // A record that may be outdated changes nothing, and starts no task.
+        _ if record.is_unverified => Admission::Wait,
         (Some(Marker::Active(_)), _) => Admission::Ready,
         (Some(Marker::Released { aborts: then, .. }), _) if aborts > *then => Admission::Mark,
         (Some(_), S::Recalled) => Admission::Mark,
@@ -82,6 +94,9 @@ pub fn admission(current: &CurrentCopy, aborts: u64, found: &Found) -> Admission
         (None, S::Staged | S::Recalled) if found.is_beside => Admission::Install,
         (None, S::New | S::Adopted) if !found.exists => Admission::Create,
         (None, S::New) if marker.and_then(Marker::copy).is_some() => Admission::Clear,
+        (None, S::Adopted) if is_replaced && record.policy != Policy::Prefer => {
+            Admission::Refuse("its copy is outdated")
+        }
         (None, S::New | S::Adopted) => Admission::Mark,
         (None, _) if planted::is(Fault::IgnoreMarker) => Admission::Ready,
         (None, _) if marker.and_then(Marker::copy).is_some() => {
@@ -89,4 +104,34 @@ pub fn admission(current: &CurrentCopy, aborts: u64, found: &Found) -> Admission
         }
         (None, S::Staged | S::Recalled | S::Present) => Admission::Refuse("its data is missing"),
     }
+}
+
+/// Whether a node must mark the copy in its engine's volume as superseded. A record that does not
+/// know this generation of the copy is older than the disk.
+pub fn is_superseded(record: &Volume, copy: &DiskCopy) -> bool {
+    let is_listed = record.old_copies.iter().any(|old| old.id == copy.id);
+    let is_proven = match (&record.current, record.lineage()) {
+        (_, Some(lineage)) => lineage.supersedes(&copy.id, copy.generation()),
+        // The leader is of 0.4.0.
+        (Some(_), None) => true,
+        (None, None) => record.is_forgotten,
+    };
+    let is_unmarked = matches!(copy.state, DiskState::Active | DiskState::Released { .. });
+    is_listed && is_proven && is_unmarked && !record.is_unverified
+}
+
+/// Reports the old copies that a record lists for a node and that its disk lacks, and the reverse.
+pub fn differences(record: &Volume, node: &NodeId, disk: &DiskVolume) -> Vec<(CopyId, CopyEvent)> {
+    let listed = record.old_copies.iter();
+    let listed = listed.filter(|old| old.place.node == *node);
+    let gone = listed.clone().filter(|old| disk.copy(&old.id).is_none());
+    let found = disk.copies.iter().filter(|copy| {
+        let mut current = record.current.iter();
+        !copy.is_staged()
+            && !current.any(|current| current.id == copy.id)
+            && !listed.clone().any(|old| old.id == copy.id)
+    });
+    let gone = gone.map(|old| (old.id.clone(), CopyEvent::Deleted));
+    let found = found.map(|copy| (copy.id.clone(), CopyEvent::Found));
+    gone.chain(found).collect()
 }

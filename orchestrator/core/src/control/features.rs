@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::network::encrypts_by_default;
-use super::{AddressCommand, Command, ControlError, encryption};
+use super::{AddressCommand, Command, ControlError, VolumeCommand, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
@@ -111,6 +111,13 @@ const FEATURES: &[Feature] = &[
         )
     }),
     fourth(volumes::POLICY, |_, command| asks_for_volumes(command)),
+    Feature {
+        name: "queueing an operation",
+        level: Level::FIFTH,
+        version: "0.5.0",
+        is_used: |_, command| matches!(command, Command::Volume(VolumeCommand::Enqueue(_))),
+        concerns_all_nodes: false,
+    },
     fourth("storing images and files in the cluster", |_, command| {
         matches!(command, Command::PutArtifact(_) | Command::RemoveImage(_))
     }),

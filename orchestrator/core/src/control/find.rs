@@ -36,6 +36,15 @@ pub fn find_node(state: &State, text: &str) -> Result<Arc<Node>, ControlError> {
     }
 }
 
+/// Like [`find_node`], but a host that has joined again is meant rather than the node that it was.
+pub fn find_live_node(state: &State, text: &str) -> Result<Arc<Node>, ControlError> {
+    find_node(state, text).or_else(|error| {
+        let nodes = state.nodes();
+        let live = nodes.filter(|node| node.name() == text && node.may_serve());
+        only_one("node", text, live)?.ok_or(error)
+    })
+}
+
 /// The network that `text` means.
 pub fn find_network(state: &State, text: &str) -> Result<Arc<Network>, ControlError> {
     let exact = NetworkId::parse(text)

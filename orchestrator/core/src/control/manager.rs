@@ -85,13 +85,14 @@ pub fn dismiss(tx: &mut Tx<'_>, group: &Group) {
 }
 
 /// Makes this node the only manager, with a new id in a new raft group. All other managers become
-/// workers.
+/// workers. Its state may lack the last decisions of the old group, which nodes have carried out.
 pub fn force_new_cluster(
     tx: &mut Tx<'_>,
     id: &NodeId,
     raft_id: u64,
     address: SocketAddr,
 ) -> Result<(), ControlError> {
+    crate::storage::distrust_records(tx);
     let mut this = node::get(tx, id)?;
     let others: Vec<Node> = tx
         .nodes()

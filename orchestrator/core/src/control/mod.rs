@@ -51,7 +51,7 @@ pub use encryption::{
     report_encryption, switch_encryption, untested_hosts,
 };
 pub use file::{create_file, label_file, remove_file, replace_file};
-pub use find::{find_file, find_network, find_node, find_service, find_task};
+pub use find::{find_file, find_live_node, find_network, find_node, find_service, find_task};
 pub use floating::{AddressCommand, report_addresses};
 pub use image::{Manifest, TagLookup};
 pub use manager::{

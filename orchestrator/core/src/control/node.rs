@@ -161,6 +161,8 @@ pub fn report_host(
             shared_volumes: known.shared_volumes.clone(),
             unchanged_volumes: known.unchanged_volumes.clone(),
             volume_owners: known.volume_owners.clone(),
+            copies: known.copies.clone(),
+            has_stale_volumes: known.has_stale_volumes,
             ..reported
         };
         if description != known {
@@ -198,6 +200,8 @@ pub fn report_volumes(
         description.shared_volumes = volumes.shared;
         description.unchanged_volumes = volumes.unchanged;
         description.volume_owners = volumes.stacks;
+        description.copies = volumes.copies;
+        description.has_stale_volumes = false;
     }
     if node != before {
         volumes::follow_report(tx, &before, &node);

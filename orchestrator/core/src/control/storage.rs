@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ControlError;
 use crate::ids::{CopyId, NodeId};
+use crate::objects::lineage::Origin;
+use crate::objects::operation::Request;
 use crate::objects::options::volumes::{POLICY, Policy, VolumeOptions};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
 use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
@@ -47,18 +49,48 @@ pub enum VolumeCommand {
     RemoveOldCopies(String),
     /// Removes the record of a volume that no service uses, before its copies are deleted.
     Remove(String),
+    /// Begins a move, backup or restore when the operation before it has ended. Level 5.
+    Enqueue(Request),
+}
+
+impl VolumeCommand {
+    /// The same command, which waits for its turn if it begins an operation.
+    #[must_use]
+    pub fn queued(self) -> Self {
+        match self {
+            Self::Move { name, to } => Self::Enqueue(Request::Move { name, to }),
+            Self::Backup { name, repository } => {
+                Self::Enqueue(Request::Backup { name, repository })
+            }
+            Self::Restore(request) => Self::Enqueue(Request::Restore(request)),
+            Self::Cancel(_)
+            | Self::Adopt { .. }
+            | Self::Forget(_)
+            | Self::RemoveOldCopies(_)
+            | Self::Remove(_)
+            | Self::Enqueue(_) => self,
+        }
+    }
 }
 
 /// Runs a command; returns the operation that it has begun.
 pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<CopyId>, ControlError> {
     match command {
-        VolumeCommand::Move { name, to } => storage::move_volume(tx, &name, to.as_ref()).map(Some),
+        VolumeCommand::Move { name, to } => {
+            storage::begin(tx, &Request::Move { name, to }).map(Some)
+        }
         VolumeCommand::Backup { name, repository } => {
-            storage::back_up(tx, &name, repository).map(Some)
+            storage::begin(tx, &Request::Backup { name, repository }).map(Some)
         }
         VolumeCommand::Restore(request) => {
             check_restore(&request)?;
-            storage::restore(tx, &request).map(Some)
+            storage::begin(tx, &Request::Restore(request)).map(Some)
+        }
+        VolumeCommand::Enqueue(request) => {
+            if let Request::Restore(restore) = &request {
+                check_restore(restore)?;
+            }
+            storage::enqueue(tx, request).map(Some)
         }
         VolumeCommand::Cancel(name) => storage::cancel(tx, &name).map(|()| None),
         VolumeCommand::Adopt { name, node, copy } => adopt(tx, &name, &node, copy).map(|()| None),
@@ -92,6 +124,13 @@ fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
     }
 }
 
+/// A restore leaves an old copy also of a volume whose policy keeps no record.
+fn track_copies(tx: &mut Tx<'_>, name: &str) {
+    if !volumes::sightings(tx, name).is_empty() {
+        storage::ensure_record(tx, name);
+    }
+}
+
 fn find_idle(state: &State, name: &str) -> Result<Volume, ControlError> {
     let volume = storage::find(state, name)?;
     match storage::busy(state, &volume) {
@@ -100,25 +139,53 @@ fn find_idle(state: &State, name: &str) -> Result<Volume, ControlError> {
     }
 }
 
+/// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
+fn copy_to_adopt(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> Option<(CopyId, u64)> {
+    let current = volume
+        .current
+        .iter()
+        .filter(|own| own.place.node == node.id);
+    let current = current.map(|own| (&own.id, volume.lineage().map_or(0, |at| at.generation)));
+    let old = volume.old_copies.iter().rev();
+    let old = old.filter(|old| old.place.node == node.id && old.fate != Fate::Deleted);
+    let mut listed = old.map(|old| (&old.id, old.generation)).chain(current);
+    let on_disk = node.disk_volume(&volume.name);
+    let in_place = on_disk
+        .and_then(|disk| disk.in_place())
+        .map(|copy| &copy.id);
+    let is_owner = volume.owner() == Some(&node.id);
+    let (id, generation) = match chosen.or(in_place) {
+        Some(wanted) => listed.find(|(id, _)| *id == wanted)?,
+        None if is_owner || on_disk.is_some_and(|disk| disk.has_unmarked_data) => return None,
+        None => listed.next()?,
+    };
+    let reported = on_disk.and_then(|disk| disk.copy(id));
+    let is_gone = is_owner && node.reports_copies() && reported.is_none();
+    let generation = generation.max(reported.map_or(0, |copy| copy.generation()));
+    (!is_gone).then(|| (id.clone(), generation))
+}
+
 fn adopt(
     tx: &mut Tx<'_>,
-    name: &str,
+    name: &String,
     node: &NodeId,
     copy: Option<CopyId>,
 ) -> Result<(), ControlError> {
+    track_copies(tx, name);
+    storage::abort_stuck(tx, name);
     let (mut volume, node) = (find_idle(tx, name)?, super::node::get(tx, node)?);
     let is_owner = volume.owner() == Some(&node.id);
-    let old = volume.old_copies.iter().rposition(|old| {
-        let is_chosen = copy.as_ref().map_or(!is_owner, |id| *id == old.id);
-        is_chosen && old.place.node == node.id && old.fate != Fate::Deleted
-    });
-    let (id, status) = match old {
-        Some(index) => (volume.old_copies.remove(index).id, CopyStatus::Recalled),
-        None if copy.is_none() && is_owner && volume.is_present() => return Ok(()),
-        None if copy.is_none() && node.has_volume(name) => {
-            // What is in the volume gets a new ID, so the former one would name nothing.
-            volume.current.take_if(|_| is_owner);
-            (CopyId::from_random(tx.random()), CopyStatus::Adopted)
+    let former = volume.current.as_ref().filter(|_| is_owner);
+    let former = former.map(|current| current.id.clone());
+    let is_usable = is_owner && volume.is_present() && !volume.is_unverified;
+    if is_usable && (copy.is_none() || copy == former) {
+        return Ok(());
+    }
+    let timeline = CopyId::from_random(tx.random());
+    let (id, generation, status) = match copy_to_adopt(&volume, &node, copy.as_ref()) {
+        Some((id, generation)) => (id, generation, CopyStatus::Recalled),
+        None if copy.is_none() && has_data(&node, name) => {
+            (timeline.clone(), 0, CopyStatus::Adopted)
         }
         None => {
             return Err(ControlError::FailedPrecondition(format!(
@@ -127,16 +194,43 @@ fn adopt(
             )));
         }
     };
-    let next = CurrentCopy::new(id, VolumeCopy::on(&node), status);
+    let on_disk = node.disk_volume(name).and_then(|disk| disk.copy(&id));
+    let needs_swap = on_disk.is_some_and(|copy| !copy.is_in_place);
+    let other_user = storage::other_user(tx, &node.id, &BTreeSet::from([name.clone()]));
+    if let Some(reason) = other_user.filter(|_| needs_swap) {
+        return Err(ControlError::FailedPrecondition(reason));
+    }
+    let is_same_copy = former.as_ref() == Some(&id);
+    let mut next = CurrentCopy::new(id.clone(), VolumeCopy::on(&node), status);
+    next = next.beginning(timeline, Origin::Existing, tx.now());
+    next.lineage
+        .iter_mut()
+        .for_each(|new| new.generation = generation + 1);
+    // What is in the volume is the new copy, so the former ID would name nothing else.
+    volume
+        .current
+        .take_if(|_| is_same_copy || (is_owner && status == CopyStatus::Adopted));
+    volume.old_copies.retain(|old| old.id != id);
     volume.replace_copy(Some(next), tx.now());
     volumes::follow_owner(tx, &volume);
-    restart_tasks(tx, &volume, |on| is_owner || on != &node.id);
+    restart_tasks(tx, &volume, |on| {
+        (is_owner && !is_same_copy) || on != &node.id
+    });
     tx.put(volume);
     Ok(())
 }
 
+/// Whether a node's volume is more than a directory for copies.
+fn has_data(node: &Node, name: &str) -> bool {
+    node.has_volume(name)
+        && node
+            .disk_volume(name)
+            .is_none_or(|disk| disk.has_unmarked_data)
+}
+
 /// A volume that tasks can use is not given up: a mistyped name would empty a database.
-fn forget(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
+fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+    storage::abort_stuck(tx, name);
     let mut volume = find_idle(tx, name)?;
     let mut tasks = Group::of(tx, [&volume.name]).tasks(tx).into_iter();
     if volumes::unavailability(tx, &volume).is_none() && tasks.any(|task| task.is_serving()) {
@@ -168,6 +262,7 @@ fn restart_tasks(tx: &mut Tx<'_>, volume: &Volume, which: impl Fn(&NodeId) -> bo
 }
 
 fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
+    track_copies(tx, name);
     let mut volume = find_idle(tx, name)?;
     if !volume.is_present() || volumes::unavailability(tx, &volume).is_some() {
         return Err(ControlError::FailedPrecondition(format!(
@@ -175,7 +270,7 @@ fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
         )));
     }
     for copy in &mut volume.old_copies {
-        copy.fate = Fate::Deleted;
+        (copy.fate, copy.is_removed_by_user) = (Fate::Deleted, true);
     }
     tx.put(volume);
     Ok(())
@@ -221,26 +316,45 @@ pub(super) fn check_volume_options(
 /// Warnings about volume options that do less than they seem to.
 pub(super) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
     let options = VolumeOptions::from_store(&spec.labels);
-    let mut mounts = spec.task.container.mounts.iter();
-    let has_volume = mounts.any(|mount| mount.local_volume().is_some());
-    (options.has_backups() && !has_volume).then(|| {
-        "this service has no named local volume to back up: bind mounts are not saved".to_owned()
-    })
+    let mounts = spec.task.container.mounts.iter();
+    let mut local = mounts
+        .filter(|mount| mount.local_volume().is_some())
+        .peekable();
+    let warning = match local.peek() {
+        None => {
+            "this service has no named local volume to back up: bind mounts are not saved".into()
+        }
+        Some(_) => format!(
+            "volume {} has driver options, so it is not backed up",
+            local
+                .find(|mount| mount.has_driver_options())?
+                .local_volume()?
+        ),
+    };
+    options.has_backups().then_some(warning)
 }
 
 /// Fails if a node has the current copy of a volume that a service needs.
 pub(super) fn check_removal(state: &State, node: &Node) -> Result<(), ControlError> {
-    let owned = state
-        .volumes_on(&node.id)
-        .filter(|of| of.owner() == Some(&node.id));
-    let used = owned.filter(|volume| !volume.users.is_empty());
-    let names: Vec<&str> = used.map(|volume| volume.name.as_str()).collect();
+    let mut used = Vec::from_iter(state.volumes_on(&node.id));
+    used.retain(|volume| volume.owner() == Some(&node.id) && !volume.users.is_empty());
+    let names: Vec<&str> = used.iter().map(|volume| volume.name.as_str()).collect();
     if names.is_empty() {
         return Ok(());
     }
-    let (node, names) = (node.name(), names.join(", "));
+    let has_source = |volume: &Volume| {
+        !volume.old_copies.is_empty() || storage::default_repository(state, volume).is_some()
+    };
+    let (host, names) = (node.name(), names.join(", "));
+    let way_out = if node.may_serve() {
+        "Move them".to_owned()
+    } else if used.iter().any(|volume| has_source(volume)) {
+        format!("Run \"orchctl volume recover {host}\"")
+    } else {
+        format!("They have no backup: bring {host} back")
+    };
     Err(ControlError::FailedPrecondition(format!(
-        "node {node} has the only current data of these volumes: {names}. Move them, run \
-         \"orchctl volume recover {node}\", or remove the node with --force"
+        "node {host} has the only current data of these volumes: {names}. {way_out}, or remove the \
+         node with --force"
     )))
 }

@@ -44,7 +44,8 @@ pub(crate) fn raise(tx: &mut Tx<'_>) {
     // from their copies. This entry makes all copies equal again.
     let nodes = tx.nodes().cloned().map(Object::Node);
     let tasks = tx.tasks().cloned().map(Object::Task);
-    for object in nodes.chain(tasks).collect::<Vec<_>>() {
+    let volumes = tx.volumes().cloned().map(Object::Volume);
+    for object in nodes.chain(tasks).chain(volumes).collect::<Vec<_>>() {
         tx.put(object);
     }
 }

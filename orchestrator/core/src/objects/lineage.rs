@@ -9,7 +9,7 @@ use crate::ids::CopyId;
 use crate::time::Timestamp;
 
 /// A copy that is older than this many others counts as unrelated, so a user has to choose.
-const MAX_PREDECESSORS: usize = 32;
+pub(super) const MAX_PREDECESSORS: usize = 32;
 
 /// The lineage of one copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

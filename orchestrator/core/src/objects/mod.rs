@@ -14,6 +14,7 @@ pub mod cluster;
 mod container;
 pub mod credentials;
 mod data;
+pub mod disk;
 pub mod encryption;
 pub mod file;
 pub mod floating;

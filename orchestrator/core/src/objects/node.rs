@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Fingerprint;
+use super::disk::{DiskVolume, DiskVolumes};
 use super::encryption::NodeEncryption;
 use super::floating::AddressReports;
 use super::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
@@ -162,6 +163,21 @@ impl Node {
         self.description.iter().any(|known| known.has_volume(name))
     }
 
+    /// The copies in one of its volumes, as last reported. `None` if that has no marker.
+    pub fn disk_volume(&self, name: &str) -> Option<&DiskVolume> {
+        self.description.as_ref()?.copies.get(name)
+    }
+
+    /// Whether its orchd reports the copies in its volumes.
+    pub fn reports_copies(&self) -> bool {
+        self.level() >= Level::FIFTH
+    }
+
+    /// See [`NodeDescription::has_stale_volumes`].
+    pub fn has_stale_volumes(&self) -> bool {
+        self.description.iter().any(|known| known.has_stale_volumes)
+    }
+
     /// Whether the data of one of its volumes is stored outside of the node.
     pub fn shares_volume(&self, name: &str) -> bool {
         let mark = VolumeMark::of(name);
@@ -315,6 +331,12 @@ pub struct NodeDescription {
     /// The stacks and Compose projects that have volumes on it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub volume_owners: BTreeSet<String>,
+    /// The copies in those of its volumes that a cluster has tracked.
+    #[serde(default, skip_serializing_if = "DiskVolumes::is_empty")]
+    pub copies: DiskVolumes,
+    /// Set by a restore of the cluster, until the host reports its volumes again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stale_volumes: bool,
     /// What distinguishes it from a copy of it.
     #[serde(default)]
     pub host: HostIdentity,

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::Meta;
 use super::lineage::Timeline;
 use super::options::volumes::BackupMethod;
-use super::volume::OperationKind;
 use crate::ids::{ClusterId, CopyId, FileId, NodeId, TaskId};
 
 /// An operation in progress. Level 4.
@@ -40,6 +39,92 @@ pub struct Operation {
     pub phase: Phase,
     /// `None` until the worker has checked that it can begin.
     pub progress: Option<Progress>,
+}
+
+/// The kinds of operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationKind {
+    /// To another node.
+    Move,
+    /// To a repository.
+    Backup,
+    /// From a repository.
+    Restore,
+}
+
+impl OperationKind {
+    /// Its name for users.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+        }
+    }
+}
+
+/// An operation that a user asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// A move of a volume with its group.
+    Move {
+        /// The volume.
+        name: String,
+        /// By default the best node.
+        to: Option<NodeId>,
+    },
+    /// A backup.
+    Backup {
+        /// The volume.
+        name: String,
+        /// The name of the repository's secret; by default that of the service.
+        repository: Option<String>,
+    },
+    /// A restore.
+    Restore(RestoreRequest),
+}
+
+/// A user's request for a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The volume that was backed up.
+    pub name: String,
+    /// The volume to create or replace, if that is another one.
+    pub new_name: Option<String>,
+    /// The name of the repository's secret; by default the service's, or that of the last backup.
+    pub repository: Option<String>,
+    /// By default the last complete backup.
+    pub snapshot: Option<String>,
+    /// By default the volume's node, or the best one if that is lost.
+    pub node: Option<NodeId>,
+}
+
+/// A request that waits for another operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedRequest {
+    /// The ID that its operation will have.
+    pub id: CopyId,
+    /// What the user has asked for.
+    pub request: Request,
+}
+
+impl Request {
+    /// The name of the volume that it reads or replaces.
+    pub fn volume(&self) -> &String {
+        match self {
+            Self::Move { name, .. } | Self::Backup { name, .. } => name,
+            Self::Restore(request) => request.new_name.as_ref().unwrap_or(&request.name),
+        }
+    }
+
+    /// The kind of its operation.
+    pub fn kind(&self) -> OperationKind {
+        match self {
+            Self::Move { .. } => OperationKind::Move,
+            Self::Backup { .. } => OperationKind::Backup,
+            Self::Restore(_) => OperationKind::Restore,
+        }
+    }
 }
 
 /// What an operation does.
@@ -161,7 +246,7 @@ pub enum CopyEvent {
     Size(u64),
     /// It exists, though the record lacks it.
     Found,
-    /// It is gone, as ordered.
+    /// It is gone. Followed by `Found`, the node has refused to delete it.
     Deleted,
 }
 
@@ -211,6 +296,13 @@ impl Operation {
             Work::Backup(backup) => vec![&backup.secret],
             Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
         }
+    }
+
+    /// The nodes without which it cannot finish. A restore does not need the copy that it replaces.
+    pub fn needed_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        let is_restore = self.kind() == OperationKind::Restore;
+        let nodes = self.nodes();
+        nodes.filter(move |id| !is_restore || **id == self.worker)
     }
 
     /// Its source and its worker.

@@ -4,12 +4,18 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::lineage::{Lineage, Timeline};
+use super::disk::{DiskCopy, StagingSource};
+use super::lineage::{Lineage, MAX_PREDECESSORS, Origin, Timeline};
+pub use super::operation::OperationKind;
+use super::operation::QueuedRequest;
 use super::options::volumes::Policy;
 use super::repository::Location;
 use super::{Meta, VolumeCopy};
 use crate::ids::{CopyId, NodeId, ServiceId};
 use crate::time::Timestamp;
+
+/// Outcomes that are kept beside the last one, for clients that poll while the queue advances.
+const EARLIER_OUTCOMES: usize = 3;
 
 /// The record of a volume with the policy `wait` or `move`. It outlives its services. Level 4.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +40,7 @@ pub struct Volume {
     pub operation: Option<CopyId>,
     /// How the last one has ended.
     pub outcome: Option<Outcome>,
-    /// The number of aborted operations. An increase lets a move's source use its copy again.
+    /// The number of aborted moves. An increase lets a move's source use its copy again.
     pub aborts: u64,
     /// Whether it has to move, and waits for its turn.
     pub is_queued: bool,
@@ -44,6 +50,18 @@ pub struct Volume {
     pub backups: Backups,
     /// Bytes on the disk. A node reports only large changes.
     pub size: Option<u64>,
+    /// Whether the disks may have a newer copy than the current one. No task starts meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unverified: bool,
+    /// The names of the services that have asked for its policy, also of removed ones.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub required_by: BTreeSet<String>,
+    /// Users' requests that wait for the operation in progress. Level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queue: Vec<QueuedRequest>,
+    /// How the operations before the last one have ended, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_outcomes: Vec<Outcome>,
 }
 
 /// A service that mounts a volume.
@@ -97,6 +115,12 @@ pub struct OldCopy {
     pub since: Timestamp,
     /// What happens to it.
     pub fate: Fate,
+    /// See [`Lineage::generation`]. No order applies to the copy if its node has a higher one.
+    #[serde(default)]
+    pub generation: u64,
+    /// Whether a user has ordered its deletion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed_by_user: bool,
 }
 
 /// What happens to an old copy.
@@ -109,7 +133,7 @@ pub enum Fate {
     },
     /// Only a user deletes it.
     Kept,
-    /// Its node must delete it.
+    /// Its node deletes it, if [`crate::agent::deletion`] allows that.
     Deleted,
 }
 
@@ -128,28 +152,6 @@ pub struct Outcome {
     pub message: String,
 }
 
-/// The kinds of operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OperationKind {
-    /// To another node.
-    Move,
-    /// To a repository.
-    Backup,
-    /// From a repository.
-    Restore,
-}
-
-impl OperationKind {
-    /// Its name for users.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Move => "move",
-            Self::Backup => "backup",
-            Self::Restore => "restore",
-        }
-    }
-}
-
 /// The next attempt to move a volume. Until then, its tasks may run where they are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
@@ -161,6 +163,9 @@ pub struct Retry {
     pub target: NodeId,
     /// Why it failed.
     pub error: String,
+    /// The targets of the attempts before it, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_targets: Vec<NodeId>,
 }
 
 /// The backups of a volume.
@@ -221,6 +226,10 @@ impl Volume {
             retry: None,
             backups: Backups::default(),
             size: None,
+            is_unverified: false,
+            required_by: BTreeSet::new(),
+            queue: Vec::new(),
+            earlier_outcomes: Vec::new(),
         }
     }
 
@@ -238,6 +247,40 @@ impl Volume {
     pub fn is_present(&self) -> bool {
         let mut current = self.current.iter();
         current.any(|copy| copy.status == CopyStatus::Present && copy.fault.is_none())
+    }
+
+    /// Whether its node has yet to put the copy of a move or restore in place.
+    pub fn is_installing(&self) -> bool {
+        let mut current = self.current.iter();
+        current.any(|copy| copy.status == CopyStatus::Staged && copy.fault.is_none())
+    }
+
+    /// The lineage of the current copy.
+    pub fn lineage(&self) -> Option<&Lineage> {
+        self.current.as_ref()?.lineage.as_ref()
+    }
+
+    /// The source of the copies that a move or a backup makes now.
+    pub fn staging_source(&self) -> StagingSource {
+        let source = self.current.as_ref().map(|current| StagingSource::Copy {
+            id: current.id.clone(),
+            timeline: self.lineage().map(|lineage| lineage.timeline.id.clone()),
+        });
+        source.unwrap_or_default()
+    }
+
+    /// Stores how an operation has ended.
+    pub fn record_outcome(&mut self, outcome: Outcome) {
+        self.earlier_outcomes.extend(self.outcome.replace(outcome));
+        let surplus = self.earlier_outcomes.len().saturating_sub(EARLIER_OUTCOMES);
+        self.earlier_outcomes.drain(..surplus);
+    }
+
+    /// Fails the requests in its queue.
+    pub fn fail_queue(&mut self, reason: &str, now: Timestamp) {
+        for queued in std::mem::take(&mut self.queue) {
+            self.record_outcome(Outcome::refusal(&queued, reason, now));
+        }
     }
 
     /// The nodes with a copy.
@@ -258,16 +301,81 @@ impl Volume {
         self.size = None;
     }
 
-    /// Replaces the current copy by one with the same data.
-    pub fn retire_copy(&mut self, next: Option<CurrentCopy>, now: Timestamp) {
-        let old = std::mem::replace(&mut self.current, next);
-        self.old_copies.extend(old.map(|old| OldCopy {
-            id: old.id,
-            place: old.place,
-            since: now,
-            fate: Fate::Moved { delete_at: None },
-        }));
+    /// Replaces the current copy by one with the same data. Without a lineage of its own, that
+    /// continues the timeline.
+    pub fn retire_copy(&mut self, mut next: Option<CurrentCopy>, now: Timestamp) {
+        if let Some(old) = self.current.take() {
+            let generation = old.lineage.as_ref().map_or(0, |known| known.generation);
+            if let Some((next, inherited)) = next.as_mut().zip(old.lineage) {
+                next.inherit(inherited);
+            }
+            self.old_copies.push(OldCopy {
+                generation,
+                ..OldCopy::new(old.id, old.place, now, Fate::Moved { delete_at: None })
+            });
+        }
+        self.current = next;
+        self.supersede_old_copies();
         (self.candidates, self.retry, self.is_queued) = (Vec::new(), None, false);
+        self.is_unverified = false;
+    }
+
+    /// Records in the current copy's lineage that the cluster prefers it to the old ones.
+    pub fn supersede_old_copies(&mut self) {
+        let current = self.current.as_mut();
+        let Some(lineage) = current.and_then(|current| current.lineage.as_mut()) else {
+            return;
+        };
+        let first = self.old_copies.len().saturating_sub(MAX_PREDECESSORS);
+        let old_copies = &self.old_copies[first..];
+        if (old_copies.iter()).any(|old| !lineage.supersedes(&old.id, old.generation)) {
+            lineage.generation += 1;
+            for old in old_copies {
+                lineage.supersede(&old.id, old.generation);
+            }
+        }
+    }
+}
+
+impl OldCopy {
+    /// A copy without a lineage.
+    pub fn new(id: CopyId, place: VolumeCopy, since: Timestamp, fate: Fate) -> Self {
+        Self {
+            id,
+            place,
+            since,
+            fate,
+            generation: 0,
+            is_removed_by_user: false,
+        }
+    }
+
+    /// A copy that a node has reported, and that only a user deletes.
+    pub fn kept(copy: &DiskCopy, place: VolumeCopy, since: Timestamp) -> Self {
+        Self {
+            generation: copy.generation(),
+            ..Self::new(copy.id.clone(), place, since, Fate::Kept)
+        }
+    }
+}
+
+impl Outcome {
+    /// The end of a request whose operation has never begun.
+    pub fn refusal(queued: &QueuedRequest, reason: &str, at: Timestamp) -> Self {
+        Self {
+            id: queued.id.clone(),
+            kind: queued.request.kind(),
+            at,
+            is_success: false,
+            message: reason.to_owned(),
+        }
+    }
+}
+
+impl Retry {
+    /// The targets that have failed, the latest last.
+    pub fn targets(&self) -> impl Iterator<Item = &NodeId> {
+        self.earlier_targets.iter().chain([&self.target])
     }
 }
 
@@ -281,5 +389,25 @@ impl CurrentCopy {
             fault: None,
             lineage: None,
         }
+    }
+
+    /// The same copy, as the first one of the timeline with this ID.
+    #[must_use]
+    pub fn beginning(self, id: CopyId, origin: Origin, began_at: Timestamp) -> Self {
+        let lineage = Some(Lineage::first(Timeline {
+            id,
+            origin,
+            began_at,
+        }));
+        Self { lineage, ..self }
+    }
+
+    /// Supersedes what the former copy had superseded.
+    fn inherit(&mut self, former: Lineage) {
+        let lineage = self.lineage.get_or_insert_with(|| former.clone());
+        for old in former.predecessors.iter().rev() {
+            lineage.supersede(&old.copy, old.generation);
+        }
+        lineage.predecessors.retain(|old| old.copy != self.id);
     }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::disk::DiskVolumes;
+
 /// Maximum number of volumes that are stored by name. Every manager stores those of every host.
 const NAMED: usize = 1000;
 
@@ -21,6 +23,8 @@ pub struct HostVolumes {
     pub unchanged: BTreeSet<VolumeMark>,
     /// The stacks and Compose projects that have volumes here, even if they were removed.
     pub stacks: BTreeSet<String>,
+    /// The copies in those that a cluster has tracked.
+    pub copies: DiskVolumes,
 }
 
 impl HostVolumes {
@@ -35,6 +39,7 @@ impl HostVolumes {
             shared: BTreeSet::new(),
             unchanged: BTreeSet::new(),
             stacks: BTreeSet::new(),
+            copies: DiskVolumes::new(),
             marks: others.iter().map(|name| VolumeMark::of(name)).collect(),
         }
     }

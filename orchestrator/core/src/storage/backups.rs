@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::repositories::{self, is_being_created};
 use super::{busy, change, find, moves, operations, tracking, unreadable};
 use crate::alarm::Alarm;
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
-use crate::objects::operation::{Backup, Restore, SnapshotChoice, Work};
+use crate::objects::mount::Mount;
+use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
 use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY, VolumeOptions};
 use crate::objects::timetable::Timetable;
 use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
+use crate::planted::{self, Fault};
 use crate::refusal::ControlError;
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
-use crate::volumes::Group;
+use crate::volumes::{Group, unavailability};
 
 /// A backup is late this long after its time, or at the next time if that is earlier.
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
@@ -84,12 +84,16 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
     };
     let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
     let method = method(tx, &volume);
-    if is_due(&volume)
-        && unreadable(tx, &volume).is_none()
-        && !is_being_created(tx, &method.repository)
-    {
+    let must_wait = || {
+        let group = Group::of(tx, [name]);
+        unreadable(tx, &volume).is_some()
+            || is_being_created(tx, &method.repository)
+            || group.has_requests()
+    };
+    if is_due(&volume) && !must_wait() {
         let together = companions(tx, &volume, is_due);
-        let error = begin_backup(tx, &volume, &together, method).err();
+        let id = CopyId::from_random(tx.random());
+        let error = begin_backup(tx, id, &volume, &together, method).err();
         for name in &together {
             change(tx, name, |state, volume| {
                 volume.backups.error = error.clone().or(volume.backups.error.take());
@@ -119,6 +123,16 @@ fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
     });
 }
 
+/// Whether a volume's data is outside of the engine, where orchd does not read it.
+fn has_driver_options(state: &State, volume: &Volume) -> bool {
+    volume.users.iter().any(|user| {
+        let service = state.service(&user.service).into_iter();
+        let mut mounts =
+            service.flat_map(|own| own.mounts_of(&volume.name, user.slot.unwrap_or(1)));
+        mounts.any(Mount::has_driver_options)
+    })
+}
+
 /// A volume, and those of its group that are saved in the same way.
 fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) -> BTreeSet<String> {
     let (group, own) = (Group::of(state, [&volume.name]), method(state, volume));
@@ -127,16 +141,22 @@ fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) ->
             && unreadable(state, other).is_none()
             && method(state, other) == own
             && only(other)
+            && (other.name == volume.name
+                || !(has_driver_options(state, other) || has_driver_options(state, volume)))
     });
     together.map(|other| other.name.clone()).collect()
 }
 
 fn begin_backup(
     tx: &mut Tx<'_>,
+    id: CopyId,
     volume: &Volume,
     names: &BTreeSet<String>,
     method: BackupMethod,
-) -> Result<CopyId, String> {
+) -> Result<(), String> {
+    if has_driver_options(tx, volume) {
+        return Err("it has driver options, so its data is outside of the engine".to_owned());
+    }
     let secret = find_repository(tx, &method.repository)?;
     let backup = Backup {
         must_exist: repositories::is_known(tx, &secret),
@@ -147,12 +167,8 @@ fn begin_backup(
     };
     let owner = volume.owner().ok_or("it has no node")?;
     let work = Work::Backup(backup);
-    Ok(operations::begin(
-        tx,
-        work,
-        names.clone(),
-        (Some(owner), owner),
-    ))
+    operations::begin(tx, id, work, names.clone(), (Some(owner), owner));
+    Ok(())
 }
 
 /// For each service with a hook, one task that mounts one of the volumes.
@@ -172,11 +188,12 @@ fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, Str
 }
 
 /// Backs up a volume and its companions now, to their repository or to another one.
-pub(crate) fn back_up(
+pub(super) fn back_up(
     tx: &mut Tx<'_>,
+    id: CopyId,
     name: &str,
     repository: Option<String>,
-) -> Result<CopyId, ControlError> {
+) -> Result<(), ControlError> {
     let volume = find(tx, name)?;
     let mut method = method(tx, &volume);
     method.repository = repository.unwrap_or(method.repository);
@@ -191,53 +208,38 @@ pub(crate) fn back_up(
     };
     let together = companions(tx, &volume, |_| true);
     refusal
-        .map_or_else(|| begin_backup(tx, &volume, &together, method), Err)
+        .map_or_else(|| begin_backup(tx, id, &volume, &together, method), Err)
         .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
 }
 
-/// A user's request for a restore.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreRequest {
-    /// The volume that was backed up.
-    pub name: String,
-    /// The volume to create or replace, if that is another one.
-    pub new_name: Option<String>,
-    /// The name of the repository's secret; by default the service's, or that of the last backup.
-    pub repository: Option<String>,
-    /// By default the last complete backup.
-    pub snapshot: Option<String>,
-    /// By default the volume's node, or the best one if that is lost.
-    pub node: Option<NodeId>,
-}
-
 /// Restores a volume. If it changes its node, the others of its group are restored with it.
-pub(crate) fn restore(tx: &mut Tx<'_>, request: &RestoreRequest) -> Result<CopyId, ControlError> {
+pub(super) fn restore(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    request: &RestoreRequest,
+) -> Result<(), ControlError> {
     let name = request.new_name.as_ref().unwrap_or(&request.name);
     let refuse = |why: String| {
         ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
     };
     let mut snapshots = BTreeMap::from([(name.clone(), choice(tx, request).map_err(refuse)?)]);
     tracking::ensure_record(tx, name);
+    operations::abort_stuck(tx, name);
     let (volume, group) = (find(tx, name)?, Group::of(tx, [name]));
     if let Some(reason) = group.volumes().find_map(|volume| busy(tx, volume)) {
         return Err(refuse(reason));
     }
     let source = volume.owner();
-    let is_up = |id: &&NodeId| tx.node(id).is_some_and(|node| node.may_serve());
-    let to = request.node.as_ref();
-    let target = match source
-        .filter(is_up)
-        .filter(|id| to.is_none_or(|to| to == *id))
-    {
-        Some(source) => source.clone(),
-        None => moves::choose(tx, &group, |id| to.is_none_or(|to| to == id)).map_err(refuse)?,
-    };
+    let target = restore_target(tx, &volume, &group, request.node.as_ref()).map_err(refuse)?;
     let is_left = |other: &&Arc<Volume>| {
         other.name != *name && other.owner().is_some_and(|node| *node != target)
     };
     for other in group.volumes().filter(is_left) {
+        let repository_of = |volume| repositories::default_repository(tx, volume);
+        let shares_repository = repository_of(other) == repository_of(&volume);
         let request = RestoreRequest {
             name: other.name.clone(),
+            repository: request.repository.clone().filter(|_| shares_repository),
             ..RestoreRequest::default()
         };
         let own = choice(tx, &request)
@@ -253,8 +255,33 @@ pub(crate) fn restore(tx: &mut Tx<'_>, request: &RestoreRequest) -> Result<CopyI
         snapshots.insert(other.name.clone(), own);
     }
     let names = snapshots.keys().cloned().collect();
+    if let Some(reason) = operations::other_user(tx, &target, &names) {
+        return Err(refuse(reason));
+    }
     let work = Work::Restore(Restore { snapshots });
-    Ok(operations::begin(tx, work, names, (source, &target)))
+    operations::begin(tx, id, work, names, (source, &target));
+    Ok(())
+}
+
+/// The node `to`, or else the one with the rest of the group, the volume's own, or the best one.
+fn restore_target(
+    tx: &Tx<'_>,
+    volume: &Volume,
+    group: &Group,
+    to: Option<&NodeId>,
+) -> Result<NodeId, String> {
+    let is_allowed = |id: &NodeId| to.is_none_or(|to| to == id);
+    let intact = group
+        .volumes()
+        .filter(|member| unavailability(tx, member).is_none());
+    let mut homes = intact
+        .filter_map(|member| member.owner())
+        .chain(volume.owner());
+    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.may_serve());
+    match homes.find(|id| is_up(id) && is_allowed(id)) {
+        Some(home) => Ok(home.clone()),
+        None => moves::choose(tx, group, is_allowed),
+    }
 }
 
 fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
@@ -265,8 +292,13 @@ fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, Str
     Ok(SnapshotChoice {
         secret: find_repository(state, &repository)?,
         volume: request.name.clone(),
-        id: request.snapshot.clone(),
+        id: (request.snapshot.clone()).or_else(|| planted_snapshot(volume?)),
         cluster: state.cluster().map(|cluster| cluster.id.clone()),
         timeline: volume.and_then(|volume| volume.timeline().cloned()),
     })
+}
+
+fn planted_snapshot(volume: &Volume) -> Option<String> {
+    let last = volume.backups.last.as_ref()?;
+    planted::is(Fault::RestoreRecordedSnapshot).then(|| last.id.clone())
 }

@@ -1,5 +1,6 @@
 //! Follows the nodes' reports about copies, and decides when the source of a move is deleted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::alarm::Alarm;
 use crate::ids::{CopyId, NodeId};
 use crate::objects::operation::CopyEvent;
 use crate::objects::volume::{CopyStatus, Fate, OldCopy};
-use crate::objects::{Task, Volume, VolumeCopy};
+use crate::objects::{Node, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 use crate::volumes::Group;
@@ -30,18 +31,13 @@ pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId),
             }
             (CopyEvent::Faulty(fault), Some(copy)) => copy.fault = Some(fault),
             (CopyEvent::Size(bytes), Some(_)) => volume.size = Some(bytes),
-            (CopyEvent::Deleted, _) => volume.old_copies.retain(|copy| {
-                (&copy.id, &copy.place.node, copy.fate) != (&id, node, Fate::Deleted)
-            }),
+            (CopyEvent::Deleted, _) => {
+                (volume.old_copies).retain(|copy| (&copy.id, &copy.place.node) != (&id, node));
+            }
             (CopyEvent::Found, _) if !is_listed => {
-                volume
-                    .old_copies
-                    .extend(state.node(node).map(|node| OldCopy {
-                        id,
-                        place: VolumeCopy::on(node),
-                        since: now,
-                        fate: Fate::Kept,
-                    }));
+                let place = state.node(node).map(|node| VolumeCopy::on(node));
+                let found = place.map(|place| OldCopy::new(id, place, now, Fate::Kept));
+                volume.old_copies.extend(found);
             }
             (
                 CopyEvent::Usable | CopyEvent::Faulty(_) | CopyEvent::Size(_) | CopyEvent::Found,
@@ -49,6 +45,22 @@ pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId),
             ) => {}
         }
     });
+}
+
+/// Keeps an earlier report of a node's disk from listing a deleted copy again.
+pub(super) fn forget_sighting(tx: &mut Tx<'_>, node: &NodeId, name: &str, id: &CopyId) {
+    let has_copy = |node: &&Arc<Node>| {
+        node.disk_volume(name)
+            .is_some_and(|on| on.copy(id).is_some())
+    };
+    let Some(mut node) = tx.node(node).filter(has_copy).map(|node| Node::clone(node)) else {
+        return;
+    };
+    let description = node.description.as_mut();
+    if let Some(volume) = description.and_then(|known| known.copies.get_mut(name)) {
+        volume.copies.retain(|copy| copy.id != *id);
+    }
+    tx.put(node);
 }
 
 /// An old copy is deleted only while the current one is known to be there.
@@ -61,14 +73,19 @@ pub(super) fn expire(tx: &mut Tx<'_>, name: &str, alarm: &mut Alarm) {
         (volume.old_copies).retain(|copy| state.node(&copy.place.node).is_some());
         let owner = volume.owner().and_then(|id| state.node(id));
         let is_up = owner.is_some_and(|node| node.may_serve() && node.unfit.is_none());
-        let is_safe = volume.is_present() && is_up && volume.operation.is_none();
+        let is_safe =
+            volume.is_present() && is_up && volume.operation.is_none() && !volume.is_unverified;
         let is_verified = is_safe && is_in_service(state, volume);
-        for copy in &mut volume.old_copies {
+        let mut nodes_with_source = BTreeSet::new();
+        for copy in volume.old_copies.iter_mut().rev() {
             let Fate::Moved { delete_at } = &mut copy.fate else {
                 continue;
             };
+            // A node keeps only the source of the last move that has left it.
+            let is_latest = nodes_with_source.insert(copy.place.node.clone());
             if is_verified {
-                delete_at.get_or_insert(now + GRACE_PERIOD);
+                let latest = if is_latest { now + GRACE_PERIOD } else { now };
+                *delete_at = Some(delete_at.map_or(latest, |at| at.min(latest)));
             }
             match *delete_at {
                 _ if planted::is(Fault::DeleteSourceEarly) => copy.fate = Fate::Deleted,

@@ -3,10 +3,13 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `tracking` | which volumes have a record, their users and their first node |
+//! | `rebuild` | corrects a record by the copies that nodes report |
 //! | `moves` | when a move begins, and where it goes |
 //! | `backups` | when a backup begins, and what a restore fetches |
 //! | `repositories` | which repositories are known, and which one a volume uses |
 //! | `operations` | the phases, the commit and the abort |
+//! | `queue` | users' requests that wait for another operation |
+//! | `recovery` | the best source of a volume that is lost |
 //! | `copies` | the nodes' reports about copies, and the deletion of old ones |
 //! | `warnings` | the data that a drain or the removal of a node would leave behind |
 //!
@@ -16,26 +19,31 @@ mod backups;
 mod copies;
 mod moves;
 mod operations;
+mod queue;
+mod rebuild;
+pub mod recovery;
 mod repositories;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod warnings;
 
-pub use backups::{RestoreRequest, backup_deadline, read_repository};
-pub(crate) use backups::{back_up, find_repository, restore};
-pub(crate) use moves::move_volume;
-pub(crate) use operations::cancel;
+pub use crate::objects::operation::RestoreRequest;
+pub(crate) use backups::find_repository;
+pub use backups::{backup_deadline, read_repository};
+pub(crate) use operations::{abort_stuck, other_user};
+pub(crate) use queue::{begin, cancel, enqueue};
+pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
-pub(crate) use tracking::{obstacle, track};
+pub(crate) use tracking::{ensure_record, obstacle, track};
 pub use warnings::{Departure, left_behind, users_by_volume};
 
 use std::collections::BTreeSet;
 
 use crate::alarm::{Alarm, Clockwork};
-use crate::ids::NodeId;
+use crate::ids::{CopyId, NodeId};
 use crate::objects::Volume;
-use crate::objects::operation::VolumeReport;
+use crate::objects::operation::{CopyEvent, VolumeReport};
 use crate::refusal::ControlError;
 use crate::scope::Scope;
 use crate::store::{State, Tx};
@@ -48,8 +56,16 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Optio
     let mut alarm = Alarm::default();
     track(tx, scope);
     operations::advance(tx);
-    for name in names(tx, scope) {
+    let names = names(tx, scope);
+    names.iter().for_each(|name| queue::advance(tx, name));
+    for name in names {
         moves::consider(tx, &name, &mut alarm);
+        let expiry = tx
+            .volume(&name)
+            .and_then(|volume| tracking::outcome_expiry(volume));
+        if let Some(expiry) = expiry.filter(|expiry| *expiry > tx.now()) {
+            alarm.set(expiry);
+        }
         if clockwork == Clockwork::Runs {
             backups::follow_schedule(tx, &name, &mut alarm);
             copies::expire(tx, &name, &mut alarm);
@@ -60,6 +76,9 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Optio
 
 /// Stores a node's reports. Ignores those about other nodes' copies and about earlier phases.
 pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
+    for (name, id) in deleted_copies(&reports) {
+        copies::forget_sighting(tx, node, name, id);
+    }
     for report in reports {
         match report {
             VolumeReport::Copy { name, id, event } => copies::report(tx, node, (&name, id), event),
@@ -71,6 +90,21 @@ pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
             }
         }
     }
+}
+
+/// The copies that are gone. One that is also reported as found has refused its deletion.
+fn deleted_copies(reports: &[VolumeReport]) -> BTreeSet<(&String, &CopyId)> {
+    let mut deleted = BTreeSet::new();
+    for report in reports {
+        if let VolumeReport::Copy { name, id, event } = report {
+            if *event == CopyEvent::Deleted {
+                deleted.insert((name, id));
+            } else if *event == CopyEvent::Found {
+                deleted.remove(&(name, id));
+            }
+        }
+    }
+    deleted
 }
 
 /// Whether the changes since `before` matter for decisions. Progress and sizes do not.

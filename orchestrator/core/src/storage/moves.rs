@@ -10,8 +10,9 @@ use crate::ids::{CopyId, NodeId};
 use crate::objects::node::Availability;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::Policy;
-use crate::objects::volume::OperationKind;
+use crate::objects::volume::{OperationKind, Retry};
 use crate::objects::{Node, Operation, Service, Takeover, Task, Volume};
+use crate::planted::{self, Fault};
 use crate::refusal::ControlError;
 use crate::schedule::{self, may_run_on};
 use crate::store::{State, Tx};
@@ -22,7 +23,13 @@ const MOVES_PER_NODE: usize = 2;
 
 /// Moves a volume with its group if its tasks must leave its node, and another one can run them.
 pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
-    let Some(volume) = tx.volume(name).filter(|of| of.operation.is_none()).cloned() else {
+    // During a backup or a restore, the move waits for its turn, and the tasks keep running.
+    let is_moving = |volume: &Volume| {
+        let mut operation = volume.operation.iter().filter_map(|id| tx.operation(id));
+        operation
+            .any(|own| own.kind() == OperationKind::Move || planted::is(Fault::StopDuringBackup))
+    };
+    let Some(volume) = tx.volume(name).filter(|volume| !is_moving(volume)).cloned() else {
         return;
     };
     let Some(owner) = volume.owner().and_then(|id| tx.node(id)).cloned() else {
@@ -42,8 +49,9 @@ pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
     }
     let mut targets = targets(tx, &group);
     targets.retain(|(node, obstacle)| *node != owner.id && obstacle.is_none());
-    let failed = retry.as_ref().map(|retry| &retry.target);
-    targets.sort_by_key(|(node, _)| (Some(node) == failed, moves_of(tx, node)));
+    let failed = Vec::from_iter(retry.iter().flat_map(Retry::targets));
+    let last_failure = |node: &NodeId| failed.iter().position(|target| *target == node);
+    targets.sort_by_key(|(node, _)| (last_failure(node), moves_of(tx, node)));
     let Some((target, _)) = targets.first() else {
         let at = retry.map(|retry| tx.now() + retry_delay(retry.failures));
         return group.volumes().for_each(|volume| {
@@ -54,11 +62,15 @@ pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
         });
     };
     let is_full = |node| moves_of(tx, node) >= MOVES_PER_NODE;
-    let must_wait = is_full(&owner.id) || is_full(target) || other_slot_is_moving(tx, &group);
+    let must_wait = is_full(&owner.id)
+        || is_full(target)
+        || other_slot_is_moving(tx, &group)
+        || group.has_requests();
     let mut placed = group.volumes().filter(|volume| volume.current.is_some());
     let is_ready = placed.all(|volume| unreadable(tx, volume).is_none());
     if is_ready && !must_wait {
-        begin(tx, &group, (&owner.id, target), true);
+        let id = CopyId::from_random(tx.random());
+        begin(tx, id, &group, (&owner.id, target), true);
     }
     let is_queued = !is_ready || must_wait;
     change(tx, name, |_, volume| volume.is_queued = is_queued);
@@ -120,6 +132,12 @@ fn moves_of(state: &State, node: &NodeId) -> usize {
     moves(state).filter(involves).count()
 }
 
+fn restores_on(state: &State, node: &NodeId) -> usize {
+    let operations = state.operations();
+    let restores = operations.filter(|operation| operation.kind() == OperationKind::Restore);
+    restores.filter(|restore| restore.worker == *node).count()
+}
+
 /// Whether another replica of one of the group's services is being moved, or has yet to start.
 fn other_slot_is_moving(state: &State, group: &Group) -> bool {
     let own = group.tasks(state);
@@ -139,26 +157,24 @@ fn other_slot_is_moving(state: &State, group: &Group) -> bool {
 
 fn begin(
     tx: &mut Tx<'_>,
+    id: CopyId,
     group: &Group,
     (source, target): (&NodeId, &NodeId),
     is_automatic: bool,
-) -> CopyId {
+) {
     let volumes = group.volumes().filter(|of| of.owner() == Some(source));
     let names = volumes.map(|volume| volume.name.clone()).collect();
-    operations::begin(
-        tx,
-        Work::Move { is_automatic },
-        names,
-        (Some(source), target),
-    )
+    let work = Work::Move { is_automatic };
+    operations::begin(tx, id, work, names, (Some(source), target));
 }
 
 /// Moves a volume with its group to a node, or to the best one.
-pub(crate) fn move_volume(
+pub(super) fn move_volume(
     tx: &mut Tx<'_>,
+    id: CopyId,
     name: &String,
     to: Option<&NodeId>,
-) -> Result<CopyId, ControlError> {
+) -> Result<(), ControlError> {
     let volume = find(tx, name)?;
     let refuse =
         |why: String| ControlError::FailedPrecondition(format!("cannot move {name}: {why}"));
@@ -179,7 +195,8 @@ pub(crate) fn move_volume(
         ));
     }
     let target = choose(tx, &group, |node| to.map_or(node != owner, |to| node == to));
-    Ok(begin(tx, &group, (owner, &target.map_err(refuse)?), false))
+    begin(tx, id, &group, (owner, &target.map_err(refuse)?), false);
+    Ok(())
 }
 
 /// The best of the `allowed` nodes that can run a group, or why none can.
@@ -191,7 +208,10 @@ pub(super) fn choose(
     /// Nodes that an error message names.
     const NAMED: usize = 5;
     let mut reasons = Vec::new();
-    for (node, obstacle) in targets(tx, group).into_iter().filter(|(id, _)| allowed(id)) {
+    let mut targets = targets(tx, group);
+    // The ranking does not count tasks that wait for their restores, as all do after a disaster.
+    targets.sort_by_key(|(node, _)| restores_on(tx, node));
+    for (node, obstacle) in targets.into_iter().filter(|(id, _)| allowed(id)) {
         let Some(obstacle) = obstacle else {
             return Ok(node);
         };

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, find, moves, repositories};
+use super::{change, moves, repositories};
 use crate::ids::{CopyId, NodeId};
+use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationEvent, Phase, Work};
 use crate::objects::volume::{
@@ -13,7 +14,6 @@ use crate::objects::volume::{
 };
 use crate::objects::{Meta, Operation, Takeover, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
-use crate::refusal::ControlError;
 use crate::schedule::may_run_on;
 use crate::store::{ObjectKey, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -23,7 +23,8 @@ const FIRST_RETRY: Duration = Duration::from_secs(60);
 const MAX_RETRY: Duration = Duration::from_secs(3600);
 /// How long a replica that has crashed during the pre-copy waits for the move.
 const MAX_CRASH_WAIT: Duration = Duration::from_secs(30);
-const CANCELED: &str = "it was canceled";
+pub(super) const CANCELED: &str = "it was canceled";
+pub(super) const RESTORED: &str = "the cluster was restored to an earlier state";
 
 /// An attempt may stop the tasks for a while, so repeated failures are tried less and less often.
 pub(super) fn retry_delay(failures: u32) -> Duration {
@@ -33,16 +34,16 @@ pub(super) fn retry_delay(failures: u32) -> Duration {
 
 pub(super) fn begin(
     tx: &mut Tx<'_>,
+    id: CopyId,
     work: Work,
     volumes: BTreeSet<String>,
     (source, worker): (Option<&NodeId>, &NodeId),
-) -> CopyId {
-    let id = CopyId::from_random(tx.random());
+) {
     for name in &volumes {
         change(tx, name, |_, volume| volume.operation = Some(id.clone()));
     }
     tx.put(Operation {
-        id: id.clone(),
+        id,
         meta: Meta::default(),
         work,
         volumes,
@@ -51,7 +52,45 @@ pub(super) fn begin(
         phase: Phase::Preparing,
         progress: None,
     });
-    id
+}
+
+/// The operations on the volumes of a group.
+pub(super) fn of_group(state: &State, group: &Group) -> Vec<Arc<Operation>> {
+    let ids = group
+        .volumes()
+        .filter_map(|volume| volume.operation.as_ref());
+    let ids = BTreeSet::from_iter(ids).into_iter();
+    ids.filter_map(|id| state.operation(id)).cloned().collect()
+}
+
+/// Whether an operation waits for a node that is down.
+pub(super) fn has_lost_node(state: &State, operation: &Operation) -> bool {
+    let mut needed = operation.needed_nodes();
+    needed.any(|id| state.node(id).is_none_or(|node| !node.may_serve()))
+}
+
+/// Aborts the operations of a volume's group that wait for a node that is down.
+pub(crate) fn abort_stuck(tx: &mut Tx<'_>, name: &String) {
+    for operation in of_group(tx, &Group::of(tx, [name])) {
+        if has_lost_node(tx, &operation) {
+            abort(tx, &operation, "one of its nodes is down".to_owned());
+        }
+    }
+}
+
+/// Names a task that keeps a node from replacing one of these volumes, because no operation stops
+/// it.
+pub(crate) fn other_user(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Option<String> {
+    let tasks = state.tasks_on(node).filter(|task| task.occupies_node());
+    let mut global = tasks.filter(|task| volumes::replica(task).is_none());
+    global.find_map(|task| {
+        let name = task.local_volumes().intersection(names).next()?.clone();
+        let service = &state.service(task.service()?)?.spec.name;
+        let node = state.node(node)?.name();
+        Some(format!(
+            "the global service {service} uses volume {name} on {node}: remove that mount first"
+        ))
+    })
 }
 
 /// Ends the phases that wait for tasks, and aborts the operations that cannot succeed.
@@ -77,12 +116,7 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
 
 /// An operation outlasts a short outage, unless tasks are waiting for it.
 fn node_fault(state: &State, operation: &Operation) -> Option<String> {
-    let is_restore = operation.kind() == OperationKind::Restore;
-    let mut needed = operation.nodes();
-    needed.find_map(|id| {
-        if is_restore && *id != operation.worker {
-            return None;
-        }
+    operation.needed_nodes().find_map(|id| {
         let Some(node) = state.node(id) else {
             return Some("one of its nodes was removed".to_owned());
         };
@@ -98,8 +132,11 @@ fn node_fault(state: &State, operation: &Operation) -> Option<String> {
     })
 }
 
-/// Why a move that has stopped nothing yet must not continue.
+/// Why a restore, or a move that has stopped nothing yet, must not continue.
 fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<String> {
+    if operation.kind() == OperationKind::Restore {
+        return other_user(state, &operation.worker, &operation.volumes);
+    }
     let Work::Move { is_automatic } = operation.work else {
         return None;
     };
@@ -250,9 +287,15 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
         true => format!("moved to {host}: {result}"),
         false => format!("restored on {host}: {result}"),
     };
-    end(tx, operation, Ok(message), |volume| match is_move {
-        true => volume.retire_copy(Some(copy.clone()), now),
-        false => volume.replace_copy(Some(copy.clone()), now),
+    end(tx, operation, Ok(message), |volume| match &operation.work {
+        Work::Restore(restore) => {
+            let choice = restore.snapshots.get(&volume.name);
+            let snapshot = choice.and_then(|choice| choice.id.clone());
+            let origin = Origin::Restored { snapshot };
+            let copy = copy.clone().beginning(operation.id.clone(), origin, now);
+            volume.replace_copy(Some(copy), now);
+        }
+        Work::Move { .. } | Work::Backup(_) => volume.retire_copy(Some(copy.clone()), now),
     });
     for name in &operation.volumes {
         if let Some(volume) = tx.volume(name).cloned() {
@@ -286,25 +329,25 @@ fn saved(
     });
 }
 
-/// The current copies stay, and the worker deletes what it has made.
+/// The current copies stay, and the worker deletes what it has made if its source exists.
 fn abort(tx: &mut Tx<'_>, operation: &Operation, error: String) {
     let (now, kind) = (tx.now(), operation.kind());
     let worker = tx.node(&operation.worker).map(|node| VolumeCopy::on(node));
     let made = worker.filter(|_| kind != OperationKind::Backup);
     end(tx, operation, Err(error.clone()), |volume| {
-        volume.aborts += 1;
-        volume.old_copies.extend(made.clone().map(|place| OldCopy {
-            id: operation.id.clone(),
-            place,
-            since: now,
-            fate: Fate::Deleted,
-        }));
-        let failures = volume.retry.as_ref().map_or(0, |retry| retry.failures) + 1;
+        let made = made.clone();
+        let made = made.map(|place| OldCopy::new(operation.id.clone(), place, now, Fate::Deleted));
+        volume.old_copies.extend(made);
         match kind {
             OperationKind::Backup => volume.backups.error = Some(error.clone()),
             OperationKind::Restore => {}
             OperationKind::Move => {
+                volume.aborts += 1;
+                let failures = volume.retry.as_ref().map_or(0, |retry| retry.failures) + 1;
+                let earlier = volume.retry.iter().flat_map(Retry::targets);
+                let earlier = earlier.filter(|target| **target != operation.worker);
                 volume.retry = Some(Retry {
+                    earlier_targets: earlier.cloned().collect(),
                     at: (error != CANCELED).then(|| now + retry_delay(failures)),
                     failures,
                     target: operation.worker.clone(),
@@ -330,20 +373,26 @@ fn end(
     };
     for name in &operation.volumes {
         change(tx, name, |_, volume| {
-            (volume.operation, volume.outcome) = (None, Some(outcome.clone()));
-            volume.is_queued = false;
+            volume.record_outcome(outcome.clone());
+            (volume.operation, volume.is_queued) = (None, false);
             edit(volume);
         });
     }
     tx.remove(ObjectKey::Operation(operation.id.clone()));
 }
 
-/// Aborts the operation of a volume.
-pub(crate) fn cancel(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
-    let operation = find(tx, name)?.operation;
-    let operation = operation.and_then(|id| tx.operation(&id)).cloned();
-    let idle = || format!("no move, backup or restore of volume {name} is in progress");
-    let operation = operation.ok_or_else(|| ControlError::FailedPrecondition(idle()))?;
-    abort(tx, &operation, CANCELED.to_owned());
-    Ok(())
+/// Ends all operations without an order to any node, because they may have ended in any way.
+pub(super) fn abandon_all(tx: &mut Tx<'_>) {
+    for operation in Vec::from_iter(tx.operations().cloned()) {
+        end(tx, &operation, Err(RESTORED.to_owned()), |_| {});
+    }
+}
+
+/// Aborts the operation of a volume. Returns whether it had one.
+pub(super) fn cancel(tx: &mut Tx<'_>, volume: &Volume) -> bool {
+    let operation = volume.operation.as_ref();
+    let operation = operation.and_then(|id| tx.operation(id)).cloned();
+    operation
+        .inspect(|running| abort(tx, running, CANCELED.to_owned()))
+        .is_some()
 }

@@ -3,20 +3,26 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{change, names};
+use super::{change, names, rebuild};
 use crate::ids::{CopyId, NodeId};
+use crate::objects::disk::DiskState;
+use crate::objects::lineage::Origin;
 use crate::objects::mount::Mount;
 use crate::objects::options::files::FilesMode;
 use crate::objects::options::placement;
 use crate::objects::options::volumes::{Policy, VolumeOptions};
 use crate::objects::service::{ServiceMode, UpdateOrder};
-use crate::objects::volume::{CopyStatus, CurrentCopy, VolumeUser};
-use crate::objects::{Level, Service, ServiceSpec, Task, Volume, VolumeCopy};
+use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind, VolumeUser};
+use crate::objects::{Level, Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
 use crate::scope::Scope;
 use crate::store::{ObjectKey, State, Tx};
 use crate::task_state::TaskState;
-use crate::volumes::{self, Group};
+use crate::time::Timestamp;
+use crate::volumes::{self, Group, Sighting};
+
+const OUTCOME_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The nodes on which tasks use each volume.
 type InUse = BTreeMap<String, BTreeSet<NodeId>>;
@@ -36,18 +42,24 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
     }
     let state = State::clone(tx);
     let in_use = LazyCell::new(|| in_use(&state));
+    let all_seen = volumes::all_sightings(&state);
     for name in names {
+        let seen = all_seen.get(name.as_str()).map_or(&[][..], Vec::as_slice);
         change(tx, &name, remove_former_users);
         change(tx, &name, release_unused_node);
-        let is_open = |of: &&Arc<Volume>| of.current.is_none() && !of.is_forgotten;
+        rebuild::follow_disks(tx, &name, seen);
+        let is_open = |volume: &&Arc<Volume>| {
+            volume.current.is_none() && !volume.is_forgotten && !volume.is_unverified
+        };
         if let Some(volume) = tx.volume(&name).filter(is_open) {
             let places = candidates(tx, volume, &in_use);
-            adopt(tx, &name, places);
+            adopt(tx, &name, places, seen);
         }
-        change(tx, &name, |state, volume| {
-            volume.policy = strictest(state, volume)
-        });
-        if tx.volume(&name).is_some_and(|of| is_obsolete(tx, of)) {
+        change(tx, &name, update_policy);
+        if tx
+            .volume(&name)
+            .is_some_and(|of| is_obsolete(tx, of) && !is_awaited(tx, of))
+        {
             tx.remove(ObjectKey::Volume(name));
         }
     }
@@ -98,12 +110,20 @@ fn add_user(tx: &mut Tx<'_>, service: &Service) {
             let mut volume = match tx.volume(&name) {
                 Some(known) if known.users.contains(&user) => continue,
                 Some(known) => Volume::clone(known),
-                None if wants_record(tx, (service, policy), (&name, mount)) => Volume::named(name),
+                None if wants_record(tx, (service, policy), (&name, mount)) => new_record(tx, name),
                 None => continue,
             };
             volume.users.insert(user);
             tx.put(volume);
         }
+    }
+}
+
+/// A volume that is younger than a restored cluster's state is on a node that has yet to report.
+fn new_record(state: &State, name: String) -> Volume {
+    Volume {
+        is_unverified: volumes::awaited_nodes(state).next().is_some(),
+        ..Volume::named(name)
     }
 }
 
@@ -172,7 +192,8 @@ fn release_unused_node(state: &State, volume: &mut Volume) {
 fn in_use(state: &State) -> InUse {
     let mut in_use = InUse::new();
     let placed = state.tasks().filter(|t| t.is_wanted() && t.occupies_node());
-    for task in placed {
+    // A global task uses whatever its node has, which says nothing about the replicas' data.
+    for task in placed.filter(|task| volumes::replica(task).is_some()) {
         for name in task.local_volumes() {
             in_use.entry(name).or_default().extend(task.node.clone());
         }
@@ -180,65 +201,197 @@ fn in_use(state: &State) -> InUse {
     in_use
 }
 
-/// The copies that could be the current one: those in use, or else those that were used last, or
-/// else all.
-fn candidates(state: &State, volume: &Volume, in_use: &InUse) -> Vec<VolumeCopy> {
+/// The nodes whose volume could be the current copy.
+struct Candidates {
+    places: Vec<VolumeCopy>,
+    usage: Usage,
+}
+
+/// How tasks of this cluster use the candidates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Running,
+    LastStartedAt(Timestamp),
+    Never,
+}
+
+/// Whether a node's volume has no data that a task has written.
+fn is_vacant(node: &Node, name: &str) -> bool {
+    node.disk_volume(name).is_some_and(|volume| {
+        !volume.has_unmarked_data && volume.copies.iter().all(|copy| copy.is_staged())
+    })
+}
+
+/// The copies in use, or else those that were used last, or else all.
+fn candidates(state: &State, volume: &Volume, in_use: &InUse) -> Candidates {
     let name = &volume.name;
     let used = in_use.get(name).into_iter().flatten();
     let used = used.filter_map(|id| Some(VolumeCopy::on(state.node(id)?)));
     let claims = state.claims().filter(|claim| claim.key.volume == *name);
     let nodes = state.nodes().filter(|node| node.has_volume(name));
-    let nodes = nodes.filter(|node| !node.has_unchanged_volume(name));
+    let nodes = nodes.filter(|node| !node.has_unchanged_volume(name) && !is_vacant(node, name));
     let mut places: Vec<VolumeCopy> = used.collect();
+    let mut usage = Usage::Running;
     if places.is_empty() {
-        places.extend(claims.map(|claim| claim.current.clone()));
+        let claims = Vec::from_iter(claims);
+        let last_start = claims.iter().map(|claim| claim.meta.updated_at).max();
+        usage = last_start.map_or(Usage::Never, Usage::LastStartedAt);
+        places.extend(claims.iter().map(|claim| claim.current.clone()));
     }
-    if places.is_empty() {
+    if usage == Usage::Never {
         places.extend(nodes.map(|node| VolumeCopy::on(node)));
     }
     places.sort_by(|a, b| (&a.hostname, &a.node).cmp(&(&b.hostname, &b.node)));
     places.dedup();
-    places
+    Candidates { places, usage }
 }
 
-fn adopt(tx: &mut Tx<'_>, name: &str, places: Vec<VolumeCopy>) {
-    let only = (places.len() == 1).then(|| CopyId::from_random(tx.random()));
-    change(tx, name, |_, volume| {
-        if volume.operation.is_some() {
-            return;
-        }
-        volume.candidates.clear();
-        match only.zip(places.first()) {
-            Some((id, place)) => {
-                volume.current = Some(CurrentCopy::new(id, place.clone(), CopyStatus::Adopted));
-            }
-            None => volume.candidates = places.into_iter().map(|of| of.hostname).collect(),
-        }
-    });
+/// The copy that a volume without a current one gets.
+enum Choice<'a> {
+    /// One that a cluster has tracked before.
+    Marked(Sighting<'a>),
+    /// Whatever this node's volume contains.
+    Unmarked(VolumeCopy),
 }
 
-/// Creates the record for a restore, with the copy that it replaces.
-pub(super) fn ensure_record(tx: &mut Tx<'_>, name: &str) {
-    if tx.volume_by_name(name).is_none() {
-        let volume = Volume::named(name.to_owned());
-        let places = candidates(tx, &volume, &in_use(tx));
-        tx.put(volume);
-        adopt(tx, name, places);
+/// `None` if there is no copy, or if a user has to choose.
+fn choose<'a>(
+    state: &State,
+    name: &str,
+    candidates: &Candidates,
+    seen: &[Sighting<'a>],
+) -> Option<Choice<'a>> {
+    let on_disk = |place: &VolumeCopy| state.node(&place.node)?.disk_volume(name);
+    let is_unmarked = |place| on_disk(place).is_none_or(|volume| volume.has_unmarked_data);
+    let are_used = candidates.usage != Usage::Never;
+    match candidates.places.as_slice() {
+        [only] if are_used => {
+            let has_data = state
+                .node(&only.node)
+                .is_some_and(|node| node.has_volume(name));
+            choose_after_use(only, has_data && is_unmarked(only), candidates.usage, seen)
+        }
+        [only] if is_unmarked(only) && seen.iter().all(|other| other.copy.is_staged()) => {
+            Some(Choice::Unmarked(only.clone()))
+        }
+        places if are_used || places.iter().any(is_unmarked) => None,
+        _ => volumes::newest(seen).map(Choice::Marked),
     }
 }
 
-/// The swarm's default does not apply to a name that means different volumes on different nodes.
-fn strictest(state: &State, volume: &Volume) -> Policy {
-    let policies = volume.users.iter().filter_map(|user| {
-        let service = state.service(&user.service)?;
+/// Takes the volume that tasks use at `place`, unless its data has moved on since they ran there.
+fn choose_after_use<'a>(
+    place: &VolumeCopy,
+    has_unmarked_data: bool,
+    usage: Usage,
+    seen: &[Sighting<'a>],
+) -> Option<Choice<'a>> {
+    let mut here = seen.iter().filter(|own| own.node.id == place.node);
+    let Some(own) = here.find(|own| own.copy.is_in_place) else {
+        let is_only_copy = seen.iter().all(|other| other.copy.is_staged());
+        return match has_unmarked_data || is_only_copy || usage == Usage::Running {
+            true => Some(Choice::Unmarked(place.clone())),
+            false => volumes::newest(seen).map(Choice::Marked),
+        };
+    };
+    let (id, generation) = (&own.copy.id, own.copy.generation());
+    let is_superseded = (seen.iter()).any(|other| other.copy.supersedes(id, generation));
+    if own.copy.state == DiskState::Active && !is_superseded {
+        return Some(Choice::Marked(*own));
+    }
+    // With the policy `prefer`, a task may have written to the copy after it was superseded.
+    let is_unused_since = matches!(usage, Usage::LastStartedAt(at) if Some(at) <= own.copy.as_of);
+    let newest = volumes::newest(seen).filter(|_| is_unused_since);
+    newest.map(Choice::Marked)
+}
+
+fn adopt(tx: &mut Tx<'_>, name: &str, candidates: Candidates, seen: &[Sighting<'_>]) {
+    if tx
+        .volume_by_name(name)
+        .is_none_or(|volume| volume.operation.is_some())
+    {
+        return;
+    }
+    let now = tx.now();
+    match choose(tx, name, &candidates, seen) {
+        Some(Choice::Marked(newest)) => {
+            change(tx, name, |_, volume| {
+                rebuild::make_current(volume, newest, now)
+            });
+        }
+        Some(Choice::Unmarked(place)) => {
+            let id = CopyId::from_random(tx.random());
+            let copy = CurrentCopy::new(id.clone(), place, CopyStatus::Adopted);
+            let copy = copy.beginning(id, Origin::Existing, now);
+            change(tx, name, |_, volume| volume.replace_copy(Some(copy), now));
+        }
+        None => change(tx, name, |_, volume| {
+            let places = candidates.places.into_iter();
+            volume.candidates = places.map(|place| place.hostname).collect();
+        }),
+    }
+}
+
+/// Creates the record for a user's change of an untracked volume, with the copies that nodes have.
+pub(crate) fn ensure_record(tx: &mut Tx<'_>, name: &str) {
+    if tx.volume_by_name(name).is_none() {
+        let (state, mut volume) = (State::clone(tx), Volume::named(name.to_owned()));
+        let seen = volumes::sightings(&state, name);
+        let places = candidates(tx, &volume, &in_use(tx));
+        rebuild::list_copies(&mut volume, &seen, tx.now());
+        tx.put(volume);
+        adopt(tx, name, places, &seen);
+    }
+}
+
+/// Gives a volume the strictest policy of its users. A service that is removed or drops its mount
+/// leaves its policy behind, so that the data is still protected when it returns.
+fn update_policy(state: &State, volume: &mut Volume) {
+    // The swarm's default does not apply to a name that means different volumes on different nodes.
+    let is_ambiguous = !volume.candidates.is_empty() && volume.old_copies.is_empty();
+    let mut policies = BTreeMap::new();
+    for user in &volume.users {
+        let Some(service) = state.service(&user.service) else {
+            continue;
+        };
         let mut mounts = service.mounts_of(&volume.name, user.slot.unwrap_or(1));
-        Some(match policy(state, service) {
-            (_, false) if !volume.candidates.is_empty() => Policy::Prefer,
+        let own = match policy(state, service) {
+            (_, false) if is_ambiguous => Policy::Prefer,
             (Policy::Move, _) if mounts.any(Mount::has_driver_options) => Policy::Wait,
             (policy, _) => policy,
-        })
-    });
-    policies.max().unwrap_or(volume.policy)
+        };
+        policies.insert(&service.spec.name, own);
+    }
+    let strictest = policies.values().copied().max();
+    volume
+        .required_by
+        .retain(|name| !policies.contains_key(name));
+    match strictest {
+        None => {}
+        Some(Policy::Prefer) if !volume.required_by.is_empty() => {}
+        Some(strictest) => {
+            policies.retain(|_, policy| *policy != Policy::Prefer);
+            volume.required_by = policies.into_keys().cloned().collect();
+            volume.policy = strictest;
+        }
+    }
+}
+
+/// Until when clients can read the outcome of an operation on a volume with the policy `prefer`.
+pub(super) fn outcome_expiry(volume: &Volume) -> Option<Timestamp> {
+    let restore = volume
+        .outcome
+        .as_ref()
+        .filter(|own| own.kind == OperationKind::Restore);
+    Some(restore.filter(|_| volume.policy == Policy::Prefer)?.at + OUTCOME_LIFETIME)
+}
+
+/// Whether a client or a node still needs a record that no service wants.
+fn is_awaited(tx: &Tx<'_>, volume: &Volume) -> bool {
+    let is_up = |id| tx.node(id).is_some_and(|node| node.may_serve());
+    let mut old_copies = volume.old_copies.iter();
+    outcome_expiry(volume).is_some_and(|expiry| expiry > tx.now())
+        || old_copies.any(|old| old.is_removed_by_user && is_up(&old.place.node))
 }
 
 /// Whether a volume is outside of the nodes, or no user wants its record any more. A restored

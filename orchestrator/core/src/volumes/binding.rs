@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use super::sightings::{self, awaited_nodes};
 use crate::ids::{CopyId, NodeId};
+use crate::objects::lineage::Origin;
 use crate::objects::operation::Phase;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind};
@@ -65,7 +67,12 @@ impl Binding {
     /// Whether a move is needed, and has failed or waits for its turn.
     pub fn is_move_delayed(&self) -> bool {
         let mut volumes = self.volumes.iter();
-        volumes.any(|volume| volume.retry.is_some() || volume.is_queued)
+        volumes.any(|volume| {
+            let mut requests = volume.queue.iter().map(|queued| queued.request.kind());
+            volume.retry.is_some()
+                || volume.is_queued
+                || requests.any(|kind| kind == OperationKind::Move)
+        })
     }
 
     /// Whether a task may remain on its node in spite of a drain or a constraint, because its
@@ -86,7 +93,8 @@ impl Binding {
     pub fn holds(&self, task: &Task) -> bool {
         let is_elsewhere = self.owner().is_some() && task.node.as_ref() != self.owner();
         let is_excluded = self.operation().is_some_and(Operation::excludes_tasks);
-        is_elsewhere || (is_excluded && !planted::is(Fault::StartDuringFinalPass))
+        let is_unverified = self.volumes.iter().any(|volume| volume.is_unverified);
+        is_elsewhere || is_unverified || (is_excluded && !planted::is(Fault::StartDuringFinalPass))
     }
 
     /// Why no node can run the task now, beginning with a volume's name.
@@ -141,18 +149,45 @@ impl Binding {
     pub(crate) fn settle_on(&self, tx: &mut Tx<'_>, node: &Node) {
         for volume in self.volumes.iter().filter(|of| of.current.is_none()) {
             let id = CopyId::from_random(tx.random());
-            tx.put(Volume {
-                current: Some(CurrentCopy::new(id, VolumeCopy::on(node), CopyStatus::New)),
+            let copy = CurrentCopy::new(id.clone(), VolumeCopy::on(node), CopyStatus::New);
+            let mut volume = Volume {
+                current: Some(copy.beginning(id, Origin::Empty, tx.now())),
                 ..Volume::clone(volume)
-            });
+            };
+            volume.supersede_old_copies();
+            tx.put(volume);
         }
     }
 }
 
+/// Says how to choose a copy, with the ages of those that the nodes have.
+fn how_to_adopt(state: &State, name: &str) -> String {
+    let command = format!("choose a copy with \"orchctl volume adopt {name} --node NODE\"");
+    let mut seen = sightings::sightings(state, name);
+    seen.retain(|sighting| sighting.node.may_serve());
+    match sightings::describe(seen).as_str() {
+        "" => command,
+        copies => format!("{command} ({copies})"),
+    }
+}
+
+/// Names the nodes whose reports a restored cluster waits for.
+fn awaited_reports(state: &State, volume: &Volume) -> Option<String> {
+    /// Nodes that the message names.
+    const NAMED: usize = 5;
+    let awaited = volume.is_unverified.then(|| awaited_nodes(state))?;
+    let names = Vec::from_iter(awaited.take(NAMED).map(|node| node.name())).join(", ");
+    (!names.is_empty())
+        .then(|| format!("the cluster was restored, and waits for the copies of {names}"))
+}
+
 /// Why tasks cannot use a volume, and the ways out.
 pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
+    if let Some(reason) = awaited_reports(state, volume) {
+        return Some(reason);
+    }
     let name = &volume.name;
-    let adopt = format!("choose a copy with \"orchctl volume adopt {name} --node NODE\"");
+    let adopt = || how_to_adopt(state, name);
     let forget = format!("start without the data with \"orchctl volume forget {name}\"");
     let Some(current) = &volume.current else {
         let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
@@ -160,7 +195,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         return match (failed, volume.candidates.join(", ").as_str()) {
             (Some(_), _) => Some(format!("its restore has failed: repeat it, or {forget}")),
             (None, "") => None,
-            (None, nodes) => Some(format!("it exists on {nodes}: {adopt}")),
+            (None, nodes) => Some(format!("it exists on {nodes}: {}", adopt())),
         };
     };
     let host = &current.place.hostname;
@@ -170,15 +205,23 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
             format!("its node {host} is down"),
             Some(format!("bring {host} back")),
         ),
+        (Some(_), None) if volume.is_unverified => {
+            (format!("its copy on {host} may be outdated"), None)
+        }
         (Some(_), fault) => (format!("{} on {host}", fault.as_ref()?), None),
     };
     let restore = format!("restore its backup with \"orchctl volume restore {name}\"");
     let is_elsewhere = |node: &Arc<Node>| node.id != current.place.node && node.has_volume(name);
-    let has_other = !volume.old_copies.is_empty() || state.nodes().any(is_elsewhere);
+    let owner = state
+        .node(&current.place.node)
+        .filter(|node| node.may_serve());
+    let has_other = !volume.old_copies.is_empty()
+        || state.nodes().any(is_elsewhere)
+        || owner.is_some_and(|node| node.disk_volume(name).is_some());
     let ways = [
         repair,
         volume.backups.last.is_some().then_some(restore),
-        has_other.then_some(adopt),
+        has_other.then(adopt),
         Some(forget),
     ];
     let ways: Vec<String> = ways.into_iter().flatten().collect();

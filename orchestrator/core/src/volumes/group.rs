@@ -48,6 +48,12 @@ impl Group {
         self.volumes.values()
     }
 
+    /// Whether a user's request waits for one of its volumes. That goes before automatic
+    /// operations.
+    pub fn has_requests(&self) -> bool {
+        self.volumes().any(|volume| !volume.queue.is_empty())
+    }
+
     /// The services with replicas in it.
     pub fn services<'a>(&self, state: &'a State) -> Vec<&'a Arc<Service>> {
         let ids: BTreeSet<&ServiceId> = self.users.iter().map(|user| &user.service).collect();

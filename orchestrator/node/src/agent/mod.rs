@@ -29,7 +29,6 @@ mod ranges;
 mod saved;
 mod swarm;
 mod tasks;
-mod volumes;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -65,7 +64,7 @@ use crate::engine::{Engine, EngineError};
 use crate::netplane::NetPlane;
 use crate::options::Options;
 use crate::plugin::{self, Ledger};
-use crate::volumes::Volumes;
+use crate::volumes::{self, Volumes};
 use crate::{dns, host, usage};
 
 pub use fitness::probe_timeout;
@@ -141,7 +140,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     background.spawn(intake::take_in(link.assignments, kept, desired, assignment));
     node.watch_engine(&mut background);
     background.spawn(dns::serve(plane.clone(), ledger.clone(), shutdown.clone()));
-    let (networks, keeper) = networks::keeper(engine.clone(), assigned.clone());
+    let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
     background.spawn(keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     background.spawn(observing);
@@ -245,9 +244,7 @@ fn report_host(
     assigned: &watch::Receiver<Option<Arc<Assignment>>>,
 ) -> watch::Receiver<Status> {
     let fitness = fitness::monitor(background, options, node_address, plane, client);
-    let engine = Engine::new(&options.engine_socket);
     background.spawn(ranges::watch(client.clone()));
-    background.spawn(volumes::watch(engine, client.clone()));
     let info = fitness.info.clone();
     let data_root = move || info.borrow().as_ref()?.1.first().cloned();
     background.spawn(usage::report(assigned.clone(), data_root, client.clone()));
@@ -268,7 +265,7 @@ pub async fn describe(
         tracing::warn!(%error, "cannot tell which addresses this host uses");
         Vec::new()
     });
-    let volumes = engine.local_volumes().await.unwrap_or_else(|error| {
+    let volumes = volumes::describe(&engine).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot tell which volumes this host has");
         HostVolumes::default()
     });
@@ -278,6 +275,7 @@ pub async fn describe(
         more_volumes: volumes.marks,
         shared_volumes: volumes.shared,
         unchanged_volumes: volumes.unchanged,
+        copies: volumes.copies,
         ..description
     })
 }

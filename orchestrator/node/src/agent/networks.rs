@@ -14,6 +14,7 @@ use orch_core::objects::Network;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::engine::{Engine, EngineError, EngineNetwork};
+use crate::plugin::Ledger;
 
 /// Pause before another attempt, when the engine did not answer or a network was in use.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -50,6 +51,7 @@ impl Networks {
 /// Returns the handle, and the networks' owner, which the caller must spawn.
 pub fn keeper(
     engine: Engine,
+    ledger: Ledger,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
 ) -> (Networks, impl Future<Output = ()>) {
     let (requests, queue) = mpsc::channel(QUEUE);
@@ -57,6 +59,7 @@ pub fn keeper(
         Networks { requests },
         Keeper {
             engine,
+            ledger,
             assigned,
             queue,
             missing: BTreeSet::new(),
@@ -67,6 +70,7 @@ pub fn keeper(
 
 struct Keeper {
     engine: Engine,
+    ledger: Ledger,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
     queue: mpsc::Receiver<Ensure>,
     /// Networks that could not be made. Each is logged once.
@@ -94,8 +98,25 @@ impl Keeper {
         }
     }
 
-    async fn ensure(&self, network: &Network) -> Result<String, EngineError> {
+    /// The engine's networks. The engine describes each to the driver only once, so the driver is
+    /// told about those that have outlived orchd's state directory.
+    async fn existing(&self) -> Result<Vec<EngineNetwork>, EngineError> {
         let existing = self.engine.cluster_networks().await?;
+        let records = self.ledger.records();
+        let unknown = (existing.iter()).filter(|found| !records.networks.contains_key(&found.id));
+        let unknown = unknown.filter_map(|found| Some((found.id.clone(), found.cluster.clone()?)));
+        let unknown = Vec::from_iter(unknown);
+        if !unknown.is_empty() {
+            let adding = (self.ledger).change(move |records| records.networks.extend(unknown));
+            if let Err(error) = adding.await {
+                tracing::warn!(%error, "cannot record the engine's networks");
+            }
+        }
+        Ok(existing)
+    }
+
+    async fn ensure(&self, network: &Network) -> Result<String, EngineError> {
+        let existing = self.existing().await?;
         if let Some(known) = stand_in(&existing, network) {
             return Ok(known.name.clone());
         }
@@ -132,7 +153,7 @@ impl Keeper {
         let Some(assignment) = self.assigned.borrow_and_update().clone() else {
             return true;
         };
-        let existing = match self.engine.cluster_networks().await {
+        let existing = match self.existing().await {
             Ok(existing) => existing,
             Err(error) => {
                 tracing::debug!(%error, "cannot list the engine's networks; will retry");
@@ -295,7 +316,8 @@ mod tests {
             ..Assignment::default()
         };
         let (_assign, assigned) = watch::channel(Some(Arc::new(assignment)));
-        let (_networks, run) = keeper(engine, assigned);
+        let ledger = Ledger::open(&folder.path().join("ledger")).unwrap();
+        let (_networks, run) = keeper(engine, ledger, assigned);
         let _keeper = tokio::spawn(run);
         for _ in 0..2 {
             let made = async {
@@ -307,6 +329,23 @@ mod tests {
             let network = networks.lock().unwrap().remove(0);
             assert_eq!(network["Name"], "net1");
         }
+    }
+
+    #[tokio::test]
+    async fn driver_learns_of_an_engine_network_that_has_outlived_its_records() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = serve(
+            &folder.path().join("docker.sock"),
+            Arc::default(),
+            "inactive",
+        );
+        engine.create_network(&wanted(1)).await.unwrap();
+        let ledger = Ledger::open(&folder.path().join("ledger")).unwrap();
+        let (_assign, assigned) = watch::channel(None);
+        let (networks, run) = keeper(engine, ledger.clone(), assigned);
+        let _keeper = tokio::spawn(run);
+        networks.ensure(&wanted(1)).await.unwrap();
+        assert!(ledger.records().networks.values().eq([&wanted(1).id]));
     }
 
     #[tokio::test]

@@ -160,6 +160,9 @@ impl Tasks {
                 .entry(task.id.clone())
                 .or_insert_with(|| Job::new(None));
             let own = std::mem::replace(&mut job.status, unknown());
+            if agent::is_unreported(&own, &task.status) {
+                self.outbox.insert(task.id.clone(), own.clone());
+            }
             job.status = agent::furthest(own, &task.status);
             job.task = Some(Task::clone(task));
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use orch_content::{Blob, Digest, disk_space};
-use orch_core::artifacts::removal::{Evidence, Holdings};
+use orch_core::agent::holdings::{Evidence, Holdings};
 use orch_core::dispatch::Assignment;
 use orch_core::objects::artifact::{AssignedArtifact, CopyState, Inventory, Redundancy, Standing};
 use tokio::sync::watch;

@@ -6,7 +6,7 @@
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
 //! | `keeper` | keeps the assigned copies, and reports them |
-//! | `sweep` | deletes what `orch_core::artifacts::removal` allows |
+//! | `sweep` | deletes what `orch_core::agent::holdings` allows |
 
 mod download;
 mod files;
@@ -41,7 +41,7 @@ pub fn store(options: &Options) -> Store {
 #[derive(Clone)]
 pub(crate) struct Artifacts {
     store: Store,
-    /// The file with the node's [`Holdings`](orch_core::artifacts::removal::Holdings).
+    /// The file with the node's [`Holdings`](orch_core::agent::holdings::Holdings).
     holdings_file: PathBuf,
     engine: Engine,
     client: ManagerClient,

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use orch_content::unpack::Directory;
 use orch_content::{Blob, Digest, Store};
-use orch_core::artifacts::removal::{Evidence, Found, Holdings, VolumeContent};
+use orch_core::agent::holdings::{Evidence, Found, Holdings, VolumeContent};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orchd_trust::durable;
 

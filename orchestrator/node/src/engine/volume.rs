@@ -7,10 +7,12 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
 };
 use orch_content::unpack::Directory;
+use orch_core::ids::{NodeId, TaskId};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::token::OWNER_LABELS;
 use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};
 
+use super::container::labels;
 use super::error::found;
 use super::values::unsorted;
 use super::{CALL_TIMEOUT, Engine, EngineError};
@@ -42,6 +44,8 @@ pub struct VolumeUser {
     pub name: String,
     /// Whether it is frozen.
     pub is_paused: bool,
+    /// The node and the task whose container it is.
+    pub task: Option<(NodeId, TaskId)>,
 }
 
 impl EngineVolume {
@@ -120,7 +124,11 @@ impl Engine {
             .map_err(self.error())?
             .into_iter()
             .filter_map(|found| {
+                let label = |key| found.labels.as_ref()?.get(key);
+                let node = label(labels::NODE_ID).and_then(|id| NodeId::parse(id).ok());
+                let task = label(labels::TASK_ID).and_then(|id| TaskId::parse(id).ok());
                 Some(VolumeUser {
+                    task: node.zip(task),
                     name: found.names?.first()?.trim_start_matches('/').to_owned(),
                     id: found.id?,
                     is_paused: found.state == Some(ContainerSummaryStateEnum::PAUSED),
@@ -147,13 +155,14 @@ impl Engine {
     }
 
     /// The volumes that only this host has. Anonymous volumes are left out, because no service asks
-    /// for them.
-    pub async fn local_volumes(&self) -> Result<HostVolumes, EngineError> {
+    /// for them. Also returns the volumes that it has looked at.
+    pub async fn local_volumes(&self) -> Result<(HostVolumes, Vec<EngineVolume>), EngineError> {
         let mut volumes = self.list_volumes().await?;
         volumes.retain(|volume| EngineVolume::of(volume).files_mode() != Some(FilesMode::ReadOnly));
         let mut unchanged = BTreeSet::new();
-        for volume in &volumes {
-            if EngineVolume::of(volume).is_unchanged().await {
+        let listed = Vec::from_iter(volumes.iter().map(EngineVolume::of));
+        for volume in &listed {
+            if volume.is_unchanged().await {
                 unchanged.insert(VolumeMark::of(&volume.name));
             }
         }
@@ -166,12 +175,13 @@ impl Engine {
         let local = volumes
             .into_iter()
             .filter(|volume| volume.driver == "local");
-        Ok(HostVolumes {
+        let described = HostVolumes {
             shared,
             unchanged,
             stacks: stacks.into_iter().take(MAX_OWNERS).collect(),
             ..HostVolumes::of(local.filter_map(named).collect())
-        })
+        };
+        Ok((described, listed))
     }
 }
 
@@ -220,7 +230,7 @@ mod tests {
             axum::Json(json!({ "Volumes": volumes }))
         });
         let serving = tokio::spawn(async move { axum::serve(listener, engine).await });
-        let volumes = Engine::new(&socket).local_volumes().await.unwrap();
+        let (volumes, _) = Engine::new(&socket).local_volumes().await.unwrap();
         serving.abort();
         assert_eq!(volumes.names.len() + volumes.marks.len(), 5000);
     }

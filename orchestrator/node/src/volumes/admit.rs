@@ -1,17 +1,22 @@
 //! Lets a task use a tracked volume only if this node has its current copy.
 
 use std::io;
+use std::time::Duration;
 
 use orch_core::agent::volume::{Admission, Found, Marker, admission};
 use orch_core::dispatch::Assignment;
+use orch_core::ids::{NodeId, TaskId};
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::volume::CurrentCopy;
 use orch_core::objects::{SlotId, Task, Volume};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Layout, Volumes, on_disk};
 use crate::engine::{EngineError, EngineVolume, SpecError};
+
+const FORGOTTEN_TASK_POLL: Duration = Duration::from_millis(250);
 
 /// Whether tasks can use a volume.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,6 +24,8 @@ pub(super) enum Readiness {
     Ready,
     /// It is new, and the engine creates it with the first container.
     NotCreated,
+    /// The leader has yet to compare the record with the disks.
+    Unverified,
     Refused(String),
 }
 
@@ -28,6 +35,17 @@ fn tracked<'a>(task: &Task, assignment: &'a Assignment) -> Vec<&'a Volume> {
     let names = task.local_volumes().into_iter().filter(|_| is_replica);
     let volumes = names.filter_map(|name| assignment.volumes.get(&name));
     volumes.map(AsRef::as_ref).collect()
+}
+
+/// Whether a task that is still wanted has a volume whose record is unverified.
+fn must_wait(task: &Task, assignment: &Assignment) -> bool {
+    let mut volumes = tracked(task, assignment).into_iter();
+    volumes.any(|volume| volume.is_unverified) && is_wanted(task, assignment)
+}
+
+fn is_wanted(task: &Task, assignment: &Assignment) -> bool {
+    let mut tasks = assignment.tasks.iter();
+    tasks.any(|latest| latest.id == task.id && latest.is_wanted())
 }
 
 fn refusal(volume: &Volume, reason: String) -> EngineError {
@@ -70,16 +88,48 @@ impl Volumes {
         assignment: &Assignment,
     ) -> Result<Vec<OwnedSemaphorePermit>, EngineError> {
         let mut permits = Vec::new();
-        for volume in tracked(task, assignment) {
+        let volumes = tracked(task, assignment);
+        if !volumes.is_empty() {
+            self.until(|next| !must_wait(task, next)).await;
+        }
+        for volume in &volumes {
+            self.await_forgotten_tasks(task, &volume.name).await?;
+        }
+        for volume in volumes {
             match self.check(volume).await? {
                 (Readiness::Ready, permit) => permits.push(permit),
                 (Readiness::Refused(reason), _) => return Err(refusal(volume, reason)),
+                (Readiness::Unverified, _) => {
+                    return Err(refusal(volume, "its copy may be outdated".to_owned()));
+                }
                 (Readiness::NotCreated, _) => {
                     return Err(refusal(volume, "it was removed".to_owned()));
                 }
             }
         }
         Ok(permits)
+    }
+
+    /// A restored cluster does not know the tasks that were created since its backup. This node
+    /// stops them, and their successor must not start beside them.
+    async fn await_forgotten_tasks(&self, task: &Task, volume: &str) -> Result<(), EngineError> {
+        loop {
+            let (users, assignment) = (self.engine.volume_users(volume).await?, self.assignment());
+            let is_forgotten = |(node, id): &(NodeId, TaskId)| {
+                *node == self.node
+                    && !assignment.tasks.iter().any(|known| known.id == *id)
+                    && !assignment.unreadable.contains_key(id)
+            };
+            let mut tasks = users.iter().filter_map(|user| user.task.as_ref());
+            match (tasks.any(is_forgotten), is_wanted(task, &assignment)) {
+                (false, _) => return Ok(()),
+                (true, true) => tokio::time::sleep(FORGOTTEN_TASK_POLL).await,
+                (true, false) => {
+                    let (name, reason) = (volume.to_owned(), "an earlier task uses it".to_owned());
+                    return Err(SpecError::Volume { name, reason }.into());
+                }
+            }
+        }
     }
 
     async fn check(
@@ -131,29 +181,23 @@ impl Volumes {
             })
         });
         let step = match looking.await {
-            Ok(found) => admission(current, volume.aborts, &found),
+            Ok(found) => admission(volume, current, &found),
             Err(error) => return Ok((unreadable(&error), permit)),
         };
         let layout = match (step, layout) {
-            (Admission::Ready, _) => return Ok((Readiness::Ready, permit)),
+            (Admission::Wait, _) => return Ok((Readiness::Unverified, permit)),
             (Admission::Refuse(why), _) => return Ok((Readiness::Refused(why.to_owned()), permit)),
             (Admission::Create, _) | (_, None) => return Ok((Readiness::NotCreated, permit)),
-            (Admission::Mark | Admission::Clear | Admission::Install, Some(layout)) => layout,
+            (_, Some(layout)) => layout,
         };
-        if step != Admission::Mark
+        if matches!(step, Admission::Clear | Admission::Install)
             && let Some(reason) = self.obstacle_to_swap(found).await?
         {
             return Ok((Readiness::Refused(reason), permit));
         }
-        let id = current.id.clone();
+        let current = current.clone();
         let changing = tokio::task::spawn_blocking(move || {
-            let changed = if step == Admission::Install {
-                layout.install(&id)
-            } else if step == Admission::Clear {
-                layout.clear(Marker::Active(id))
-            } else {
-                layout.mark(Marker::Active(id))
-            };
+            let changed = activate(&layout, &current, step);
             (
                 changed.map_or_else(|error| unreadable(&error), |()| Readiness::Ready),
                 permit,
@@ -177,6 +221,26 @@ impl Volumes {
             .first()
             .map(|user| format!("container {} uses it", user.name));
         Ok(in_use.or_else(|| volume.has_options.then(|| HAS_OPTIONS.to_owned())))
+    }
+}
+
+/// Makes a copy the active one, and stores its lineage.
+fn activate(layout: &Layout, current: &CurrentCopy, step: Admission) -> io::Result<()> {
+    let active = Marker::Active(current.id.clone());
+    match step {
+        Admission::Install => layout.install(&current.id)?,
+        Admission::Clear => layout.clear(active)?,
+        Admission::Mark => layout.mark(active)?,
+        Admission::Ready | Admission::Wait | Admission::Create | Admission::Refuse(_) => {}
+    }
+    let noted = layout.note_current(&current.id, current.lineage.as_ref());
+    // A full disk must not keep a task from a copy that it could use before.
+    match noted {
+        Err(error) if step == Admission::Ready => {
+            tracing::warn!(copy = %current.id, %error, "cannot store the lineage of a copy");
+            Ok(())
+        }
+        noted => noted,
     }
 }
 

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use orch_core::agent::container_name;
 use orch_core::ids::{CopyId, FileId};
 use orch_core::objects::Repository;
+use orch_core::objects::disk::StagingSource;
 use orch_core::objects::operation::{Backup, OperationEvent, Phase, Restore, SnapshotChoice};
 use orch_core::objects::options::volumes::Consistency;
 use orch_core::snapshots::{self, Chosen, Upload, Viewpoint, VolumeSnapshot};
 use orch_core::time::Timestamp;
 use orch_units::decimal_size;
 use orchd_trust::durable;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::freeze::Pause;
 use super::layout::{Description, MARKER, sync_file_system};
@@ -25,6 +27,7 @@ use super::{Layout, on_disk};
 
 const RECEIPT_TEXT: &str = "orchd writes a receipt when all snapshots with the same tag backup=ID \
                             are complete. Delete it only with them.\n";
+const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HOOK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 fn too_long(limit: Duration) -> anyhow::Error {
@@ -230,18 +233,38 @@ impl Worker {
     }
 
     pub(super) async fn restore(&self, restore: &Restore) -> Result<()> {
-        if self.phase() > Phase::Preparing {
-            return Ok(());
+        if self.phase() == Phase::Preparing {
+            self.fetch_all(restore).await?;
         }
+        // Until the commit, a failure lets the tasks continue on the copy that they have.
+        loop {
+            self.refuse_other_users().await?;
+            sleep(USER_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Fails if a container that the restore does not stop would keep its copy from being
+    /// installed.
+    async fn refuse_other_users(&self) -> Result<()> {
+        for name in &self.operation.volumes {
+            let checked = self.volumes.refuse_other_users(name, false).await;
+            checked.with_context(|| format!("volume {name}"))?;
+        }
+        Ok(())
+    }
+
+    async fn fetch_all(&self, restore: &Restore) -> Result<()> {
         let waiting = || "waiting for other backups".to_owned();
         let _job = self
             .with_progress(waiting, self.volumes.restic_jobs.acquire())
             .await?;
+        self.refuse_other_users().await?;
         let mut results = Vec::new();
         for (name, choice) in &restore.snapshots {
             let fetched = self.fetch(name, choice).await;
             results.push(fetched.with_context(|| format!("volume {name}"))?);
         }
+        self.refuse_other_users().await?;
         self.done(Phase::Preparing, results.join(", "), None).await
     }
 
@@ -261,7 +284,14 @@ impl Worker {
         let description = restic.dump(&snapshot.id, &format!("/{MARKER}")).await?;
         let labels = serde_json::from_str::<Description>(&description)?.labels;
         let id = &self.operation.id;
-        let layout = self.volumes.make_room(name, &labels, id).await?;
+        let source = StagingSource::Snapshot(snapshot.id.clone());
+        let layout = self.volumes.make_room(name, &labels, id, source).await?;
+        let restic = Arc::new(restic);
+        let key = (id.clone(), name.to_owned());
+        (self.volumes.restore_sources()).insert(key, Arc::clone(&restic));
+        self.volumes
+            .ensure_space(&layout, snapshot.size.unwrap_or(0))
+            .await?;
         let downloading = async {
             match self.download(&restic, &snapshot.id, &layout).await {
                 Ok(()) => Ok(()),

@@ -1,7 +1,7 @@
 //! The end of a copy that receives: brings a partial copy of a volume up to date, pass by pass.
 //!
 //! rsync compares the whole tree by size and time. The files that the source suspects of other
-//! changes are handled before that: small ones are deleted, and large ones are updated in place.
+//! changes are handled before that: small ones are backdated, and large ones are updated in place.
 //! Whatever a later pass has written is then compared with the source by content.
 
 mod verify;
@@ -17,7 +17,7 @@ use http::header::{CONNECTION, UPGRADE};
 use hyper_util::rt::TokioIo;
 use orch_core::agent::volume::Marker;
 use orch_core::ids::CopyId;
-use orchd_trust::durable;
+use orch_core::objects::disk::StagingSource;
 use serde::de::DeserializeOwned;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::time::{Instant, timeout};
@@ -35,7 +35,7 @@ use super::sandbox::{self, Sandbox, VOLUME, View};
 use super::scan::Usage;
 use super::source::socket_pair;
 use super::unverified::Unverified;
-use super::worker::{check_space, guard_disk};
+use super::worker::guard_disk;
 use super::{Layout, Volumes, digest, on_disk, suspects};
 use crate::bulk;
 
@@ -196,7 +196,10 @@ impl Copier {
                 Err(fault) => retries.after(fault).await?,
             }
         };
-        let layout = volumes.make_room(name, &survey.labels, operation).await?;
+        let record = volumes.assignment().volumes.get(name).cloned();
+        let source = record.map(|record| record.staging_source());
+        let making = volumes.make_room(name, &survey.labels, operation, source.unwrap_or_default());
+        let layout = making.await?;
         let directory = layout.root().to_owned();
         let own_ids = on_disk(move || RootIds::of_volume(&directory)).await?;
         ensure!(
@@ -219,22 +222,23 @@ impl Copier {
 
     /// Fails unless the rest of all these volumes fits.
     pub(super) async fn check_space(copiers: &[Self]) -> Result<()> {
-        let Some(root) = copiers.first().map(|first| first.layout.root().to_owned()) else {
+        let Some(first) = copiers.first() else {
             return Ok(());
         };
         let usages = copiers
             .iter()
             .map(|of| (of.usage, of.layout.partial(&of.operation)));
         let usages = Vec::from_iter(usages);
-        let checking = on_disk(move || {
+        let measuring = on_disk(move || {
             let missing = usages.iter().map(|(usage, partial)| {
                 usage
                     .bytes
                     .saturating_sub(super::disk_usage(partial, None).unwrap_or(0))
             });
-            check_space(&root, missing.sum())
+            Ok(missing.sum())
         });
-        Ok(checking.await?)
+        let bytes = measuring.await?;
+        first.volumes.ensure_space(&first.layout, bytes).await
     }
 
     pub(super) fn name(&self) -> &str {
@@ -399,6 +403,7 @@ impl Volumes {
         name: &str,
         labels: &orch_core::objects::Labels,
         operation: &CopyId,
+        source: StagingSource,
     ) -> Result<Layout> {
         let permit = self.locks.acquire(name.to_owned()).await?;
         let found = match self.engine.volume(name).await? {
@@ -426,7 +431,7 @@ impl Volumes {
                 }
                 layout.mark(Marker::Vacant)?;
             }
-            durable::create_dir(&layout.partial(&id)).map(|()| layout)
+            layout.begin_staging(&id, source).map(|()| layout)
         });
         Ok(preparing.await?)
     }

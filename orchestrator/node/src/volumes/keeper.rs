@@ -1,16 +1,17 @@
-//! Compares this node's copies with their records, reports what differs, and deletes on order.
+//! Compares this node's copies with their records, and reports what differs.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use orch_core::agent::volume::Marker;
+use anyhow::Result;
+use orch_core::agent::volume::{Marker, differences, is_superseded};
 use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
 use orch_core::objects::Volume;
+use orch_core::objects::disk::DiskVolume;
 use orch_core::objects::operation::{CopyEvent, VolumeReport};
-use orch_core::objects::volume::Fate;
-use orchd_trust::durable;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -23,37 +24,42 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The same after a volume was skipped, because a task or an operation was using it.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(300);
 /// Measuring takes at most one part in this many of the time.
 const MEASURE_DUTY: u32 = 100;
 /// A size is reported when it has changed by this fraction, and by a mebibyte.
 const SIZE_TOLERANCE: u64 = 10;
 
+type Records = BTreeMap<String, Arc<Volume>>;
 type Events = Vec<(CopyId, CopyEvent)>;
 
 impl Volumes {
     pub(super) async fn keep(&self) {
+        let mut checked = Records::new();
         loop {
             let assignment = self.assignment();
-            let interval = self.check_all(&assignment).await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "volumes are not checked or reported yet");
-                RETRY_INTERVAL
-            });
+            let interval = self
+                .check_all(&assignment, &mut checked)
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::debug!(%error, "volumes are not checked or reported yet");
+                    RETRY_INTERVAL
+                });
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = self.next_change(&assignment, interval) => {}
+                _ = self.next_change(&assignment, interval) => {}
             }
         }
     }
 
-    async fn next_change(&self, known: &Assignment, limit: Duration) {
+    /// Returns whether a record has changed within `limit`.
+    pub(super) async fn next_change(&self, known: &Assignment, limit: Duration) -> bool {
         let changed = self.until(|next| next.volumes != known.volumes);
-        drop(tokio::time::timeout(limit, changed).await);
+        tokio::time::timeout(limit, changed).await.is_ok()
     }
 
     /// Returns the time until the next check.
-    async fn check_all(&self, assignment: &Assignment) -> Result<Duration> {
+    async fn check_all(&self, assignment: &Assignment, checked: &mut Records) -> Result<Duration> {
         let mut interval = CHECK_INTERVAL;
         if assignment.volumes.is_empty() {
             return Ok(interval);
@@ -83,12 +89,16 @@ impl Volumes {
         if !reports.is_empty() {
             self.client.report_storage(&reports).await?;
         }
+        // The disk may have changed for the records that woke this check.
+        if std::mem::replace(checked, assignment.volumes.clone()) != assignment.volumes {
+            self.disk_changed.notify_one();
+        }
         Ok(interval)
     }
 
     async fn check_volume(
         &self,
-        volume: &Volume,
+        volume: &Arc<Volume>,
         found: Option<&EngineVolume>,
         mut permit: OwnedSemaphorePermit,
     ) -> Result<Events> {
@@ -105,7 +115,7 @@ impl Volumes {
                 Readiness::Refused(why) if !is_final && current.fault.as_ref() != Some(&why) => {
                     Some(CopyEvent::Faulty(why))
                 }
-                Readiness::Refused(_) | Readiness::NotCreated => None,
+                Readiness::Refused(_) | Readiness::NotCreated | Readiness::Unverified => None,
             };
             events.extend(own.map(|own| (current.id.clone(), own)));
         }
@@ -119,89 +129,34 @@ impl Volumes {
 
     async fn check_old_copies(
         &self,
-        volume: &Volume,
+        volume: &Arc<Volume>,
         found: Option<&EngineVolume>,
     ) -> Result<Events> {
-        let old = volume.old_copies.iter();
-        let old: Vec<_> = old.filter(|copy| copy.place.node == self.node).collect();
-        let doomed = old.iter().filter(|copy| copy.fate == Fate::Deleted);
-        let doomed: Vec<CopyId> = doomed.map(|copy| copy.id.clone()).collect();
-        let deleted = doomed.iter().map(|id| (id.clone(), CopyEvent::Deleted));
-        let mut events: Events = deleted.collect();
-        let Some(layout) = found.and_then(Layout::of) else {
-            return Ok(events);
+        let disk = match found.and_then(Layout::of) {
+            Some(layout) => Self::retire_superseded(&layout, Some(Arc::clone(volume))).await?,
+            None => DiskVolume::default(),
         };
-        let read = layout.clone();
-        let (marker, beside) = on_disk(move || Ok((read.marker()?, read.copies()))).await?;
-        let in_place = marker.as_ref().and_then(Marker::copy).cloned();
-        let is_old = |id: &CopyId| old.iter().any(|copy| copy.id == *id);
-        let is_known = |id: &CopyId| {
-            is_old(id)
-                || volume.operation.as_ref() == Some(id)
-                || volume.current.iter().any(|copy| copy.id == *id)
-        };
-        let unknown = beside
-            .into_iter()
-            .chain(in_place.clone())
-            .filter(|id| !is_known(id));
-        events.extend(unknown.map(|id| (id, CopyEvent::Found)));
-        if in_place.as_ref().is_some_and(|id| doomed.contains(id))
-            && let Some(reason) = self.obstacle_to_swap(found).await?
-        {
-            bail!("an old copy cannot be deleted: {reason}");
-        }
-        let superseded = in_place.filter(is_old).map(Marker::Superseded);
-        let superseded = superseded.filter(|next| marker.as_ref() != Some(next));
-        let changing = on_disk(move || {
-            superseded.map_or(Ok(()), |marker| layout.mark(marker))?;
-            doomed.iter().try_for_each(|id| layout.discard(id))
+        Ok(differences(volume, &self.node, &disk))
+    }
+
+    /// Marks the copy in the engine's volume as superseded if the record proves that, and returns
+    /// the copies. The caller holds the volume's lock.
+    pub(super) async fn retire_superseded(
+        layout: &Layout,
+        record: Option<Arc<Volume>>,
+    ) -> io::Result<DiskVolume> {
+        let layout = layout.clone();
+        let retiring = on_disk(move || {
+            let disk = layout.inventory()?.unwrap_or_default();
+            match disk.in_place().zip(record) {
+                Some((copy, record)) if is_superseded(&record, copy) => {
+                    layout.mark(Marker::Superseded(copy.id.clone()))?;
+                    Ok(layout.inventory()?.unwrap_or_default())
+                }
+                Some(_) | None => Ok(disk),
+            }
         });
-        changing.await?;
-        Ok(events)
-    }
-
-    /// Frees the space of deleted and abandoned copies. That may take minutes, so it holds no lock.
-    pub(super) async fn sweep(&self) {
-        // Without an assignment, every partial copy would look abandoned.
-        self.until(|_| true).await;
-        let mut has_work = true;
-        loop {
-            let assignment = self.assignment();
-            if has_work || !assignment.volumes.is_empty() {
-                has_work = self.sweep_once().await.unwrap_or(true);
-            }
-            has_work |= !assignment.volumes.is_empty();
-            self.next_change(&assignment, SWEEP_INTERVAL).await;
-        }
-    }
-
-    /// Returns whether something is left for later.
-    async fn sweep_once(&self) -> Result<bool> {
-        let mut is_left = false;
-        for volume in self.engine.volumes().await? {
-            let Some(layout) = Layout::of(&volume) else {
-                continue;
-            };
-            let this = self.clone();
-            let sweeping = on_disk(move || {
-                let is_active = |id: &CopyId| this.assignment().operations.contains_key(id);
-                let removed = layout
-                    .garbage(is_active)
-                    .into_iter()
-                    .try_for_each(|of| durable::remove(&of));
-                Ok((removed.is_ok(), layout.is_vacant()))
-            });
-            let (is_clean, is_vacant) = sweeping.await?;
-            is_left |= !is_clean;
-            if is_vacant
-                && let Some(_permit) = self.locks.try_acquire(volume.name.clone())
-                && !self.is_tracked(&volume.name)
-            {
-                // The engine refuses while a container of the task history has the volume.
-                is_left |= self.engine.remove_volume(&volume.name).await.is_err();
-            }
-        }
-        Ok(is_left)
+        retiring.await
     }
 
     /// Reports the sizes of the volumes that this node owns.

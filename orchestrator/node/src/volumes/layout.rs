@@ -5,6 +5,7 @@
 //! NAME/orchd-volume.json      which copy that is
 //! NAME/orchd-copies/ID        a complete copy: staged, or set aside
 //! NAME/orchd-copies/ID.partial, ID.trash
+//! NAME/orchd-notes/ID         the lineage of a copy, wherever that is
 //! ```
 //!
 //! A copy has the same entries as `NAME`. It is on the same file system, so a rename installs it.
@@ -43,6 +44,7 @@ pub(super) struct Description {
 pub struct Layout {
     root: PathBuf,
     labels: Labels,
+    has_options: bool,
 }
 
 impl Layout {
@@ -52,11 +54,26 @@ impl Layout {
         Some(Self {
             root: data?.parent()?.to_owned(),
             labels: volume.labels.clone(),
+            has_options: volume.has_options,
         })
+    }
+
+    #[cfg(test)]
+    pub(super) fn at(root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+            labels: Labels::new(),
+            has_options: false,
+        }
     }
 
     pub(super) fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// See [`EngineVolume::has_options`].
+    pub(super) fn has_options(&self) -> bool {
+        self.has_options
     }
 
     /// The directory of a complete copy beside the data.
@@ -111,16 +128,23 @@ impl Layout {
         self.entries().into_iter().filter_map(id).collect()
     }
 
-    /// Deleted copies, and partial ones for which `is_active` does not hold.
-    pub(super) fn garbage(&self, is_active: impl Fn(&CopyId) -> bool) -> Vec<PathBuf> {
+    /// The copies that operations have begun and not completed.
+    pub(super) fn partial_copies(&self) -> Vec<CopyId> {
+        let id = |path: PathBuf| CopyId::parse(path.file_stem()?.to_str()?).ok();
+        self.entries_with(PARTIAL)
+            .into_iter()
+            .filter_map(id)
+            .collect()
+    }
+
+    /// The directories of deleted copies.
+    pub(super) fn trash(&self) -> Vec<PathBuf> {
+        self.entries_with(TRASH)
+    }
+
+    fn entries_with(&self, extension: &str) -> Vec<PathBuf> {
         let mut entries = self.entries();
-        entries.retain(|path| {
-            let id = path
-                .file_stem()
-                .and_then(|id| CopyId::parse(id.to_str()?).ok());
-            let kind = path.extension().unwrap_or_default();
-            kind == TRASH || (kind == PARTIAL && id.is_some_and(|id| !is_active(&id)))
-        });
+        entries.retain(|path| path.extension().is_some_and(|own| own == extension));
         entries
     }
 
@@ -186,6 +210,8 @@ impl Layout {
         }
         let aside = self.beside(&known.unwrap_or_else(|| CopyId::from_random(rand::random())));
         durable::create_dir(&aside)?;
+        // A crash may have left the marker that makes a copy count as staged.
+        durable::remove(&aside.join(MARKER))?;
         rename_if_present(&self.root.join(RECORD), &aside.join(RECORD))?;
         fs::rename(data, aside.join(DATA))?;
         durable::sync_dir(&aside)
@@ -199,7 +225,13 @@ impl Layout {
         {
             self.clear(Marker::Vacant)?;
         }
-        rename_if_present(&self.beside(id), &self.beside(id).with_extension(TRASH))?;
+        let trash = self.beside(id).with_extension(TRASH);
+        for copy in [self.beside(id), self.partial(id)] {
+            if copy.exists() {
+                durable::remove(&trash)?;
+                fs::rename(copy, &trash)?;
+            }
+        }
         sync_file_system(&self.root)
     }
 }
@@ -221,9 +253,9 @@ mod tests {
 
     fn volume(content: &str) -> (tempfile::TempDir, Layout) {
         let directory = tempfile::tempdir().unwrap();
-        let (root, labels) = (directory.path().to_owned(), Labels::new());
-        fill(&root, content);
-        (directory, Layout { root, labels })
+        let layout = Layout::at(directory.path());
+        fill(layout.root(), content);
+        (directory, layout)
     }
 
     fn fill(copy: &Path, content: &str) {
@@ -274,7 +306,7 @@ mod tests {
             contents(&layout.beside(&layout.copies()[0])),
             ["foreign"; 2]
         );
-        assert_eq!(layout.garbage(|_| true).len(), 1);
+        assert_eq!(layout.trash().len(), 1);
         assert!(!layout.is_vacant());
     }
 }

@@ -3,8 +3,11 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `layout` | the marker and the other copies beside a volume's data |
+//! | `inventory` | reads the copies from the disk, with their lineages |
+//! | `report` | tells the managers what is on the disk |
 //! | `admit` | checks a volume before a task uses it |
-//! | `keeper` | reports on the copies, and deletes those that the leader has given up |
+//! | `keeper` | carries out the records, and reports where the disk differs |
+//! | `disposal` | deletes copies, on fresh evidence |
 //! | `worker` | runs this node's operations, and reports their progress |
 //! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |
 //! | `scan` | finds the files that may have changed since an earlier pass |
@@ -18,7 +21,9 @@ mod admit;
 mod backup;
 mod copier;
 mod digest;
+mod disposal;
 mod freeze;
+mod inventory;
 mod keeper;
 mod layout;
 mod programs;
@@ -26,6 +31,7 @@ mod protocol;
 #[cfg(test)]
 mod released;
 mod remap;
+mod report;
 pub mod restic;
 mod retention;
 mod sandbox;
@@ -42,11 +48,14 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::NodeId;
 use orchd_link::ManagerClient;
 use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
 
+pub use disposal::EVIDENCE_PATH;
 pub use freeze::freeze;
 pub use layout::Layout;
 pub use programs::check_programs;
 pub use protocol::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
+pub(crate) use report::describe;
 pub use scan::disk_usage;
 
 use crate::engine::Engine;
@@ -73,6 +82,13 @@ pub struct Volumes {
     retention: Arc<retention::Queue>,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
+    /// Wakes the report of the disk.
+    disk_changed: Arc<Notify>,
+    /// When the disk was read for the last report that the managers have.
+    reported_at: watch::Sender<Instant>,
+    /// Has one permit.
+    sweeping: Arc<Semaphore>,
+    restore_sources: disposal::RestoreSources,
 }
 
 impl Volumes {
@@ -94,6 +110,10 @@ impl Volumes {
             restic_jobs: Arc::new(Semaphore::new(RESTIC_JOBS)),
             retention: Arc::default(),
             changed: Arc::default(),
+            disk_changed: Arc::default(),
+            reported_at: watch::Sender::new(Instant::now()),
+            sweeping: Arc::new(Semaphore::new(1)),
+            restore_sources: Arc::default(),
         }
     }
 
@@ -103,17 +123,42 @@ impl Volumes {
             self.thaw_leftovers().await;
             tokio::join!(self.run_operations(), self.apply_retention());
         };
-        tokio::join!(self.keep(), self.sweep(), self.measure(), working);
+        let reporting = self.report_disks();
+        tokio::join!(
+            self.keep(),
+            self.sweep(),
+            self.measure(),
+            reporting,
+            working
+        );
     }
 
     /// Whether this node has, or is getting, a copy of a tracked volume.
-    pub fn is_tracked(&self, name: &str) -> bool {
+    fn is_tracked(&self, name: &str) -> bool {
         self.assignment().volumes.contains_key(name)
     }
 
-    /// Whether that holds for any volume.
-    pub fn has_tracked(&self) -> bool {
-        !self.assignment().volumes.is_empty()
+    /// The volumes that the engine's clients may not remove: the tracked ones, and those with
+    /// copies that a restored or new cluster has no record of yet.
+    ///
+    /// # Errors
+    ///
+    /// When the engine does not list its volumes.
+    pub async fn guarded(&self) -> std::io::Result<BTreeSet<String>> {
+        let listed = self.engine.volumes().await.map_err(std::io::Error::other)?;
+        let mut names = BTreeSet::from_iter(self.assignment().volumes.keys().cloned());
+        let reading = on_disk(move || {
+            let marked = listed.into_iter().filter(|volume| {
+                let disk = Layout::of(volume).map(|layout| layout.inventory());
+                match disk.transpose().map(Option::flatten) {
+                    Ok(disk) => disk.is_some_and(|disk| !disk.copies.is_empty()),
+                    Err(_) => true,
+                }
+            });
+            names.extend(marked.map(|volume| volume.name));
+            Ok(names)
+        });
+        reading.await
     }
 
     fn assignment(&self) -> Arc<Assignment> {

@@ -167,7 +167,7 @@ impl Volumes {
             self.refuse_other_users(&volume.found.name, is_final)
                 .await?;
             if is_final {
-                self.release(&volume).await?;
+                self.release(&volume, &operation.id).await?;
             }
         }
         let key = (operation.id.clone(), volume.found.name.clone());
@@ -236,7 +236,7 @@ impl Volumes {
     }
 
     /// Fails if a container uses the volume that the move does not stop, or has not stopped.
-    async fn refuse_other_users(&self, name: &str, is_final: bool) -> Result<()> {
+    pub(super) async fn refuse_other_users(&self, name: &str, is_final: bool) -> Result<()> {
         let assignment = self.assignment();
         let replicas = assignment.tasks.iter();
         let replicas = replicas.filter(|task| task.slot().is_some_and(|of| of.number().is_some()));
@@ -249,14 +249,18 @@ impl Volumes {
     }
 
     /// From now on, no task starts on this copy unless the leader has aborted the move.
-    async fn release(&self, volume: &Readable) -> Result<()> {
+    async fn release(&self, volume: &Readable, operation: &CopyId) -> Result<()> {
         let permit = self.locks.acquire(volume.found.name.clone()).await?;
         let (layout, id, aborts) = (volume.layout.clone(), volume.copy.clone(), volume.aborts);
+        let operation = operation.clone();
         let releasing = on_disk(move || {
             let _permit = permit;
             match layout.marker()? {
                 Some(Marker::Superseded(_)) => Err(io::Error::other("it has moved")),
-                Some(_) | None => layout.mark(Marker::Released { id, aborts }),
+                Some(_) | None => {
+                    layout.note_release(&id, &operation)?;
+                    layout.mark(Marker::Released { id, aborts })
+                }
             }
         });
         Ok(releasing.await?)

@@ -294,12 +294,15 @@ fn totals(copiers: &[Copier]) -> (u64, u64) {
 pub(super) fn check_space(directory: &Path, bytes: u64) -> io::Result<()> {
     let needed = bytes.saturating_add(RESERVE);
     match orch_content::disk_space(directory) {
-        Some((free, _)) if free < needed => Err(io::Error::other(format!(
-            "not enough disk space on {}: {} is free, and {} is needed",
-            crate::host::name(),
-            decimal_size(free),
-            decimal_size(needed)
-        ))),
+        Some((free, _)) if free < needed => Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            format!(
+                "not enough disk space on {}: {} is free, and {} is needed",
+                crate::host::name(),
+                decimal_size(free),
+                decimal_size(needed)
+            ),
+        )),
         Some(_) | None => Ok(()),
     }
 }

@@ -54,16 +54,19 @@ pub enum VolumeCommand {
     Snapshots(VolumeSnapshotsArgs),
     /// Replace a volume by a backup, or create it from one; the replaced copy is kept
     Restore(VolumeRestore),
-    /// Restore all volumes of a node that is lost for good, on other nodes
+    /// Bring lost volumes back, each from its newest surviving copy or backup
     Recover {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
+        /// Recover every lost volume of the cluster
+        #[arg(long, conflicts_with = "node")]
+        all: bool,
         /// The lost node's name
-        #[arg(value_name = "NODE")]
-        node: String,
+        #[arg(value_name = "NODE", required_unless_present = "all")]
+        node: Option<String>,
     },
-    /// Abort the move, backup or restore of volumes
+    /// Abort the running and queued moves, backups and restores of volumes
     Cancel {
         /// Names of volumes
         #[arg(required = true, value_name = "VOLUME")]

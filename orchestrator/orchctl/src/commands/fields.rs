@@ -24,12 +24,14 @@ pub const VOLUME: &str = r#"{
     "BackupRepository": "", "RetentionError": "",
     "Copies": [{
         "Node": "", "ID": "", "Current": false, "Size": 0, "Path": "",
-        "UnusedSince": "", "DeleteAt": ""
+        "UnusedSince": "", "DeleteAt": "", "AsOf": "", "Incomplete": false
     }],
     "*Operation": {
         "ID": "", "Kind": "", "Volumes": [""], "Status": "", "Progress": "",
         "DowntimeMilliseconds": 0
     },
+    "QueuedOperations": [{"ID": "", "Kind": "", "Volumes": [""], "Status": ""}],
+    "EarlierOperations": [{"ID": "", "Kind": "", "EndedAt": "", "Succeeded": false, "Message": ""}],
     "*LastOperation": {"ID": "", "Kind": "", "EndedAt": "", "Succeeded": false, "Message": ""},
     "*LastBackup": {"Snapshot": "", "Repository": "", "TakenAt": ""}
 }"#;

@@ -76,7 +76,14 @@ pub fn volume_rows(volumes: &[Volume], now: Timestamp) -> Vec<Row> {
 
 fn status(volume: &Volume) -> String {
     let text = match (&volume.operation, &volume.problem, &volume.backup_error) {
-        (Some(operation), ..) => operation.status.clone(),
+        (Some(operation), ..) => {
+            let queued = volume.queued_operations.iter();
+            let queued = queued.map(|request| format!(", then a {}", request.kind));
+            [operation.status.clone()]
+                .into_iter()
+                .chain(queued)
+                .collect()
+        }
         (None, problem, error) if problem.is_empty() && !error.is_empty() => {
             format!("its last backup has failed: {error}")
         }

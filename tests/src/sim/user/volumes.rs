@@ -4,6 +4,7 @@
 use orch_core::consensus::Group;
 use orch_core::control::{self, Command, ControlError, VolumeCommand};
 use orch_core::level::Level;
+use orch_core::objects::operation::Request;
 use orch_core::objects::{Content, FileKind, FileSpec, Labels, ServiceSpec, Task};
 use orch_core::store::{State, Tx};
 
@@ -16,7 +17,7 @@ const SERVICES: [(&str, &str, &str); 4] = [
     ("v2", "tracked-{{.Task.Slot}}", "move"),
     ("v3", "tracked-kv", "wait"),
 ];
-const REPOSITORY: &str = "repository";
+pub(in crate::sim) const REPOSITORY: &str = "repository";
 
 /// Whether this cluster is one of that quarter.
 pub(in crate::sim) fn are_used(state: &State) -> bool {
@@ -49,6 +50,17 @@ pub(super) fn choose(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
         .extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
 }
 
+/// Creates the secret [`REPOSITORY`].
+pub(in crate::sim) fn create_repository(tx: &mut Tx<'_>) -> Result<(), ControlError> {
+    let secret = FileSpec {
+        name: REPOSITORY.to_owned(),
+        labels: Labels::new(),
+        data: Content(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p".to_vec()),
+        is_template: false,
+    };
+    control::create_file(tx, FileKind::Secret, secret).map(drop)
+}
+
 /// Half of the requests, once there are volumes.
 pub(super) fn act(
     tx: &mut Tx<'_>,
@@ -61,17 +73,11 @@ pub(super) fn act(
     }
     let name = dice.pick(&names)?;
     let command = match dice.number(0..=9) {
-        0..=4 => VolumeCommand::Move { name, to: None },
+        0..=4 => VolumeCommand::Enqueue(Request::Move { name, to: None }),
         5 => VolumeCommand::Cancel(name),
         6 => {
-            let secret = FileSpec {
-                name: REPOSITORY.to_owned(),
-                labels: Labels::new(),
-                data: Content(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p".to_vec()),
-                is_template: false,
-            };
             // It may exist already.
-            drop(control::create_file(tx, FileKind::Secret, secret));
+            drop(create_repository(tx));
             let repository = Some(REPOSITORY.to_owned());
             VolumeCommand::Backup { name, repository }
         }

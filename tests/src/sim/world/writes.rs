@@ -235,6 +235,7 @@ impl World<'_> {
             | Intent::Promote(_)
             | Intent::Report(..)
             | Intent::Storage(..)
+            | Intent::Copies(..)
             | Intent::Addresses(..)
             | Intent::Fitness(..)
             | Intent::Detach(..)

@@ -74,6 +74,7 @@ pub(super) const ROUTES: &[Route] = &[
     read("GET /orch/stacks/{name}/volumes", Deployer, "volume.list").of(Stack),
     change("DELETE /orch/stacks/{name}/volumes", Deployer, "volume.remove").of(Stack),
     read("GET /orch/volumes", Operator, "volume.list"),
+    read("GET /orch/volume-recovery", Operator, "volume.list"),
     read("GET /orch/volumes/{name}", Operator, "volume.inspect"),
     change("DELETE /orch/volumes/{name}", Operator, "volume.remove"),
     change("POST /orch/volumes/{name}/move", Operator, "volume.move"),

@@ -9,6 +9,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{Request, StatusCode};
+use orch_core::objects::disk::DiskCopy;
 use orch_core::objects::options::files::FilesMode;
 use orchd_node::engine::EngineVolume;
 use orchd_node::volumes::{Layout, disk_usage};
@@ -21,7 +22,7 @@ use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 
 /// `GET` and `DELETE` with `name=NAME`. Only managers can call it.
-pub(super) const PATH: &str = "/orch/node-volumes";
+pub(super) const PATH: &str = crate::bulk::evidence::NODE_VOLUMES_PATH;
 /// Time for adding up the files of all copies. Sizes that take longer stay unknown.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -33,6 +34,8 @@ pub(super) struct Found {
     pub id: String,
     pub path: String,
     pub size: Option<u64>,
+    #[serde(default)]
+    pub copy: Option<DiskCopy>,
 }
 
 pub fn node_routes() -> Router<Api> {
@@ -47,7 +50,7 @@ async fn list(State(api): State<Api>, params: Params) -> Result<Json<Vec<Found>>
         "" => !volume.is_anonymous() && volume.files_mode() != Some(FilesMode::ReadOnly),
         name => volume.name == name,
     });
-    let deadline = Instant::now() + MEASURE_TIMEOUT;
+    let deadline = (!params.flag("unmeasured")).then(|| Instant::now() + MEASURE_TIMEOUT);
     let measuring = move || volumes.iter().flat_map(|of| copies(of, deadline)).collect();
     Ok(Json(
         tokio::task::spawn_blocking(measuring)
@@ -56,16 +59,18 @@ async fn list(State(api): State<Api>, params: Params) -> Result<Json<Vec<Found>>
     ))
 }
 
-fn copies(volume: &EngineVolume, deadline: Instant) -> Vec<Found> {
-    let copies = Layout::of(volume)
-        .map(|layout| layout.directories())
-        .unwrap_or_default();
-    let found = copies.into_iter().map(|(id, path)| Found {
+/// Sizes are measured until the `deadline`, and not at all without one.
+fn copies(volume: &EngineVolume, deadline: Option<Instant>) -> Vec<Found> {
+    let Some(layout) = Layout::of(volume) else {
+        return Vec::new();
+    };
+    let disk = layout.inventory().ok().flatten().unwrap_or_default();
+    let deadline = deadline.filter(|_| !volume.has_options);
+    let found = layout.directories().into_iter().map(|(id, path)| Found {
         name: volume.name.clone(),
+        copy: id.as_ref().and_then(|id| disk.copy(id)).cloned(),
         id: id.map(String::from).unwrap_or_default(),
-        size: (!volume.has_options)
-            .then(|| disk_usage(&path, Some(deadline)))
-            .flatten(),
+        size: deadline.and_then(|deadline| disk_usage(&path, Some(deadline))),
         path: path.display().to_string(),
     });
     found.collect()
@@ -78,6 +83,9 @@ async fn remove(State(api): State<Api>, params: Params) -> Result<Json<bool>, Ap
     let is_local = found.is_some_and(|volume| volume.is_local);
     if is_local {
         engine.remove_volume(name).await.map_err(io::Error::other)?;
+        if let Some(volumes) = api.daemon.volumes() {
+            volumes.flush_report().await;
+        }
     }
     Ok(Json(is_local))
 }
@@ -88,10 +96,8 @@ pub async fn refuse_removal(
     Path(name): Path,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    if api
-        .daemon
-        .volumes()
-        .is_some_and(|volumes| volumes.is_tracked(&name))
+    if let Some(volumes) = api.daemon.volumes()
+        && volumes.guarded().await?.contains(&name)
     {
         let message = format!(
             "volume {name} is tracked by the cluster: remove it with \"orchctl volume rm {name}\""

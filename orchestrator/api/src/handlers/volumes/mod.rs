@@ -2,6 +2,7 @@
 
 mod claims;
 mod here;
+mod recovery;
 pub mod snapshots;
 
 use std::collections::BTreeMap;
@@ -12,8 +13,9 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{Method, StatusCode};
 use orch_api_types::orch::{self, NodeVolume, StackVolumes};
-use orch_core::control::{Command, VolumeCommand, find_node};
+use orch_core::control::{Command, VolumeCommand, find_live_node, find_node};
 use orch_core::ids::CopyId;
+use orch_core::objects::Level;
 use orch_core::storage::{self, Departure, RestoreRequest};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
@@ -37,6 +39,7 @@ pub fn routes() -> Router<Api> {
         .route("/orch/services/{id}/volumes/revert", post(claims::revert))
         .route("/orch/nodes/{id}/volumes/warnings", get(warnings))
         .route("/orch/volume-snapshots", get(snapshots::list))
+        .route("/orch/volume-recovery", get(recovery::plan))
         .route("/orch/volumes", get(list))
         .route("/orch/volumes/{name}", get(inspect).delete(remove));
     for action in ACTIONS {
@@ -92,7 +95,8 @@ const ACTIONS: [Action; 6] = [
     Action("forget", |name, _| Some(VolumeCommand::Forget(name))),
 ];
 
-/// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot` and `as`.
+/// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot`, `as` and
+/// `queue`.
 async fn act(
     State(api): State<Api>,
     caller: Caller,
@@ -102,7 +106,8 @@ async fn act(
 ) -> Result<Json<orch::VolumeChanged>, ApiError> {
     let manager = api.manager()?;
     let given = |key| Some(params.text(key).to_owned()).filter(|text| !text.is_empty());
-    let node = given("node").map(|node| find_node(&manager.state(), &node).map(|of| of.id.clone()));
+    let node =
+        given("node").map(|node| find_live_node(&manager.state(), &node).map(|of| of.id.clone()));
     let copy = given("copy").map(|id| CopyId::parse(&id)).transpose();
     let arguments = Arguments {
         node: node.transpose()?,
@@ -112,6 +117,8 @@ async fn act(
         new_name: given("as"),
     };
     let command = command(name, arguments).ok_or_else(|| ApiError::bad_request("name a node"))?;
+    let may_queue = params.truth("queue")? && manager.state().level() >= Level::FIFTH;
+    let command = if may_queue { command.queued() } else { command };
     let operation = caller.run(&manager, Command::Volume(command)).await?;
     Ok(Json(orch::VolumeChanged { operation }))
 }

@@ -66,18 +66,26 @@ pub async fn find(
     }
     let readings = stream::iter(named).map(|(secret, owners)| {
         let (api, manager) = (api.clone(), manager.clone());
-        async move { read(&api, &manager, secret, &owners).await }
+        async move { (secret.clone(), read(&api, &manager, secret, &owners).await) }
     });
     let readings: Vec<_> = readings.buffered(PARALLEL_REPOSITORIES).collect().await;
     let (mut repositories, mut errors) = (Vec::new(), Vec::new());
-    for reading in readings {
+    let mut unread_repositories = Vec::new();
+    for (secret, reading) in readings {
         match reading {
             Ok(contents) => repositories.push(contents),
-            Err(error) => errors.push(error),
+            Err(error) => {
+                errors.push(error);
+                unread_repositories.push(secret);
+            }
         }
     }
     let snapshots = convert::describe(&state, &repositories, name, secret);
-    Ok(orch::VolumeSnapshots { snapshots, errors })
+    Ok(orch::VolumeSnapshots {
+        snapshots,
+        errors,
+        unread_repositories,
+    })
 }
 
 async fn read(

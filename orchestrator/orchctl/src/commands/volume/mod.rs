@@ -1,6 +1,7 @@
 //! `volume ...`
 
 mod operation;
+mod recover;
 mod restore;
 mod snapshots;
 
@@ -43,7 +44,9 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
         }
         VolumeCommand::Snapshots(args) => snapshots::list(client, &args).await,
         VolumeCommand::Restore(args) => restore::restore(client, &args).await,
-        VolumeCommand::Recover { yes, node } => restore::recover(client, &node, yes).await,
+        VolumeCommand::Recover { yes, node, .. } => {
+            recover::run(client, node.as_deref(), yes).await
+        }
         VolumeCommand::Cancel { names } => for_each(&names, "cancel").await,
         VolumeCommand::Forget { names } => for_each(&names, "forget").await,
         VolumeCommand::Adopt { node, copy, name } => {

@@ -1,20 +1,25 @@
 //! Follows a move, backup or restore until its tasks run again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use orch_api_types::orch::{Volume, VolumeChanged, VolumeOperation};
 use tokio::time::{Instant, sleep};
 
 use crate::args::WaitFlags;
 use crate::client::{Call, Client};
-use crate::commands::service;
+use crate::model::Task;
 use crate::output;
-use crate::progress::{Display, Wish};
+use crate::progress::{self, Display, Followed, Outcome, Progress, Wish};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the manager may fail to respond, as during an election. The operation continues.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long tasks may take to start before the reason is shown.
+const SILENT_WAIT: Duration = Duration::from_secs(10);
+/// How long that reason may stay the same. A database may replay its log for minutes.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Begins an operation on the volume `name`, and waits as the flags say.
 pub(super) async fn run(
@@ -27,15 +32,33 @@ pub(super) async fn run(
     if wait.detach == Some(true) {
         return Ok(output::line(name)?);
     }
-    follow(client, name, &id, wait.quiet).await
+    let Some(ended) = await_outcome(client, name, &id, wait.quiet).await? else {
+        return Ok(());
+    };
+    for service in &ended.restarted_services {
+        await_tasks(client, service).await?;
+    }
+    Ok(output::report(&format!("{name}: {}\n", ended.message))?)
+}
+
+/// An operation that has succeeded.
+pub(super) struct Ended {
+    pub message: String,
+    restarted_services: Vec<String>,
 }
 
 pub(super) async fn begin(call: Call<'_>) -> Result<String> {
-    let begun: VolumeChanged = call.json().await?;
+    let begun: VolumeChanged = call.query("queue", "true").json().await?;
     begun.operation.context("the daemon has named no operation")
 }
 
-pub(super) async fn follow(client: &Client, name: &str, id: &str, quiet: bool) -> Result<()> {
+/// `None` if the user has detached with Ctrl-C.
+pub(super) async fn await_outcome(
+    client: &Client,
+    name: &str,
+    id: &str,
+    quiet: bool,
+) -> Result<Option<Ended>> {
     let mut display = Display::new(quiet);
     let volume = tokio::select! {
         ended = until_ended(client, name, id, &mut display) => ended?,
@@ -43,11 +66,15 @@ pub(super) async fn follow(client: &Client, name: &str, id: &str, quiet: bool) -
             output::diagnostic(&format!(
                 "Operation continuing in background.\nUse `orchctl volume cancel {name}` to abort it."
             ));
-            return Ok(());
+            return Ok(None);
         }
     };
     display.finish(&[])?;
-    let outcome = volume.last_operation.filter(|outcome| outcome.id == id);
+    let outcome = (volume
+        .last_operation
+        .into_iter()
+        .chain(volume.earlier_operations))
+    .find(|outcome| outcome.id == id);
     let outcome = outcome.context("another operation has followed: see \"orchctl volume ls\"")?;
     if !outcome.succeeded {
         bail!(
@@ -56,14 +83,92 @@ pub(super) async fn follow(client: &Client, name: &str, id: &str, quiet: bool) -
             outcome.message
         );
     }
-    let silently = WaitFlags {
-        detach: None,
-        quiet: true,
+    let services = Some(volume.services).filter(|_| outcome.kind != "backup");
+    Ok(Some(Ended {
+        message: outcome.message,
+        restarted_services: services.unwrap_or_default(),
+    }))
+}
+
+/// Waits until a service runs again. Says what it waits for if that takes long, and fails if
+/// nothing changes for much longer.
+pub(super) async fn await_tasks(client: &Client, service: &str) -> Result<()> {
+    let followed = Followed {
+        id: service,
+        name: None,
+        wish: Wish::Rollback,
     };
-    for service in volume.services.iter().filter(|_| outcome.kind != "backup") {
-        service::wait(client, service, Wish::Rollback, &silently).await?;
+    let (mut reason, mut changed_at) = (String::new(), Instant::now());
+    loop {
+        // A service that runs once, such as a migration, does not run again for a move.
+        let ended = ended_replicas(client, service).await?;
+        if let Some(last) = ended.first() {
+            let state = &last.status.state;
+            output::diagnostic(&format!(
+                "{service} is not restarted: its last task is {state}"
+            ));
+            return Ok(());
+        }
+        let stop = std::pin::pin!(async {
+            tokio::select! {
+                () = sleep(SILENT_WAIT) => Stop::Slow,
+                _ = tokio::signal::ctrl_c() => Stop::Interrupted,
+            }
+        });
+        let progress = match progress::wait(client, followed, true, stop).await? {
+            Outcome::Converged => return Ok(()),
+            Outcome::Stopped(Stop::Interrupted, _) => {
+                output::diagnostic(&format!("Use `orchctl why {service}` to check progress."));
+                return Ok(());
+            }
+            Outcome::Stopped(Stop::Slow, progress) => progress,
+        };
+        let now = what_is_awaited(&progress);
+        if now != reason {
+            output::diagnostic(&format!("Waiting for {service}: {now}"));
+            (reason, changed_at) = (now, Instant::now());
+        }
+        ensure!(
+            changed_at.elapsed() < STALL_TIMEOUT,
+            "the data is in place, but {service} does not run ({reason}): see \"orchctl why \
+             {service}\""
+        );
     }
-    Ok(output::report(&format!("{name}: {}\n", outcome.message))?)
+}
+
+/// The last task of each replica, if the service has no task that runs or is about to.
+pub(super) async fn ended_replicas(client: &Client, service: &str) -> Result<Vec<Task>> {
+    let filters = serde_json::json!({ "service": { service: true } });
+    let call = client.get("/tasks").query("filters", &filters.to_string());
+    let mut tasks: Vec<Task> = call.json().await?;
+    if tasks
+        .iter()
+        .any(|task| matches!(task.desired_state.as_str(), "ready" | "running"))
+    {
+        return Ok(Vec::new());
+    }
+    tasks.sort_by_key(|task| task.created_at.parse::<jiff::Timestamp>().ok());
+    let newest = BTreeMap::from_iter(tasks.into_iter().map(|task| (task.slot, task)));
+    let ended = newest.into_values();
+    Ok(ended
+        .filter(|task| task.desired_state == "shutdown")
+        .collect())
+}
+
+/// The error or the state of the task that is furthest behind.
+fn what_is_awaited(progress: &Progress) -> String {
+    let slowest = progress.tasks.iter().min_by_key(|task| task.bar);
+    let text = slowest.map(|task| format!("{} {}", task.text, task.note));
+    match text.unwrap_or_default().trim() {
+        "" => format!("no task is starting ({})", progress.overall),
+        text => text.to_owned(),
+    }
+}
+
+/// Why the wait for a service was stopped.
+enum Stop {
+    Slow,
+    Interrupted,
 }
 
 async fn until_ended(
@@ -77,11 +182,10 @@ async fn until_ended(
         match super::get(client, name).json::<Volume>().await {
             Ok(volume) => {
                 responded = Instant::now();
-                match volume
-                    .operation
-                    .as_ref()
-                    .filter(|operation| operation.id == id)
-                {
+                let mut queued = volume.queued_operations.iter();
+                let is_queued = queued.any(|request| request.id == id);
+                match volume.operation.as_ref().filter(|own| own.id == id) {
+                    None if is_queued => display.lines(&queue_lines(&volume))?,
                     Some(operation) => display.lines(&lines(operation))?,
                     None if volume.installing && volume.problem.is_empty() => {}
                     None => return Ok(volume),
@@ -112,4 +216,10 @@ fn lines(operation: &VolumeOperation) -> Vec<String> {
         )
     }));
     lines
+}
+
+fn queue_lines(volume: &Volume) -> Vec<String> {
+    let waiting = format!("{}: waiting for the operation before it", volume.name);
+    let running = volume.operation.iter().flat_map(lines);
+    [waiting].into_iter().chain(running).collect()
 }

@@ -1,16 +1,15 @@
-//! `volume restore` and `volume recover`. Both say how old the data is before they replace any.
+//! `volume restore`. It says how old the backup is before it replaces any data.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use orch_api_types::orch::{Volume, Volumes};
+use orch_api_types::orch::{Volume, VolumeSnapshot};
 
-use super::{act, get, operation};
+use super::{act, get, operation, snapshots};
 use crate::args::VolumeRestore;
-use crate::client::{Client, with_causes};
-use crate::commands::fail_with;
+use crate::client::Client;
 use crate::{input, output, view};
 
-fn confirm(question: &str, yes: bool) -> Result<()> {
+pub(super) fn confirm(question: &str, yes: bool) -> Result<()> {
     ensure!(
         yes || input::agreed(&format!("{question} [y/N] "))?,
         "nothing was restored: answer with y, or pass --yes"
@@ -18,7 +17,7 @@ fn confirm(question: &str, yes: bool) -> Result<()> {
     Ok(())
 }
 
-fn node_of(volume: &Volume) -> Option<&str> {
+pub(super) fn node_of(volume: &Volume) -> Option<&str> {
     volume
         .copies
         .iter()
@@ -26,13 +25,23 @@ fn node_of(volume: &Volume) -> Option<&str> {
         .map(|copy| copy.node.as_str())
 }
 
-fn age(volume: &Volume) -> Option<String> {
-    let backup = volume.last_backup.as_ref()?;
-    let ago = view::ago(&backup.taken_at, Timestamp::now()).to_lowercase();
-    Some(format!(
-        "{}: the last backup is from {ago} ({:.19}Z)",
-        volume.name, backup.taken_at
-    ))
+/// The age of the snapshot that a restore takes, and any doubt about it.
+pub(super) fn describe_snapshot(snapshot: &VolumeSnapshot) -> String {
+    let VolumeSnapshot { volume, time, .. } = snapshot;
+    let ago = view::ago(time, Timestamp::now()).to_lowercase();
+    let age = format!("{volume}: the last backup is from {ago} ({time:.19}Z)");
+    match snapshot.note.as_str() {
+        "" => age,
+        note => format!("{age}\n{volume}: {note}"),
+    }
+}
+
+/// `None` if that cannot be told here. The node that restores it then chooses, or says why not.
+async fn default_snapshot(client: &Client, args: &VolumeRestore) -> Option<VolumeSnapshot> {
+    let listed = snapshots::fetch(client, Some(&args.name), args.from.as_deref());
+    let listed = listed.await.ok().filter(|listed| listed.errors.is_empty());
+    let mut snapshots = listed?.snapshots.into_iter();
+    snapshots.find(|snapshot| snapshot.default)
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
@@ -44,11 +53,14 @@ async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 
 pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()> {
     let target = args.new_name.as_ref().unwrap_or(&args.name);
+    let (mut repository, mut snapshot) = (args.from.clone(), args.snapshot.clone());
     if let Some(node) = find(client, target).await?.as_ref().and_then(node_of) {
-        let saved = find(client, &args.name).await?;
-        let is_last = args.snapshot.is_none() && args.from.is_none();
-        if let Some(age) = saved.as_ref().and_then(age).filter(|_| is_last) {
-            output::line(&age)?;
+        // It is named in the request, so that a backup that ends meanwhile does not take its place.
+        if snapshot.is_none()
+            && let Some(chosen) = default_snapshot(client, args).await
+        {
+            output::line(&describe_snapshot(&chosen))?;
+            (repository, snapshot) = (Some(chosen.repository), Some(chosen.id));
         }
         let question = format!(
             "Replace volume {target} on {node}? Its tasks restart, and its present data is kept as \
@@ -57,8 +69,8 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
         confirm(&question, args.yes)?;
     }
     let given = [
-        ("repository", &args.from),
-        ("snapshot", &args.snapshot),
+        ("repository", &repository),
+        ("snapshot", &snapshot),
         ("node", &args.to),
         ("as", &args.new_name),
     ];
@@ -68,55 +80,4 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
             call.query(key, value.as_deref().unwrap_or_default())
         });
     operation::run(client, target, call, &args.wait).await
-}
-
-pub(super) async fn recover(client: &Client, node: &str, yes: bool) -> Result<()> {
-    let mut lost = client.get_orch("/volumes").json::<Volumes>().await?.volumes;
-    lost.retain(|volume| volume.policy != "prefer" && node_of(volume) == Some(node));
-    ensure!(
-        !lost.is_empty(),
-        "no tracked volume is on a node named {node}"
-    );
-    if lost
-        .iter()
-        .any(|volume| !volume.problem.contains(&format!("its node {node} ")))
-    {
-        bail!("node {node} is up: drain it, or use \"orchctl volume restore\"");
-    }
-    let (saved, unsaved): (Vec<_>, Vec<_>) = lost.iter().partition(|of| of.last_backup.is_some());
-    let mut failures = Vec::from_iter(unsaved.iter().map(|Volume { name, .. }| {
-        format!(
-            "{name} has no backup: start without its data with \"orchctl volume forget {name}\""
-        )
-    }));
-    if !saved.is_empty() {
-        saved
-            .iter()
-            .filter_map(|of| age(of))
-            .try_for_each(|age| output::line(&age))?;
-        unsaved
-            .iter()
-            .try_for_each(|of| output::line(&format!("{}: no backup", of.name)))?;
-        let question = format!(
-            "Restore these backups on other nodes? Later writes stay on {node}. Make sure that it \
-             is off, or its tasks run twice."
-        );
-        confirm(&question, yes)?;
-    }
-    let mut begun = Vec::new();
-    for Volume { name, .. } in saved {
-        // One restore takes all volumes of a group.
-        let now: Volume = get(client, name).json().await?;
-        if now.operation.is_none() && node_of(&now) == Some(node) {
-            match operation::begin(act(client, name, "restore")).await {
-                Ok(id) => begun.push((name, id)),
-                Err(error) => failures.push(with_causes(error.as_ref())),
-            }
-        }
-    }
-    for (name, id) in begun {
-        let followed = operation::follow(client, name, &id, false).await;
-        failures.extend(followed.err().map(|error| with_causes(error.as_ref())));
-    }
-    fail_with(failures)
 }

@@ -1,0 +1,238 @@
+//! `volume recover`: brings lost volumes back from their best sources, after saying how old those
+//! are.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use jiff::Timestamp;
+use orch_api_types::orch::{LostVolume, Volume, VolumeRecovery, Volumes};
+use tokio::time::{Instant, sleep};
+
+use super::restore::{confirm, describe_snapshot, node_of};
+use super::{act, get, operation};
+use crate::client::{Client, segment, with_causes};
+use crate::commands::{fail_with, warn};
+use crate::model::Task;
+use crate::{output, view};
+
+/// How long a restored cluster may take to hear from its nodes, or to count them as down.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(500);
+
+/// Recovers the volumes of a node, or all that are lost.
+pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Result<()> {
+    let plan = fetch_plan(client, node).await?;
+    warn(&plan.errors);
+    let all = client.get_orch("/volumes").json::<Volumes>().await?.volumes;
+    let is_meant = |volume: &&Volume| node.is_none() || node_of(volume) == node;
+    // An earlier run may have been interrupted.
+    let restoring = all.iter().filter(is_meant).filter_map(|volume| {
+        let operation = volume.operation.as_ref()?;
+        let is_planned = plan.volumes.iter().any(|lost| lost.name == volume.name);
+        (operation.kind == "restore" && !is_planned).then(|| (&volume.name, operation.id.clone()))
+    });
+    let mut begun = Vec::from_iter(restoring);
+    if plan.volumes.is_empty() && begun.is_empty() {
+        return explain_nothing_lost(node, &all);
+    }
+    for volume in &plan.volumes {
+        output::line(&describe(volume))?;
+    }
+    let mut failures = Vec::from_iter(plan.volumes.iter().filter_map(obstacle));
+    let mut recoverable = Vec::from_iter(plan.volumes.iter().filter(|own| obstacle(own).is_none()));
+    // A restore goes to the node where the other volumes of its tasks are by then.
+    recoverable.sort_by_key(|volume| volume.copy.is_none());
+    if !recoverable.is_empty() {
+        confirm(&question(node), yes)?;
+    }
+    let mut recovered = Vec::new();
+    for volume in recoverable {
+        match begin(client, volume).await {
+            Ok(Some(id)) => begun.push((&volume.name, id)),
+            Ok(None) => recovered.push(&volume.name),
+            Err(error) => failures.push(with_causes(error.as_ref())),
+        }
+    }
+    let mut reported = BTreeSet::new();
+    for (name, id) in begun {
+        match operation::await_outcome(client, name, &id, false).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(ended)) => {
+                recovered.push(name);
+                if reported.insert(id) {
+                    output::report(&format!("{name}: {}\n", ended.message))?;
+                }
+            }
+            Err(error) => failures.push(with_causes(error.as_ref())),
+        }
+    }
+    failures.extend(await_services(client, &all, &recovered, &plan).await);
+    if failures.is_empty() && !plan.replaced_nodes.is_empty() {
+        let ids = plan.replaced_nodes.join(" ");
+        output::diagnostic(&format!(
+            "New nodes have the names of lost ones. To remove the lost ones: orchctl node rm {ids}"
+        ));
+    }
+    fail_with(failures)
+}
+
+async fn fetch_plan(client: &Client, node: Option<&str>) -> Result<VolumeRecovery> {
+    let (began, mut is_announced) = (Instant::now(), false);
+    loop {
+        let call = client.get_orch("/volume-recovery");
+        let plan: VolumeRecovery = call.query("node", node.unwrap_or_default()).json().await?;
+        let nodes = plan.awaited_nodes.join(", ");
+        if nodes.is_empty() {
+            return Ok(plan);
+        }
+        ensure!(
+            began.elapsed() < REPORT_TIMEOUT,
+            "these nodes are up, but have not reported their volumes: {nodes}. Check their engines"
+        );
+        if !std::mem::replace(&mut is_announced, true) {
+            output::diagnostic(&format!(
+                "Waiting for {nodes} to report or to count as down."
+            ));
+        }
+        sleep(POLL).await;
+    }
+}
+
+fn explain_nothing_lost(node: Option<&str>, all: &[Volume]) -> Result<()> {
+    let Some(node) = node else {
+        return Ok(output::line("No volume is lost.")?);
+    };
+    let mut tracked = all.iter().filter(|volume| volume.policy != "prefer");
+    match tracked.any(|volume| node_of(volume) == Some(node)) {
+        true => bail!("node {node} is up: drain it, or use \"orchctl volume restore\""),
+        false => bail!("no tracked volume is on a node named {node}"),
+    }
+}
+
+fn describe(volume: &LostVolume) -> String {
+    let name = &volume.name;
+    match (&volume.copy, &volume.snapshot) {
+        _ if volume.repository_unread => format!("{name}: its repository cannot be read"),
+        (Some(copy), _) => {
+            let age = copy
+                .as_of
+                .as_ref()
+                .map_or("of unknown age".to_owned(), |time| {
+                    let ago = view::ago(time, Timestamp::now()).to_lowercase();
+                    format!("from {ago} ({time:.19}Z)")
+                });
+            format!("{name}: the copy on {} is {age}", copy.node)
+        }
+        (None, Some(snapshot)) => describe_snapshot(snapshot),
+        (None, None) => format!("{name}: no backup"),
+    }
+}
+
+/// Why a volume is not recovered, with the way out.
+fn obstacle(volume: &LostVolume) -> Option<String> {
+    let name = &volume.name;
+    if volume.repository_unread {
+        let copy = volume.copy.as_ref().map(|copy| {
+            let node = &copy.node;
+            format!(", or use its copy with \"orchctl volume adopt {name} --node {node}\"")
+        });
+        let copy = copy.unwrap_or_default();
+        return Some(format!(
+            "{name} may have a backup: repair its repository{copy}"
+        ));
+    }
+    if !volume.blocked_by.is_empty() {
+        return Some(format!(
+            "{name} must be on one node with {}: decide about that first, and recover again",
+            volume.blocked_by
+        ));
+    }
+    (volume.copy.is_none() && volume.snapshot.is_none()).then(|| {
+        format!(
+            "{name} has no backup: bring its node back, or start without its data with \"orchctl \
+             volume forget {name}\""
+        )
+    })
+}
+
+fn question(node: Option<&str>) -> String {
+    match node {
+        Some(node) => format!(
+            "Restore these backups on other nodes? Later writes stay on {node}. Make sure that it \
+             is off, or its tasks run twice."
+        ),
+        None => "Recover these volumes? Later writes stay on the lost nodes. Make sure that those \
+                 are off, or their tasks run twice."
+            .to_owned(),
+    }
+}
+
+/// Returns the restore that brings the volume back; `None` if a copy has done that.
+async fn begin(client: &Client, volume: &LostVolume) -> Result<Option<String>> {
+    let name = &volume.name;
+    if let Some(copy) = &volume.copy {
+        let call = act(client, name, "adopt").query("node", &copy.node_id);
+        call.query("copy", &copy.id).done().await?;
+        output::report(&format!(
+            "{name}: continues with the copy on {}\n",
+            copy.node
+        ))?;
+        return Ok(None);
+    }
+    // One restore takes all volumes of a group. It may even have ended already.
+    let now: Volume = get(client, name).json().await?;
+    let running = now.operation.as_ref().filter(|own| own.kind == "restore");
+    let ended = now
+        .last_operation
+        .as_ref()
+        .filter(|own| own.kind == "restore");
+    let mut ids = running
+        .map(|own| &own.id)
+        .into_iter()
+        .chain(ended.map(|own| &own.id));
+    if let Some(id) = ids.find(|id| !volume.known_operations.contains(id)) {
+        return Ok(Some(id.clone()));
+    }
+    let mut call = act(client, name, "restore");
+    if let Some(snapshot) = &volume.snapshot {
+        call = call.query("repository", &snapshot.repository);
+        call = call.query("snapshot", &snapshot.id);
+    }
+    operation::begin(call).await.map(Some)
+}
+
+/// Waits for the services whose lost volumes are all back. Returns why some do not run.
+async fn await_services(
+    client: &Client,
+    all: &[Volume],
+    recovered: &[&String],
+    plan: &VolumeRecovery,
+) -> Vec<String> {
+    let is_lost = |name: &String| plan.volumes.iter().any(|lost| lost.name == *name);
+    let (mut ready, mut blocked) = (BTreeSet::new(), BTreeSet::new());
+    for volume in all {
+        if recovered.contains(&&volume.name) {
+            ready.extend(&volume.services);
+        } else if is_lost(&volume.name) {
+            blocked.extend(&volume.services);
+        }
+    }
+    let mut failures = Vec::new();
+    for service in ready.difference(&blocked) {
+        let awaited = bring_back(client, service).await;
+        failures.extend(awaited.err().map(|error| with_causes(error.as_ref())));
+    }
+    failures
+}
+
+/// A task that has failed with its disk is started again, whatever its restart policy says.
+async fn bring_back(client: &Client, service: &str) -> Result<()> {
+    let ended = operation::ended_replicas(client, service).await?;
+    let has_failed = |task: &Task| matches!(task.status.state.as_str(), "failed" | "rejected");
+    if !ended.is_empty() && ended.iter().all(has_failed) {
+        let path = format!("/services/{}/start", segment(service));
+        client.post_orch(&path).done().await?;
+    }
+    operation::await_tasks(client, service).await
+}
