@@ -2,6 +2,9 @@
 
 mod backups;
 mod moves;
+mod pairs;
+mod rebuild;
+mod recovery;
 mod repositories;
 mod waiting;
 

@@ -5,7 +5,7 @@ use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder};
 use crate::orchestrate::hindrance;
 use crate::storage::{Departure, left_behind};
 
-fn set_default(bench: &mut Bench, policy: &str) {
+pub(super) fn set_default(bench: &mut Bench, policy: &str) {
     let mut cluster = crate::objects::Cluster::clone(bench.state.cluster().unwrap());
     cluster
         .spec
