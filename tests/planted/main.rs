@@ -12,11 +12,23 @@ use orch_tests::sim::{self, Options, Violation};
 /// Largest number of seeds that are tried for each fault. With at least one of them, the fault has
 /// to cause a violation.
 const SEEDS: u64 = 300;
+/// The faults that [`sim::disaster`] has to find.
+const DISASTERS: [Fault; 4] = [
+    Fault::TrustOlderRecord,
+    Fault::DeleteWithoutSource,
+    Fault::RestoreRecordedSnapshot,
+    Fault::StopDuringBackup,
+];
 
 /// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
 /// as a violation too, because the raft crate panics when its own checks fail.
-fn violated(seed: u64) -> Option<String> {
-    let run = AssertUnwindSafe(|| sim::run(Options::of_seed(seed)));
+fn violated(fault: Fault, seed: u64) -> Option<String> {
+    let run = AssertUnwindSafe(|| {
+        if DISASTERS.contains(&fault) {
+            return sim::disaster::run(seed);
+        }
+        sim::run(Options::of_seed(seed)).map(drop)
+    });
     match panic::catch_unwind(run) {
         Ok(Ok(_)) => None,
         Ok(Err(Violation(words))) => Some(words),
@@ -38,7 +50,7 @@ fn found(fault: Fault) -> Option<(u64, String)> {
             if seed > SEEDS {
                 break;
             }
-            if let Some(words) = violated(seed) {
+            if let Some(words) = violated(fault, seed) {
                 done.store(true, Ordering::Relaxed);
                 return Some((seed, words));
             }

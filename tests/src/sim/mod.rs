@@ -13,6 +13,7 @@
 mod clockwork;
 mod data;
 mod dice;
+pub mod disaster;
 mod disk;
 mod drains;
 mod effect;

@@ -1,0 +1,388 @@
+//! Volumes in a cluster whose managers go back to earlier states, as after a restore of a backup.
+//!
+//! The log of [`run`](super::run) can never go back, so this has a single store and no Raft. Hosts
+//! get their assignments late, lose power, and have their volumes pruned. Users move, drain, back
+//! up, restore and recover. Checked are:
+//!
+//! - No acknowledged write's last copy is deleted, unless a user has removed that very copy.
+//! - A task sees every acknowledged write, unless a user has chosen other data.
+//! - A restore takes the newest snapshot, and a drain stops no task during its backup.
+//! - In the end, `volume recover --all` brings every service back, and no operation is left.
+
+mod user;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use orch_core::agent::Action;
+use orch_core::control::{self, ControlError};
+use orch_core::dispatch::{self, Finding};
+use orch_core::ids::{CopyId, NodeId};
+use orch_core::level::Level;
+use orch_core::objects::node::{Availability, Role};
+use orch_core::objects::operation::{OperationKind, Phase};
+use orch_core::objects::options::volumes::Policy;
+use orch_core::objects::{HostVolumes, Task};
+use orch_core::orchestrate::is_up_to_date;
+use orch_core::reconcile::Reconciler;
+use orch_core::storage;
+use orch_core::store::{Change, Entropy, State, Tx};
+use orch_core::time::Timestamp;
+use orch_core::volumes::Binding;
+
+use super::dice::Dice;
+use super::host::{Host, Wish};
+use super::intent::{description, founding};
+use super::storage::{Daemon, History};
+use super::{Violation, ensure};
+
+const HOSTS: u8 = 4;
+const STEP: Duration = Duration::from_millis(500);
+/// Steps with faults and requests.
+const UNREST: usize = 400;
+/// Steps within which the cluster must come to rest after that.
+const REST_LIMIT: usize = 2000;
+
+struct Cluster {
+    now: Timestamp,
+    dice: Dice,
+    entropy: Entropy,
+    state: State,
+    reconciler: Reconciler,
+    hosts: Vec<Host>,
+    /// The hosts that have a session with the current manager.
+    connected: BTreeSet<usize>,
+    history: History,
+    /// Earlier states, as cluster backups have them.
+    backups: Vec<State>,
+    /// The timelines that tasks have written to, with their volumes.
+    timelines: BTreeSet<(String, CopyId)>,
+    /// The volumes whose last write a restored cluster may not have been able to find.
+    uncertain: BTreeSet<String>,
+    has_faults: bool,
+}
+
+/// Runs one cluster through its disasters.
+pub fn run(seed: u64) -> Result<(), Violation> {
+    let mut cluster = Cluster::found(seed)?;
+    cluster.deploy()?;
+    cluster.rest()?;
+    cluster.has_faults = true;
+    for _ in 0..UNREST {
+        cluster.act()?;
+        cluster.fault()?;
+        cluster.step()?;
+    }
+    cluster.has_faults = false;
+    for host in &mut cluster.hosts {
+        (host.alive, host.powered) = (true, true);
+    }
+    cluster.activate_all()?;
+    cluster.rest()
+}
+
+impl Cluster {
+    fn found(seed: u64) -> Result<Self, Violation> {
+        let mut cluster = Self {
+            now: Timestamp::default() + Duration::from_secs(1_000_000),
+            dice: Dice::new(seed),
+            entropy: Entropy::from_seed(seed),
+            state: State::default(),
+            reconciler: Reconciler::default(),
+            hosts: Vec::new(),
+            connected: BTreeSet::new(),
+            history: History::default(),
+            backups: Vec::new(),
+            timelines: BTreeSet::new(),
+            uncertain: BTreeSet::new(),
+            has_faults: false,
+        };
+        for number in 1..=HOSTS {
+            let id = NodeId::from_random(cluster.dice.bits());
+            let address = IpAddr::V4(Ipv4Addr::new(192, 0, 2, number));
+            let place = (address, Level::CURRENT);
+            cluster.write(|tx| match number {
+                1 => {
+                    control::init_cluster(tx, founding(1, Default::default(), id.clone(), 1, place))
+                }
+                _ => control::admit_node(tx, &id, Role::Worker, Availability::Active),
+            })?;
+            cluster.hosts.push(Host::new(id, address, Level::CURRENT));
+        }
+        (0..cluster.hosts.len()).try_for_each(|index| cluster.connect(index))?;
+        Ok(cluster)
+    }
+
+    /// Commits a write and what the leader makes of it. Returns whether it was accepted.
+    fn write<T>(
+        &mut self,
+        decide: impl FnOnce(&mut Tx<'_>) -> Result<T, ControlError>,
+    ) -> Result<bool, Violation> {
+        let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
+        let is_accepted = decide(&mut tx).is_ok();
+        let changes = tx.into_changes();
+        if is_accepted && !changes.is_empty() {
+            self.commit(changes)?;
+            self.reconcile()?;
+        }
+        Ok(is_accepted)
+    }
+
+    fn reconcile(&mut self) -> Result<(), Violation> {
+        for _ in 0..100 {
+            let (now, entropy) = (self.now, &mut self.entropy);
+            let changes = self.reconciler.step(&self.state, now, entropy);
+            if changes.is_empty() {
+                return Ok(());
+            }
+            self.commit(changes)?;
+        }
+        Err(Violation("the leader never rests".to_owned()))
+    }
+
+    fn commit(&mut self, changes: Vec<Change>) -> Result<(), Violation> {
+        let before = self.state.clone();
+        let applied = self.state.apply(before.version() + 1, changes);
+        applied.map_err(|error| Violation(error.to_string()))?;
+        for change in self.state.changed_tasks(&before) {
+            if let Some((old, new)) = change.old.zip(change.new) {
+                let is_stopped = old.is_serving() && new.is_leaving();
+                ensure!(
+                    !is_stopped || !must_keep_running(&self.state, new),
+                    "a drain stops a task during its backup: {new:#?}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn connect(&mut self, index: usize) -> Result<(), Violation> {
+        let host = &self.hosts[index];
+        let (id, address, mut described) = (
+            host.id.clone(),
+            host.address,
+            description(host.address, host.level),
+        );
+        described.volumes = host.disk.0.keys().cloned().collect();
+        described.copies = host.disk.inventory();
+        self.connected.insert(index);
+        self.write(|tx| control::open_session(tx, &id, described, address))?;
+        self.sync(index)
+    }
+
+    /// Gives a host its assignment, and lets its engine do what follows.
+    fn sync(&mut self, index: usize) -> Result<(), Violation> {
+        let id = self.hosts[index].id.clone();
+        self.hosts[index].forget_removed_tasks();
+        let assignment = dispatch::assignment(&self.state, &id).unwrap_or_default();
+        let (mut wishes, mut reports) = (self.hosts[index].assign(assignment), Vec::new());
+        // A real node lets a task wait until the containers that it no longer has have stopped.
+        wishes.sort_by_key(|wish| matches!(wish, Wish::Act(_, Action::Stop)));
+        while let Some(wish) = wishes.pop() {
+            match wish {
+                Wish::Report(report) => reports.push(report),
+                Wish::Act(task, action) => {
+                    let host = &mut self.hosts[index];
+                    let succeeds =
+                        action != Action::Start || host.mount_volumes(&task, &self.state);
+                    wishes.extend(host.acted(&task, action, succeeds)?);
+                }
+            }
+        }
+        reports.sort_by_key(|report| report.status.state);
+        self.write(|tx| {
+            control::report_tasks(tx, &id, &reports);
+            Ok(())
+        })
+        .map(drop)
+    }
+
+    fn step(&mut self) -> Result<(), Violation> {
+        self.now = self.now + STEP;
+        self.reconcile()?;
+        for index in 0..self.hosts.len() {
+            let id = self.hosts[index].id.clone();
+            if !self.hosts[index].alive {
+                if self.dice.percent(30) {
+                    self.write(|tx| {
+                        control::record_finding(tx, &id, Finding::HostGone);
+                        Ok(())
+                    })?;
+                }
+                continue;
+            }
+            match self.dice.percent(60) {
+                true if self.connected.contains(&index) => self.sync(index)?,
+                true => self.connect(index)?,
+                false => {}
+            }
+            self.use_volumes(index)?;
+        }
+        Ok(())
+    }
+
+    fn use_volumes(&mut self, index: usize) -> Result<(), Violation> {
+        for name in self.hosts[index].mounted_volumes() {
+            self.write_to(index, &name)?;
+        }
+        if !self.connected.contains(&index) {
+            return Ok(());
+        }
+        let mut daemon = Daemon {
+            hosts: &mut self.hosts,
+            index,
+            peers: self.connected.iter().copied().collect(),
+            history: &mut self.history,
+            dice: &mut self.dice,
+            now: self.now,
+            has_faults: self.has_faults,
+        };
+        let reports = daemon.run()?;
+        let host = &self.hosts[index];
+        let volumes = HostVolumes {
+            copies: host.disk.inventory(),
+            ..HostVolumes::of(host.disk.0.keys().cloned().collect())
+        };
+        let (id, is_described) = (host.id.clone(), self.dice.percent(50));
+        self.write(|tx| {
+            storage::report(tx, &id, reports);
+            match is_described {
+                true => control::report_volumes(tx, &id, volumes),
+                false => Ok(()),
+            }
+        })
+        .map(drop)
+    }
+
+    fn write_to(&mut self, index: usize, name: &String) -> Result<(), Violation> {
+        let host = &mut self.hosts[index];
+        let is_current = self.history.write(host, name, self.now);
+        let directory = host.disk.0.get(name);
+        let lineage = directory.and_then(|volume| volume.data.lineage.as_ref());
+        let timeline = lineage.map(|lineage| (name.clone(), lineage.timeline.id.clone()));
+        let is_first = timeline.is_some_and(|timeline| self.timelines.insert(timeline));
+        let is_excused = is_first || self.uncertain.contains(name);
+        ensure!(
+            is_current || (self.history.of(name).is_replaced && is_excused),
+            "a task on {} misses writes to {name}: {directory:#?} {:#?}",
+            host.id,
+            self.state.volume(name)
+        );
+        Ok(())
+    }
+
+    fn fault(&mut self) -> Result<(), Violation> {
+        let index = self.dice.number(0..=u64::from(HOSTS) - 1) as usize;
+        match self.dice.number(0..=199) {
+            0..=2 if index != 0 => {
+                self.hosts[index].crash();
+                self.connected.remove(&index);
+                self.note_uncertainty();
+            }
+            3..=32 => (self.hosts[index].alive, self.hosts[index].powered) = (true, true),
+            33..=44 => self.backups.push(self.state.clone()),
+            45..=47 => return self.restore_cluster(),
+            48..=51 => self.prune(index),
+            52 => self.now = self.now + Duration::from_secs(25 * 3600),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// While a host is down, a restored cluster cannot know what a user has chosen on it.
+    fn note_uncertainty(&mut self) {
+        if self.hosts.iter().any(|host| !host.alive) {
+            let unverified = self.state.volumes().filter(|record| record.is_unverified);
+            self.uncertain
+                .extend(unverified.map(|record| record.name.clone()));
+        }
+    }
+
+    fn restore_cluster(&mut self) -> Result<(), Violation> {
+        let recent = self.backups.len().saturating_sub(4);
+        let Some(mut backup) = self.dice.pick(&self.backups[recent..]) else {
+            return Ok(());
+        };
+        let applied = backup.apply(self.state.version() + 1, Vec::new());
+        applied.map_err(|error| Violation(error.to_string()))?;
+        (self.state, self.reconciler) = (backup, Reconciler::default());
+        self.connected.clear();
+        let manager = self.hosts[0].id.clone();
+        let address = (self.hosts[0].address, 2377).into();
+        let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
+        let forced = control::force_new_cluster(&mut tx, &manager, 1, address);
+        forced.map_err(|error| Violation(error.to_string()))?;
+        let changes = tx.into_changes();
+        self.commit(changes)?;
+        self.note_uncertainty();
+        // The hosts that the backup has as down are not waited for either.
+        if self.state.nodes().any(|node| !node.may_serve()) {
+            self.uncertain.extend(self.history.volumes.keys().cloned());
+        }
+        Ok(())
+    }
+
+    /// A user removes a volume on the engine, which refuses while a task runs on it.
+    fn prune(&mut self, index: usize) {
+        let host = &mut self.hosts[index];
+        let (mounted, names) = (host.mounted_volumes(), host.disk.0.keys().cloned());
+        let unused = Vec::from_iter(names.filter(|name| !mounted.contains(name)));
+        if let Some(name) = self.dice.pick(&unused) {
+            host.disk.0.remove(&name);
+            self.uncertain.insert(name);
+        }
+    }
+
+    /// Steps until every service runs. A user recovers what is lost.
+    fn rest(&mut self) -> Result<(), Violation> {
+        let mut calm_steps = 0;
+        for step in 1..=REST_LIMIT {
+            self.step()?;
+            if step % 40 == 0 {
+                self.recover_all()?;
+            }
+            calm_steps = if self.is_at_rest() { calm_steps + 1 } else { 0 };
+            if calm_steps == 10 {
+                return Ok(());
+            }
+        }
+        let tasks = Vec::from_iter(self.state.tasks().filter(|task| task.is_wanted()));
+        let volumes = Vec::from_iter(self.state.volumes());
+        Err(Violation(format!(
+            "the services do not come back: {tasks:#?} {volumes:#?}"
+        )))
+    }
+
+    fn is_at_rest(&self) -> bool {
+        let running = BTreeSet::from_iter(self.hosts.iter().flat_map(Host::running));
+        let wanted = self.state.tasks().filter(|task| task.is_wanted());
+        let mut operations = self.state.operations();
+        running.len() == user::TASKS
+            && running == wanted.map(|task| &task.id).collect()
+            && self
+                .state
+                .volumes()
+                .all(|volume| volume.is_present() && !volume.is_unverified)
+            && operations.all(|operation| operation.kind() == OperationKind::Backup)
+    }
+}
+
+/// Whether a task can move once its backup has ended, and nothing else needs it stopped.
+fn must_keep_running(state: &State, task: &Task) -> bool {
+    let binding = Binding::of(state, task);
+    let is_backed_up = binding.operation().is_some_and(|operation| {
+        operation.kind() == OperationKind::Backup && operation.phase == Phase::Preparing
+    });
+    let service = task.service().and_then(|id| state.service(id));
+    let node = task.node.as_ref().and_then(|id| state.node(id));
+    is_backed_up
+        && task.node.as_ref() == binding.owner()
+        && binding
+            .volumes()
+            .iter()
+            .all(|own| own.policy == Policy::Move)
+        && service.is_some_and(|service| is_up_to_date(service, task))
+        && node.is_some_and(|node| node.spec.availability == Availability::Drain)
+        && state.nodes().any(|other| other.is_open())
+}
