@@ -1,9 +1,10 @@
-//! A cluster with a Compose project loses every node, and comes back from its scheduled backups.
+//! A cluster with a Compose project and PostgreSQL loses every node, and comes back from its
+//! backups.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::projects::Project;
+use orch_lab::lab::projects::{POSTGRES, Project};
 use orch_lab::lab::{self, Daemon, Host, Options, host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
@@ -37,14 +38,17 @@ fn project_answers_again_after_every_node_is_lost() -> Result<()> {
             offsite: offsite.display().to_string(),
         };
         disaster.deploy()?;
+        disaster.deploy_database()?;
         disaster.set_schedule()?;
         disaster.repository_is_its_own()?;
         disaster.repository_hangs_or_vanishes()?;
         disaster.next_leader_continues()?;
+        disaster.add_rows_after_the_clusters_backup()?;
         disaster.lose_every_node()?;
         disaster.failed_restores_leave_nothing()?;
         disaster.restore()?;
         disaster.project_answers(stage.host(5)?)?;
+        disaster.database_has_its_last_backup()?;
         disaster.restored_cluster_continues()
     })
 }
@@ -93,6 +97,55 @@ impl Disaster<'_> {
             contains(&pages, &["from the build", "from the checkout"])
         });
         self.stage.holds("the project answers", answers)
+    }
+
+    /// Runs a statement through a host's published port.
+    fn sql(&self, host: Host, statement: &str) -> Result<String> {
+        wait::until("PostgreSQL", secs(120), || {
+            host.cmd("pg_isready")?.words("-h 127.0.0.1").ok()
+        })?;
+        let psql = host.cmd("psql")?.words("-h 127.0.0.1 -U postgres -Atc");
+        Ok(psql.arg(statement).ok()?.trim().to_owned())
+    }
+
+    fn add_rows(&self, count: u32) -> Result<()> {
+        let insert = format!("insert into orders select generate_series(1, {count})");
+        self.sql(self.stage.host(2)?, &insert).map(drop)
+    }
+
+    /// The engines have the image, as they could pull it from a registry.
+    fn deploy_database(&self) -> Result<()> {
+        lab::on_all(&self.stage.cluster.hosts()[1..], |host| {
+            POSTGRES.import_into(host)
+        })?;
+        let (leader, location) = (self.on(1)?, format!("{}/data", self.offsite));
+        let file = self.repository_file("data", &location, "only-for-volumes")?;
+        leader.run(&format!(
+            "orchctl secret create data {file}
+             orchctl service create -q --name db -p 5432:5432 --constraint node.hostname!=n1 \
+               --label orch.volumes.backup.to=data --mount src=pg,dst=/var/lib/postgresql/data postgres"
+        ))?;
+        self.sql(self.stage.host(2)?, "create table orders (number int)")?;
+        self.add_rows(1000)?;
+        leader.owner("pg")?;
+        leader.run("orchctl volume backup pg").map(drop)
+    }
+
+    /// The restored record will name the first snapshot, and the repository has a second one.
+    fn add_rows_after_the_clusters_backup(&self) -> Result<()> {
+        self.add_rows(500)?;
+        self.on(2)?.run("orchctl volume backup pg")?;
+        self.add_rows(7)
+    }
+
+    fn database_has_its_last_backup(&self) -> Result<()> {
+        let said = ["pg: the last backup is from", "pg: restored on n5"];
+        self.on(4)?
+            .says("orchctl volume recover --all --yes", &said)?;
+        let rows = self.sql(self.stage.host(5)?, "select count(*) from orders")?;
+        ensure!(rows == "1500", "{rows} rows");
+        self.stage
+            .holds("PostgreSQL has all 1,500 saved rows", Ok(()))
     }
 
     /// The leader's own blobs have decayed, so it has to get them from other nodes.

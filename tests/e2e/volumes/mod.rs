@@ -2,6 +2,7 @@
 
 mod backups;
 pub mod moves;
+mod records;
 mod verification;
 
 use anyhow::{Result, ensure};
