@@ -66,8 +66,8 @@ pub fn blocker(state: &State, name: &String, sources: &BTreeMap<String, Source>)
 }
 
 /// The best source of each of the `lost` volumes. `snapshots` has the time of the snapshot that a
-/// restore of each would take. The volumes of a group get one kind of source and one node, if
-/// that is possible.
+/// restore of each would take. Copies go before snapshots only if one node has a copy of each
+/// volume of the group: a database's files and its log must not be from different times.
 pub fn best_sources(
     state: &State,
     lost: &[&Arc<Volume>],
@@ -83,14 +83,17 @@ pub fn best_sources(
         let (members, intact): (Vec<_>, Vec<_>) =
             (group.volumes()).partition(|member| names.contains(&member.name));
         let home = intact.iter().find_map(|member| member.owner());
-        let is_newest = |copies: &Vec<Survivor>| {
-            let mut pairs = members.iter().zip(copies);
-            pairs.all(|(member, copy)| copy.as_of >= snapshots.get(&member.name).copied())
-        };
-        let copies = best_copies(state, &members, home).filter(is_newest);
+        let is_newest =
+            |member: &Volume, copy: &Survivor| copy.as_of >= snapshots.get(&member.name).copied();
+        let copies = best_copies(state, &members, home).unwrap_or_default();
+        let mut pairs = members.iter().zip(&copies);
+        let are_all_newest = pairs.all(|(member, copy)| is_newest(member, copy));
         for (index, member) in members.iter().enumerate() {
-            let source = match &copies {
-                Some(copies) => Source::Copy(copies[index].clone()),
+            let copy = copies
+                .get(index)
+                .filter(|copy| are_all_newest || (is_newest(member, copy) && !copy.is_empty));
+            let source = match copy {
+                Some(copy) => Source::Copy(copy.clone()),
                 None if snapshots.contains_key(&member.name) => Source::Snapshot,
                 None => {
                     let alone = best_copies(state, &[member], None).and_then(|mut own| own.pop());

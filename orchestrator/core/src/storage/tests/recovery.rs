@@ -83,4 +83,12 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
         blocker(&bench.state, &name, &newer).as_deref(),
         Some("empty")
     );
+
+    let snapshots = BTreeMap::from([
+        (name.clone(), NOON.before(minute)),
+        ("empty".to_owned(), NOON + minute),
+    ]);
+    let mixed = best_sources(&bench.state, &lost_volumes(&bench.state), &snapshots);
+    assert!(matches!(mixed[&name], Source::Copy(_)));
+    assert_eq!(mixed["empty"], Source::Snapshot);
 }
