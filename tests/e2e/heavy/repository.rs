@@ -155,16 +155,25 @@ impl Share<'_> {
         self.release_lock()
     }
 
+    /// restic 0.14 does not remove its lock if a signal arrives just after it has created it.
+    fn will_read_with_a_lock(&self) -> Result<()> {
+        self.will_have_locks(1)?;
+        wait::until("restic to read the file", secs(60), || {
+            let script = "for pid in $(pidof restic); do ls -l /proc/$pid/fd; done | grep endless";
+            on(self.worker, script).map(drop)
+        })
+    }
+
     fn stopped_restic_leaves_no_lock(&self) -> Result<()> {
         inside(self.worker, "db", "truncate -s 1T endless")?;
         self.operator.run("orchctl volume backup -d db")?;
-        self.will_have_locks(1)?;
+        self.will_read_with_a_lock()?;
         let score = on(self.worker, "cat /proc/$(pidof -s restic)/oom_score_adj")?;
         ensure!(score.trim() == "500");
         self.worker.kill(Daemon::Orchd)?;
         self.will_have_locks(0)?;
         lab::start(self.worker, Daemon::Orchd)?;
-        self.will_have_locks(1)?;
+        self.will_read_with_a_lock()?;
         self.operator.run("orchctl volume cancel db")?;
         self.will_have_locks(0)?;
         inside(self.worker, "db", "rm endless").map(drop)

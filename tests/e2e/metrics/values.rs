@@ -158,6 +158,15 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     ))?;
     operator.owner("db")?;
     operator.run("orchctl volume backup db")?;
+    let (own, file) = (
+        manager.state().join("swarm-backups"),
+        access.file("swarm.env"),
+    );
+    let settings = format!("RESTIC_REPOSITORY={}\nRESTIC_PASSWORD=own\n", own.display());
+    std::fs::write(&file, settings)?;
+    operator.run(&format!(
+        "orchctl swarm backup-schedule set --repository-file {file} --schedule @yearly"
+    ))?;
     operator.run("orchctl address create --announce route 203.0.113.50")?;
     let tracked = [
         "orchd_volume_info node=n2 policy=wait",
