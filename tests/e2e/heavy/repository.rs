@@ -184,7 +184,8 @@ impl Share<'_> {
         let list = "orchctl volume snapshots -q db 2>/dev/null";
         let last = || lab::shell(operator.manager, &format!("{list} | tail -1")).ok();
         let good = last()?;
-        operator.run("orchctl volume forget db")?;
+        operator.run("orchctl service scale db=0 && orchctl volume forget db")?;
+        operator.run("orchctl service scale db=1")?;
         operator.owner("db")?;
         operator.run("orchctl volume backup db; orchctl volume backup db")?;
         let (good, empty) = (good.trim(), last()?);
