@@ -24,8 +24,9 @@ pub struct Floating {
     pub ifindex: u32,
     /// That device's link-layer address.
     pub mac: MacAddress,
-    /// Zero.
-    pub reserved: u16,
+    /// Flows that were opened more than this many seconds before `learning_until` are left from an
+    /// earlier time as the holder. 0 unless the address has moved to this node.
+    pub leftover_seconds: u16,
 }
 
 impl Floating {
@@ -40,6 +41,15 @@ impl Floating {
     #[inline(always)]
     pub const fn number(local: u32) -> u32 {
         local >> Self::SHIFT
+    }
+
+    /// Whether a flow that was `opened` in this second may be of a connection that has ended
+    /// elsewhere, while the one that now has its client port is still to be learned.
+    #[inline(always)]
+    pub const fn is_leftover(&self, opened: u32, now: u32) -> bool {
+        self.leftover_seconds != 0
+            && now < self.learning_until
+            && opened.saturating_add(self.leftover_seconds as u32) < self.learning_until
     }
 }
 

@@ -1,12 +1,12 @@
 //! Delivers packets that have a flow, as the flow says, and records the state of the conversation
 //! in the flow.
 
-use aya_ebpf::bindings::{__sk_buff, BPF_ANY};
+use aya_ebpf::bindings::{__sk_buff, BPF_ANY, TC_ACT_SHOT};
 use orch_ebpf_common::{Address, Config, Delivery, DropReason, EndpointKey, Flow, Origin, Phase};
 
 use crate::conntrack::flow::{self, REPLY, count, set_other_key};
-use crate::conntrack::ingress;
 use crate::conntrack::recent::Way;
+use crate::conntrack::{floating, ingress};
 use crate::kernel::clock::now;
 use crate::lb::{frontend, refusal, targets};
 use crate::parse::packet::{Headers, Kind, Packet};
@@ -74,6 +74,9 @@ pub fn follow_from(
     }
     if may_move(packet) {
         return None;
+    }
+    if floating::is_leftover(flow) {
+        return Some(Ok(TC_ACT_SHOT));
     }
     Some(refusal::refuse(packet, scratch, flow.service))
 }

@@ -19,6 +19,9 @@ pub(super) const LEARNING_SECONDS: u32 = 5;
 /// The same after a planned move. No client awaits the reset for a lost task then, so there is time
 /// for a daemon that is restarting.
 const PLANNED_SECONDS: u32 = 30;
+/// The tasks' nodes may hear of a move this many seconds before the holder, so flows of that age
+/// can already have been learned from them.
+const HEAD_START_SECONDS: u32 = 1;
 
 /// A moment, also as the second of `CLOCK_MONOTONIC` that the programs see.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +46,8 @@ pub(super) struct Address {
     /// When that began.
     pub moved_at: Option<Instant>,
     learning_until: u32,
+    /// Flows that were opened before this second are left from an earlier time as the holder.
+    arrived_at: Option<u32>,
     /// Who else has the address, by the last probe.
     duplicate: Option<String>,
     probe: Option<JoinHandle<Option<String>>>,
@@ -70,6 +75,7 @@ impl Address {
             moved_at: None,
             learning_until: written
                 .map_or(0, |it| it.learning_until.min(now.second + PLANNED_SECONDS)),
+            arrived_at: None,
             duplicate: None,
             probe: None,
             probed_at: answers.then_some(now.instant),
@@ -114,6 +120,15 @@ impl Address {
         let has_moved =
             desired.is_verified && !self.awaits_hook() && self.handed_over != Some(desired.epoch);
         if has_moved {
+            // With routes, a holder may have been one of several before.
+            let has_arrived = self.handed_over.is_some()
+                && desired.announce != Announce::Route
+                && desired.holders.contains(&node);
+            self.arrived_at = match has_arrived {
+                true => Some(now.second.saturating_sub(HEAD_START_SECONDS)),
+                // If the address moves on at once, clients still come here for a moment.
+                false => self.arrived_at.filter(|_| now.second < self.learning_until),
+            };
             self.learning_until = match (desired.previous, self.handed_over) {
                 (Some(_), _) => now.second + PLANNED_SECONDS,
                 (None, Some(_)) => now.second + LEARNING_SECONDS,
@@ -181,6 +196,7 @@ impl Address {
     /// Its value in the map `FLOATING`, if the programs are to serve it.
     pub fn entry(&self) -> Option<MapEntry> {
         let link = self.link.as_ref().filter(|_| self.role.answers());
+        let arrived_at = self.arrived_at.filter(|_| !self.awaits_hook());
         (self.desired.is_verified || link.is_some()).then(|| MapEntry {
             address: self.ip.into(),
             // So that its successor's claim silences it, should this daemon end.
@@ -195,7 +211,9 @@ impl Address {
             },
             ifindex: link.map_or(0, |link| link.index),
             mac: MacAddress(link.map_or([0; 6], |link| link.mac)),
-            reserved: 0,
+            leftover_seconds: arrived_at
+                .and_then(|second| (self.learning_until - second).try_into().ok())
+                .unwrap_or(0),
         })
     }
 

@@ -273,6 +273,15 @@ impl<'a> Cluster<'a> {
         self
     }
 
+    /// Removes the addresses of a container whose task has ended.
+    pub fn remove_endpoint(&mut self, container: &Container) -> &mut Self {
+        for address in [container.address, container.address_v6] {
+            let key = (container.attachment.vni, address);
+            self.desired.endpoints.remove(&key);
+        }
+        self
+    }
+
     /// Marks a host as lost.
     pub fn down(&mut self, host: &Host) -> &mut Self {
         self.desired.down.insert(host.address);

@@ -1,5 +1,7 @@
 //! Floating IPs, and addresses that another program moves.
 
+mod returning;
+
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream, UdpSocket};

@@ -1,0 +1,81 @@
+//! A floating IP returns to a node that still has the flows of its earlier connections.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use aya::maps::{HashMap, Map, MapData};
+use nix::sys::socket::{setsockopt, sockopt::Linger};
+use orch_core::network::Protocol;
+use orch_ebpf_common::{Flow, FlowKey};
+
+use super::announce;
+use crate::cluster::{Cluster, PORT, PUBLISHED};
+use crate::lab::{Host, Lab, underlay};
+use crate::sockets::{Server, connect_from, greeting, talk};
+use crate::upkeep::upgrade::layout_dir;
+
+/// Makes a host's connections ten seconds older.
+fn age_flows(host: &Host) {
+    let map = MapData::from_pin(layout_dir(host).join("maps/FLOWS")).unwrap();
+    let mut flows = HashMap::<_, FlowKey, Flow>::try_from(Map::LruHashMap(map)).unwrap();
+    for (key, mut flow) in Vec::from_iter(flows.iter().flatten()) {
+        (flow.opened, flow.last_seen) = (flow.opened - 10, flow.last_seen - 10);
+        flows.insert(key, flow, 0).unwrap();
+    }
+}
+
+/// Closes a connection with a reset, so that its port is free at once.
+fn abort(stream: TcpStream) {
+    let immediately = nix::libc::linger {
+        l_onoff: 1,
+        l_linger: 0,
+    };
+    setsockopt(&stream, Linger, &immediately).unwrap();
+}
+
+#[test]
+fn returning_holder_resets_no_connection_from_the_port_of_one_that_it_once_had() {
+    for is_first_task_gone in [false, true] {
+        let (lab, address) = (Lab::new(3), underlay(50));
+        let [one, two, three] = &lab.hosts[..] else {
+            unreachable!()
+        };
+        let (first, second) = (two.container(2), three.container(3));
+        let _servers = [&first, &second].map(|task| Server::start(&task.namespace, "task", PORT));
+        let mut cluster = Cluster::new(&lab);
+        cluster.endpoint(&first, two).endpoint(&second, three);
+        cluster.publish(Protocol::Tcp, &[&first]);
+        announce(
+            cluster.float(address, one, None),
+            &[one, two, three],
+            address,
+        );
+        let open = || {
+            let stream = connect_from(&lab.client, 40123, address, PUBLISHED).unwrap();
+            greeting(&stream);
+            talk(&stream, "opened");
+            stream
+        };
+
+        // The first holder does not see the end of the first connection.
+        let earlier = open();
+        cluster.float(address, two, Some(one));
+        announce(&cluster, &[two, one, three], address);
+        abort(earlier);
+        cluster.publish(Protocol::Tcp, &[&second]);
+        if is_first_task_gone {
+            cluster.remove_endpoint(&first);
+        }
+        cluster.apply();
+        let mut stream = open();
+        age_flows(one);
+
+        // The client sends before the task's node knows of the move.
+        announce(cluster.float(address, one, Some(two)), &[one], address);
+        stream.write_all(b"moved\n").unwrap();
+        announce(&cluster, &[one, two, three], address);
+        let mut echo = [0; 6];
+        let read = stream.read_exact(&mut echo);
+        assert!(read.is_ok(), "task gone: {is_first_task_gone}: {read:?}");
+    }
+}
