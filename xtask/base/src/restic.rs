@@ -1,11 +1,10 @@
 //! The oldest and the newest restic that the tests run, unpacked from Debian's packages.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use crate::suite::Suite;
+use crate::suite;
 
 /// The release of Debian that has restic 0.14.
 pub const OLDEST: &str = "bookworm";
@@ -20,20 +19,8 @@ pub fn program(suite: &str) -> PathBuf {
 
 /// Downloads and unpacks both, unless that was done on this machine before.
 pub fn bring() -> Result<()> {
-    fs::create_dir_all(CACHE)?;
-    let lock = File::create(Path::new(CACHE).join("lock"))?;
-    lock.lock()?;
-    for suite in [OLDEST, NEWEST] {
-        let root = Path::new(CACHE).join(suite);
-        if !root.exists() {
-            println!("setup: downloading restic from Debian {suite}");
-            let partial = root.with_extension("partial");
-            let lists = partial.join("apt");
-            let unpacked = Suite::fetch(suite, lists.clone())?.unpack(&["restic"], &partial);
-            unpacked.with_context(|| format!("cannot get restic from Debian {suite}"))?;
-            fs::remove_dir_all(lists)?;
-            fs::rename(partial, root)?;
-        }
+    for release in [OLDEST, NEWEST] {
+        suite::unpack_once(release, &["restic"], &Path::new(CACHE).join(release))?;
     }
     Ok(())
 }

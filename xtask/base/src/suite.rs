@@ -1,7 +1,7 @@
 //! Downloads packages from other releases of Debian than that of this machine. The packages are
 //! unpacked and not installed.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -74,6 +74,28 @@ impl Suite {
             .dir(&self.folder)
             .limit(secs(900))
     }
+}
+
+/// Unpacks packages of a release of Debian into the new directory `root`, unless that exists.
+pub fn unpack_once(suite: &str, packages: &[&str], root: &Path) -> Result<()> {
+    if root.exists() {
+        return Ok(());
+    }
+    let partial = root.with_extension("partial");
+    fs::create_dir_all(&partial)?;
+    let lock = File::create(root.with_extension("lock"))?;
+    lock.lock()?;
+    if root.exists() {
+        return Ok(());
+    }
+    let what = format!("{} from Debian {suite}", packages.join(" and "));
+    println!("setup: downloading {what}");
+    let lists = partial.join("apt");
+    let unpacked = Suite::fetch(suite, lists.clone())?.unpack(packages, &partial);
+    let files = unpacked.with_context(|| format!("cannot get {what}"))?;
+    println!("setup: unpacked {}", files.join(" "));
+    fs::remove_dir_all(lists)?;
+    Ok(fs::rename(partial, root)?)
 }
 
 /// The URL of the first Debian mirror in this machine's `sources.list` or `debian.sources`. If
