@@ -22,7 +22,7 @@ use crate::Api;
 /// How long retention waits for the backup of another cluster. The next backup tries again.
 const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause before an outcome is written again.
-const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the daemon does.
 pub async fn follow(api: Api) {
@@ -80,15 +80,17 @@ async fn carry_out(api: &Api, manager: &Control, job: &Job) {
         Ok(saved) => tracing::info!(snapshot = saved.snapshot, "backed up the swarm"),
         Err(error) => tracing::warn!("{error}"),
     }
+    // `serve` cancels this when the manager stops leading, or the backup is no longer due.
     loop {
         let (id, result) = (job.id.clone(), result.clone());
         let writing = manager.manager().write(move |tx| {
             cluster_backup::finish(tx, &id, result);
             Ok(())
         });
-        if writing.await.is_ok() {
+        let Err(error) = writing.await else {
             return;
-        }
+        };
+        tracing::warn!(%error, "cannot record the swarm's backup; will retry");
         tokio::time::sleep(WRITE_RETRY_DELAY).await;
     }
 }

@@ -6,6 +6,7 @@
 //! | Copy | Deleted if |
 //! |---|---|
 //! | Current, in use by an operation, or active | Never |
+//! | Staged, and empty | Always |
 //! | Staged by a move, or captured for a backup | Its source exists, and does not wait for the move's outcome |
 //! | Staged by a restore | The repository has its snapshot |
 //! | The source of a move | The leader has verified the move, its successor exists, and nothing has written to it since |
@@ -149,15 +150,15 @@ pub fn decide(case: &Case<'_>) -> Verdict {
 
 fn decide_staged(case: &Case<'_>, source: &StagingSource, evidence: &Evidence) -> Verdict {
     // An empty directory under the source's marker is not its data.
-    let mut used = evidence.copies.iter();
+    let mut copies = evidence.copies.iter();
     let has_data = |other: &DiskCopy| !other.is_staged() && !other.is_empty;
     let found = match source {
         StagingSource::Snapshot(_) if case.has_snapshot => return Verdict::Delete,
         StagingSource::Snapshot(_) => None,
         StagingSource::Unknown => {
-            used.find(|other| has_data(other) && other.state == DiskState::Active)
+            copies.find(|other| has_data(other) && other.state == DiskState::Active)
         }
-        StagingSource::Copy { id, timeline } => used.find(|other| {
+        StagingSource::Copy { id, timeline } => copies.find(|other| {
             has_data(other) && (other.id == *id || continues(other, id, timeline.as_ref()))
         }),
     };

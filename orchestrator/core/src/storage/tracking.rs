@@ -58,7 +58,7 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
         change(tx, &name, update_policy);
         if tx
             .volume(&name)
-            .is_some_and(|of| is_obsolete(tx, of) && !is_awaited(tx, of))
+            .is_some_and(|volume| is_obsolete(tx, volume) && !is_awaited(tx, volume))
         {
             tx.remove(ObjectKey::Volume(name));
         }

@@ -106,8 +106,8 @@ async fn act(
 ) -> Result<Json<orch::VolumeChanged>, ApiError> {
     let manager = api.manager()?;
     let given = |key| Some(params.text(key).to_owned()).filter(|text| !text.is_empty());
-    let node =
-        given("node").map(|node| find_live_node(&manager.state(), &node).map(|of| of.id.clone()));
+    let node = given("node")
+        .map(|node| find_live_node(&manager.state(), &node).map(|node| node.id.clone()));
     let copy = given("copy").map(|id| CopyId::parse(&id)).transpose();
     let arguments = Arguments {
         node: node.transpose()?,
