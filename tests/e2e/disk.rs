@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Options};
 
 use crate::group::{await_managers, three_managers};
-use crate::harness::{in_unwatched_lab, in_watched_lab, on_hosts};
+use crate::harness::{in_lab, in_lab_with_faults, on_hosts};
 use crate::survival::{MOVE, script};
 
 /// Size in MiB of the disk that has orchd's state folder. A file of the size [`FILLER`] leaves less
@@ -59,10 +59,7 @@ const FILL_UP: &str = "dd if=/dev/zero of=$1/filler bs=4k 2>/dev/null || true";
 
 #[test]
 fn manager_that_cannot_write_its_raft_log_reports_it_and_recovers_when_it_can() -> Result<()> {
-    in_watched_lab(three_managers(), |stage, watch| {
-        // `watch` is the harness's monitor, which fails the test if orchd logs an error. A manager
-        // that cannot write its raft log logs one, so the test ends the monitor first.
-        watch.end()?;
+    in_lab_with_faults(three_managers(), |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, _, n3] = all;
         await_managers(stage, n1, &all)?;
@@ -108,7 +105,7 @@ fn manager_that_cannot_write_its_raft_log_reports_it_and_recovers_when_it_can() 
 
 #[test]
 fn doctor_fails_on_a_worker_whose_disk_is_full() -> Result<()> {
-    in_unwatched_lab(Options::swarm(2), |stage| {
+    in_lab_with_faults(Options::swarm(2), |stage| {
         let n2 = stage.host(2)?;
         n2.kill(Daemon::Orchd)?;
         script(n2, MOVE, DISK)?;
@@ -128,10 +125,8 @@ fn doctor_fails_on_a_worker_whose_disk_is_full() -> Result<()> {
 
 #[test]
 fn host_that_cannot_save_its_tasks_rejects_new_ones_with_the_reason() -> Result<()> {
-    in_watched_lab(Options::swarm(1), |stage, watch| {
-        // `watch` is the harness's monitor, which fails the test if orchd logs an error. Here orchd
-        // must log that it cannot save its tasks, so the test ends the monitor first.
-        watch.end()?;
+    in_lab(Options::swarm(1), |stage| {
+        lab::expect_error("this node rejects new tasks")?;
         let n1 = stage.host(1)?;
         n1.kill(Daemon::Orchd)?;
         let folder = n1.state().join("orchd/agent");

@@ -50,7 +50,7 @@ pub fn in_shared_swarm(count: u8, checks: &[Check]) -> Result<()> {
 }
 
 /// Starts a lab with these options, runs the scenario `play` in it, and removes the lab. Also fails
-/// if the [`Watch`] finds unexpected drops, broken connections or errors in orchd's log.
+/// if the [`Watch`] finds unexpected drops or broken connections.
 pub fn in_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     in_watched_lab(options, |stage, watch| {
         play(stage)?;
@@ -65,7 +65,7 @@ pub fn in_watched_lab(
     play: impl FnOnce(&Stage, Watch) -> Result<()>,
 ) -> Result<()> {
     let has_joins = options.no_init;
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let mut watch = Watch::begin(stage.cluster.hosts())?;
         if has_joins {
             watch.expect_joins();
@@ -74,9 +74,9 @@ pub fn in_watched_lab(
     })
 }
 
-/// Like [`in_lab`], but without a watch: for scenarios that drop packets, block connections or
-/// cause errors on purpose.
-pub fn in_unwatched_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
+/// Like [`in_lab`], for scenarios that drop packets or block connections on purpose. As in every
+/// lab, an error in orchd's log fails the scenario, unless [`lab::expect_error`] has named it.
+pub fn in_lab_with_faults(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     // An earlier scenario that panicked may have poisoned the lock. Its lab was removed all the
     // same.
     let _one = ONE_LAB.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +86,11 @@ pub fn in_unwatched_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()
         print_logs(lab.hosts());
     }
     let ended = lab.down();
-    played.and(ended)?;
+    match (played, ended) {
+        // An error in the log is often the cause.
+        (Err(failure), Err(ending)) => return Err(failure.context(format!("{ending:#}"))),
+        (played, ended) => played.and(ended)?,
+    }
     let left = lab::leftovers()?;
     ensure!(left.is_empty(), "left behind: {left:?}");
     Ok(())

@@ -10,7 +10,7 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use crate::guide::reader::Reader;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 const STACK: &str = "
 services:
@@ -66,7 +66,7 @@ fn deployer_runs_its_stack_from_another_machine_and_nothing_else() -> Result<()>
         bystanders: 1,
         ..Options::swarm(3)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         Reader::new(stage.cluster.hosts())?;
         let (manager, machine) = (stage.host(1)?, stage.host(3)?);
         let project = Project::copy(machine, "tests/e2e/compose/projects/site")?;

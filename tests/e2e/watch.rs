@@ -1,9 +1,7 @@
-//! Checks during most scenarios: no packet is dropped for an unexpected reason, no connection is
-//! interrupted, and orchd logs no error.
+//! Checks during most scenarios: no packet is dropped for an unexpected reason, and no connection
+//! is interrupted.
 
-use std::fs;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use aya::maps::{Map, MapData, PerCpuArray};
 use orch_ebpf_common::{DropReason, LAYOUT_VERSION};
 use orch_lab::lab::place::Place;
@@ -42,6 +40,8 @@ pub struct Watch {
     held: Vec<Held>,
     /// Reasons for drops that this scenario causes, besides [`EXPECTED`].
     excused: Vec<DropReason>,
+    /// How many packets of unknown peers each host may drop.
+    unknown_peer_limit: u64,
 }
 
 impl Watch {
@@ -58,10 +58,11 @@ impl Watch {
         self.excused.push(DropReason::TooManyRefusals);
     }
 
-    /// Allows that a joining node drops a probe of another node, which arrives after its programs
-    /// are attached and before it knows its peers.
+    /// Allows that a joining node drops a few probes of each other node, which arrive after its
+    /// programs are attached and before it knows its peers.
     pub fn expect_joins(&mut self) {
-        self.excused.push(DropReason::UnknownPeer);
+        const PROBES_PER_PEER: u64 = 4;
+        self.unknown_peer_limit = PROBES_PER_PEER * (self.hosts.len() as u64 - 1);
     }
 
     /// Allows that a task sends a large packet just before its MTU is lowered.
@@ -99,6 +100,7 @@ impl Watch {
                 .collect::<Result<_>>()?,
             held,
             excused: Vec::new(),
+            unknown_peer_limit: 0,
         })
     }
 
@@ -108,19 +110,33 @@ impl Watch {
         Ok(())
     }
 
-    /// Ends the watch. Returns an error that lists all unexpected drops, broken connections, and
-    /// errors in orchd's log.
+    /// Ends the watch. Returns an error that lists all unexpected drops and broken connections.
     pub fn end(self) -> Result<()> {
         let mut wrong = Vec::new();
+        for (&host, before) in self.hosts.iter().zip(&self.drops) {
+            for ((&reason, before), now) in DropReason::ALL.iter().zip(before).zip(drops(host)?) {
+                let count = now.saturating_sub(*before);
+                if count > self.limit(reason) {
+                    let (host, reason) = (host.name(), reason.name());
+                    wrong.push(format!("{host} dropped {count} packets: {reason}"));
+                }
+            }
+        }
         for held in self.held {
             wrong.extend(held.end().err().map(|error| format!("{error:#}")));
         }
-        for (&host, before) in self.hosts.iter().zip(&self.drops) {
-            wrong.extend(unexpected(host, before, &self.excused)?);
-            wrong.extend(complaints(host)?);
-        }
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
         Ok(())
+    }
+
+    /// How many packets a host may drop for this reason.
+    fn limit(&self, reason: DropReason) -> u64 {
+        let is_normal = EXPECTED.iter().any(|(expected, _)| *expected == reason);
+        match reason {
+            _ if is_normal || self.excused.contains(&reason) => u64::MAX,
+            DropReason::UnknownPeer => self.unknown_peer_limit,
+            _ => 0,
+        }
     }
 }
 
@@ -139,33 +155,4 @@ fn drops(host: Host) -> Result<Vec<u64>> {
     (0..DropReason::COUNT)
         .map(|reason| Ok(counters.get(&reason, 0)?.iter().sum()))
         .collect()
-}
-
-fn unexpected(host: Host, before: &[u64], excused: &[DropReason]) -> Result<Vec<String>> {
-    let is_expected = |reason: DropReason| {
-        EXPECTED.iter().any(|(expected, _)| *expected == reason) || excused.contains(&reason)
-    };
-    let counted = DropReason::ALL.iter().zip(before).zip(drops(host)?);
-    let moved = counted.filter(|((_, before), now)| now > before);
-    Ok(moved
-        .filter(|((reason, _), _)| !is_expected(**reason))
-        .map(|((reason, before), now)| {
-            let count = now - before;
-            format!("{} dropped {count} packets: {}", host.name(), reason.name())
-        })
-        .collect())
-}
-
-/// Lines of orchd's log with an error or a panic.
-fn complaints(host: Host) -> Result<Vec<String>> {
-    let log = host.log(Daemon::Orchd);
-    if !log.exists() {
-        return Ok(Vec::new());
-    }
-    let text = fs::read_to_string(&log).with_context(|| format!("{}", log.display()))?;
-    let bad = |line: &&str| line.contains(" ERROR ") || line.contains("panicked at");
-    let lines = text.lines().filter(bad);
-    Ok(lines
-        .map(|line| format!("orchd on {}: {line}", host.name()))
-        .collect())
 }

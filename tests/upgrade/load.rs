@@ -13,6 +13,8 @@ pub const PORT: u16 = 7007;
 pub const PUBLISHED: u16 = 8088;
 /// Connections per second of each of the eight clients: 200 in total.
 const PACE: u32 = 25;
+/// How many of them each client may lose in a downgrade: those of a fifth of a second.
+const LOST_IN_DOWNGRADE: u64 = 5;
 /// Pings an address until the standard input ends, and then prints the statistics.
 const PING: &str = r#"ping -q -i 0.001 "$0" & read -r _; kill -INT $!; wait"#;
 
@@ -66,18 +68,25 @@ impl Load {
         })
     }
 
-    /// Opens no connections during a downgrade. The releases copy the connection tables, and can
-    /// lose a connection that begins meanwhile. Open connections and pings continue.
+    /// The releases copy the connection tables in a downgrade, and can lose a connection that
+    /// begins meanwhile. Open connections and pings lose nothing.
     pub fn during_downgrade(&mut self, downgrade: impl FnOnce() -> Result<()>) -> Result<()> {
-        self.stop_connecting();
+        self.renew_clients(0)?;
         downgrade()?;
-        self.new = connect(&self.ways)?;
+        self.renew_clients(LOST_IN_DOWNGRADE)
+    }
+
+    /// Counts the clients' connections so far, of which `allowed` may have failed for each.
+    fn renew_clients(&mut self, allowed: u64) -> Result<()> {
+        let next = connect(&self.ways)?;
+        self.stop_connecting(allowed);
+        self.new = next;
         Ok(())
     }
 
-    fn stop_connecting(&mut self) {
+    fn stop_connecting(&mut self, allowed: u64) {
         for load in self.new.drain(..) {
-            match load.end() {
+            match load.end_with_failures(allowed) {
                 Ok(count) => self.made += count,
                 Err(error) => self.lost.push(format!("{error:#}")),
             }
@@ -86,7 +95,7 @@ impl Load {
 
     /// Ends the traffic, and checks that everything was answered.
     pub fn end(mut self, stage: &Stage) -> Result<()> {
-        self.stop_connecting();
+        self.stop_connecting(0);
         let (made, mut lost) = (self.made, self.lost);
         let kept = self.kept.into_iter().map(probe::Held::end);
         lost.extend(kept.filter_map(|held| held.err().map(|error| format!("{error:#}"))));

@@ -9,7 +9,7 @@ use orch_lab::story::cluster::same;
 use orch_lab::story::stage::{Stage, contains};
 
 use super::project;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 struct Scene<'a> {
     stage: &'a Stage,
@@ -19,7 +19,7 @@ struct Scene<'a> {
 
 #[test]
 fn project_keeps_its_writes_and_outlives_the_node_that_built_it() -> Result<()> {
-    in_unwatched_lab(
+    in_lab_with_faults(
         Options {
             managers: 3,
             ..Options::swarm(3)

@@ -10,7 +10,7 @@ use xtask_base::engines::Engine;
 use xtask_base::wait::{self, secs};
 
 use super::project;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 /// The bytes of all transfers for tasks and spare copies that a node has logged, in their order.
 fn transfers(host: Host) -> Result<Vec<u64>> {
@@ -48,7 +48,7 @@ fn pushed_image_reaches_both_stores_by_content_and_only_new_layers_travel() -> R
         engines: vec![newest, newest, newest, oldest].leak(),
         ..Options::swarm(4)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let n1 = stage.host(1)?;
         lab::on_all(&[n1, stage.host(2)?], use_containerd_store)?;
         let scene = Scene {

@@ -6,7 +6,7 @@ use orch_lab::story::stage::contains;
 
 use super::project;
 use crate::guide::reader::Reader;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 #[test]
 fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
@@ -14,7 +14,7 @@ fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
         bystanders: 1,
         ..Options::swarm(3)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let (manager, laptop) = (stage.host(1)?, stage.host(3)?);
         Reader::new(stage.cluster.hosts())?;
         let project = project(laptop, "site")?;

@@ -15,7 +15,7 @@ use orch_lab::lab::{Daemon, Host, Options};
 use orch_lab::story::stage::Stage;
 use xtask_base::workspace;
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 const PROJECTS: &str = "tests/e2e/compose/projects";
 
@@ -36,7 +36,7 @@ fn jobs_data_and_commands_behave_as_under_docker_compose() -> Result<()> {
 /// Plays each project's story with Compose on n4, and with orchd on n1 to n3. Only n1 has the
 /// larger images, so the other nodes must get them from there.
 fn compare(names: &[&str]) -> Result<()> {
-    in_unwatched_lab(
+    in_lab_with_faults(
         Options {
             bystanders: 1,
             ..Options::swarm(4)

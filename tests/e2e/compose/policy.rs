@@ -6,7 +6,7 @@ use orch_lab::lab::projects::{NGINX, POSTGRES};
 use orch_lab::story::stage::contains;
 
 use super::play_with;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 /// Takes the place of `orchctl compose`. The first run of a story is in audit mode, and saves the
 /// suggestion before the project ends. The second one has the suggestion, and before the project
@@ -37,7 +37,7 @@ const COMPOSE: &str = r#"restricted() {
 
 #[test]
 fn projects_answer_the_same_with_their_suggested_policy() -> Result<()> {
-    in_unwatched_lab(Options::swarm(3), |stage| {
+    in_lab_with_faults(Options::swarm(3), |stage| {
         let manager = stage.host(1)?;
         NGINX.import_into(manager)?;
         POSTGRES.import_into(manager)?;

@@ -16,7 +16,7 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::{Cmd, Output};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 use capture::{Capture, SECRET};
 use talkers::Talker;
 
@@ -43,7 +43,7 @@ networks:
 #[test]
 fn encrypted_network_leaks_no_plain_text_during_crashes_key_changes_a_join_and_node_rm()
 -> Result<()> {
-    in_unwatched_lab(Options::daemons(3), |stage| {
+    in_lab_with_faults(Options::daemons(3), |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         lab::form_cluster(&[n1, n2], 1)?;
         let capture = Capture::begin()?;

@@ -8,7 +8,7 @@ use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{device, docker, expect_listed, expect_readable, prints, talkers};
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 /// The port of the test's server in the listener's container.
 const PORT: u16 = 7007;
@@ -23,7 +23,7 @@ fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connectio
         managers: 2,
         ..Options::swarm(3)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let (n1, n3) = (stage.host(1)?, stage.host(3)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         talkers::create(stage, "net")?;

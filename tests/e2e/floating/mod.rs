@@ -12,7 +12,7 @@ use orch_lab::story::cluster::Cluster;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 use crate::volumes::Operator;
 
 const CREATE: &str = "orchctl service create -q --name db --update-monitor 1ms -p 6379:6379";
@@ -61,7 +61,7 @@ fn connections_survive_a_drain_a_restart_and_the_loss_of_the_leader() -> Result<
         managers: 3,
         ..Options::swarm(3)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let [n1, n2, n3] = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let operator = &Operator { stage, manager: n3 };
         let addresses = [lab::address(50), lab::address6(50)];

@@ -12,7 +12,7 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 use crate::volumes::Operator;
 
 /// Makes each step last long enough for a fault.
@@ -42,7 +42,7 @@ struct Scene<'a> {
 
 #[test]
 fn database_loses_no_write_whatever_fails_during_its_moves() -> Result<()> {
-    in_unwatched_lab(
+    in_lab_with_faults(
         Options {
             managers: 3,
             disk: Some(2048),

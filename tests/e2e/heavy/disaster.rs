@@ -9,7 +9,7 @@ use orch_lab::lab::{self, Daemon, Host, Options, host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 use crate::volumes::Operator;
 
 const PROJECT: &str = "tests/e2e/heavy/notes";
@@ -30,7 +30,7 @@ fn project_answers_again_after_every_node_is_lost() -> Result<()> {
         bystanders: 2,
         ..Options::swarm(5)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let offsite = stage.host(1)?.state().join("offsite");
         fs::create_dir_all(&offsite)?;
         let disaster = Disaster {
@@ -198,7 +198,7 @@ impl Disaster<'_> {
         leader.says(&format!("{SCHEDULE} show"), &["has failed", "Error:"])?;
         leader.run(&format!("mv {repository}.away {repository}"))?;
 
-        // restic waits for ever when it opens this file.
+        // restic waits forever when it opens this file.
         let stuck = format!("{}/stuck", self.offsite);
         let stuck_file = self.repository_file("stuck", &stuck, PASSWORD)?;
         leader.run(&format!(

@@ -8,7 +8,7 @@ use orch_lab::story::stage::Stage;
 use serde_json::Value;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 use crate::usage::entry;
 
 /// MiB of each host.
@@ -49,7 +49,7 @@ fn fill_lose_and_update(daemon: Daemon) -> Result<u64> {
         ..Options::daemons(4)
     };
     let before = oom_kills()?;
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let cluster = Cluster::form(stage, daemon)?;
         let report = |step: &str, lost: Option<Host>| {
             let settled = cluster.settle(lost);
@@ -224,7 +224,7 @@ fn task_with_the_label_leaves_a_node_under_lasting_pressure() -> Result<()> {
         memory: Some(NODE),
         ..Options::daemons(2)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let cluster = Cluster::form(stage, Daemon::Orchd)?;
         cluster.docker("node update --availability pause n1")?;
         cluster.create("movable", 500, "--label orch.rebalance=true")?;

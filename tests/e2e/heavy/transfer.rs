@@ -7,7 +7,7 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 const SIZE: u64 = 2_000_000_000;
 /// Limit of a daemon's peak memory, in kB. A debug build takes about a third of it when idle.
@@ -16,7 +16,7 @@ const SLOW_LINK: &str = "qdisc add dev eth0 root tbf rate 200mbit burst 1mb late
 
 #[test]
 fn large_image_arrives_despite_a_full_disk_slow_links_and_killed_daemons() -> Result<()> {
-    in_unwatched_lab(
+    in_lab_with_faults(
         Options {
             managers: 3,
             ..Options::swarm(4)

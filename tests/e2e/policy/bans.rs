@@ -6,7 +6,7 @@ use orch_lab::lab::{self, CLIENT, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::{wait, workspace};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 /// Starts fail2ban with the packaged action, and with its files in the current directory.
 const FAIL2BAN: &str = r#"
@@ -39,7 +39,7 @@ fail2ban-client -c f2b start </dev/null >f2b/start 2>&1 || { cat f2b/start; exit
 
 #[test]
 fn fail2ban_on_a_worker_bans_a_client_on_all_nodes() -> Result<()> {
-    in_unwatched_lab(Options::swarm(2), |stage| {
+    in_lab_with_faults(Options::swarm(2), |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let project = Project::copy(worker, "tests/e2e/compose/projects/site")?;
         let typed = |script: &str| {

@@ -25,7 +25,7 @@ use xtask_base::wait;
 
 use crate::guide;
 use crate::guide::reader::Reader;
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 const FIRST_PAGE: &str = "first-cluster.md";
 /// The port of the test's server in the lab's simulated Internet. No program on the hosts uses this
@@ -49,7 +49,7 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         },
         ..Options::daemons(3)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let reader = Reader::new(stage.cluster.hosts())?;
         guide::play(stage, &reader, FIRST_PAGE)?;
         let internet = Place::Namespace(INTERNET.to_owned());

@@ -11,7 +11,7 @@ use orch_lab::story::stage::{self, Stage, contains};
 use xtask_base::cmd::Output;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_unwatched_lab;
+use crate::harness::in_lab_with_faults;
 
 /// Time limit for a restart of an engine with its containers, or of a whole host. An engine that
 /// waits for orchd's driver does not start at all.
@@ -139,7 +139,7 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
         kind: Kind::Full,
         ..Options::swarm(4)
     };
-    in_unwatched_lab(options, |stage| {
+    in_lab_with_faults(options, |stage| {
         let n1 = stage.host(1)?;
         for network in ["net0", "net1", "net2"] {
             let create = format!("network create --driver overlay --attachable {network}");

@@ -17,6 +17,7 @@ mod images;
 mod layout;
 pub mod links;
 mod lock;
+mod log;
 pub mod memory;
 pub mod place;
 pub mod power;
@@ -52,6 +53,7 @@ pub use layout::{
     switch_address, vpn_address,
 };
 use lock::Lock;
+pub use log::expect_error;
 pub use sweep::{leftovers, remove_cgroup, sweep};
 
 /// Smallest MTU with which IPv6 works (RFC 8200, section 5).
@@ -189,15 +191,16 @@ impl Lab {
         Ok(())
     }
 
-    /// Ends the lab. Returns an error if something cannot be removed. Dropping the lab would only
-    /// print this error.
+    /// Ends the lab. Fails if orchd has logged an error that was not [expected](expect_error), or
+    /// if something cannot be removed.
     pub fn down(mut self) -> Result<()> {
         // orchd test-loads its BPF programs and lists those that the kernel accepts in a file. This
         // caches the first host's file, so that orchd can skip the slow test in later labs. If
         // caching fails, `?` drops `self`, which still removes the lab.
         self.hosts.first().copied().map_or(Ok(()), verdicts::keep)?;
+        let logged = log::check(&self.hosts);
         self.keep = true;
-        sweep()
+        sweep().and(logged)
     }
 
     fn start(&self, options: Options) -> Result<()> {
