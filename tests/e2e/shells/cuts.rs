@@ -101,7 +101,7 @@ pub fn streams_fail_when_the_host_is_lost(scene: &Scene) -> Result<()> {
         let claim = format!("`{command}` says why it ends");
         scene
             .stage
-            .says(&claim, &rest, &["the connection to host n3 was lost"])?;
+            .says(&claim, &rest, &["the connection to node n3 was lost"])?;
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ impl Control {
             requested = requesting => requested?,
         }
         Err(WriteError::Unavailable(format!(
-            "host {name} has not connected to this manager within {} s: see \
+            "node {name} has not connected to this manager within {} s: see \
              `journalctl -u orchd` there",
             PATIENCE.as_secs()
         )))
@@ -100,19 +100,19 @@ async fn given_up(
 
 /// The message for a connection that broke.
 pub fn lost(host: &str) -> String {
-    format!("the connection to host {host} was lost")
+    format!("the connection to node {host} was lost")
 }
 
 /// The name of a node that can be asked to call back, or the reason why it cannot.
 fn reachable(node: Option<&Node>) -> Result<String, WriteError> {
     let Some(node) = node else {
         return Err(WriteError::Unavailable(
-            "the host has left the swarm".into(),
+            "the node has left the swarm".into(),
         ));
     };
     let name = node.name();
     if !node.may_serve() {
-        let words = format!("host {name} is down: see \"orchctl node ls\"");
+        let words = format!("node {name} is down: see \"orchctl node ls\"");
         return Err(WriteError::Unavailable(words));
     }
     if node.level() < CALLS_BACK {
