@@ -92,24 +92,24 @@ const PATHS: &[Path] = &[
     path(CHEAPEST, UPLINK, true, |_| {
         frames::segment(FROM_OUTSIDE, (OUTSIDE, 40_000), (NODE, 22), b"x")
     }),
-    path("task: to a task here, no translation", TASK, true, |_| {
+    path("task: to a local task, no translation", TASK, true, |_| {
         frames::segment(FROM_CLIENT, (CLIENT, 40_000), (LOCAL, 80), b"x")
     }),
-    path("task: to a task there, no translation", TASK, true, |_| {
+    path("task: to a remote task, no translation", TASK, true, |_| {
         frames::segment(FROM_CLIENT, (CLIENT, 40_000), (REMOTE, 80), b"x")
     }),
-    path("task: flow hit, backend here", TASK, true, |_| {
+    path("task: flow hit, local backend", TASK, true, |_| {
         frames::segment(FROM_CLIENT, (CLIENT, 40_000), (LOCAL_PAIR[0], 80), b"x")
     }),
-    path("task: flow hit, backend there", TASK, true, |_| {
+    path("task: flow hit, remote backend", TASK, true, |_| {
         frames::segment(FROM_CLIENT, (CLIENT, 40_000), (REMOTE_PAIR[0], 80), b"x")
     }),
-    path("uplink: flow hit, backend there", UPLINK, true, |_| {
+    path("uplink: flow hit, remote backend", UPLINK, true, |_| {
         let to = (NODE, PORT_PAIR[0]);
         frames::segment(FROM_OUTSIDE, (OUTSIDE, 40_000), to, b"x")
     }),
     path(
-        "uplink: from a task there to one here",
+        "uplink: remote task to local task",
         UPLINK,
         false,
         |number| {
@@ -126,34 +126,34 @@ const PATHS: &[Path] = &[
         false,
         |number| syn(FROM_OUTSIDE, (OUTSIDE, number), (NODE, 8082)),
     ),
-    path("task: echo of a VIP", TASK, false, |number| {
+    path("task: ping to a VIP", TASK, false, |number| {
         ping(FROM_CLIENT, CLIENT, VIP, number)
     }),
     path("task: ARP", TASK, false, |_| {
         let to_all = Link([0xff; 6], CLIENT_MAC);
         arp(to_all, 1, (CLIENT_MAC, CLIENT), ([0; 6], REMOTE))
     }),
-    path("task: name", TASK, false, |number| {
+    path("task: DNS query", TASK, false, |number| {
         let to = (GATEWAY, 53);
         udp(FROM_CLIENT, (CLIENT, number), to, &question())
     }),
     path(
-        "task: to a task here, no translation, IPv6",
+        "task: to a local task, no translation, IPv6",
         TASK,
         true,
         |_| frames::segment(FROM_CLIENT, (CLIENT_V6, 40_000), (LOCAL_V6, 80), b"x"),
     ),
-    path("task: flow hit, backend here, IPv6", TASK, true, |_| {
+    path("task: flow hit, local backend, IPv6", TASK, true, |_| {
         let to = (LOCAL_PAIR_V6[0], 80);
         frames::segment(FROM_CLIENT, (CLIENT_V6, 40_000), to, b"x")
     }),
     path("task: new flow to a VIP, IPv6", TASK, false, |number| {
         syn(FROM_CLIENT, (CLIENT_V6, number), (VIP_V6, 80))
     }),
-    path("task: echo of a VIP, IPv6", TASK, false, |number| {
+    path("task: ping to a VIP, IPv6", TASK, false, |number| {
         ping(FROM_CLIENT, CLIENT_V6, VIP_V6, number)
     }),
-    path("task: neighbour solicitation", TASK, false, |_| {
+    path("task: neighbor solicitation", TASK, false, |_| {
         let to = neighbour::solicited_node(REMOTE_V6);
         let to_some = Link([0x33, 0x33, 0xff, 0, 0, 9], CLIENT_MAC);
         neighbour::solicitation(to_some, CLIENT_V6, to, REMOTE_V6)

@@ -17,7 +17,7 @@ fn main() {
         growth::measure(Size { hosts, tasks }, ROUNDS).expect("no violation")
     });
     let sizes = TASKS.map(|tasks| tasks.to_string()).join(" | ");
-    println!("| running tasks on {HOSTS} hosts | unit | {sizes} |");
+    println!("| running tasks on {HOSTS} nodes | unit | {sizes} |");
     println!("|---|---|{}", "---|".repeat(TASKS.len()));
     for (index, change) in CHANGES.iter().enumerate() {
         let medians = measured.iter().map(|rounds| {

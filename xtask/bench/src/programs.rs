@@ -71,10 +71,10 @@ fn headline(rows: &[Row]) -> Result<String> {
         anyhow::Ok(row.nanoseconds.median)
     };
     Ok(format!(
-        "a packet of a connection between two tasks of a host takes {:.0} ns in the BPF program, \
+        "a packet between two tasks on one node takes {:.0} ns in the BPF program, \
          and {:.0} ns if it is for a virtual IP",
-        median("task: to a task here, no translation")?,
-        median("task: flow hit, backend here")?
+        median("task: to a local task, no translation")?,
+        median("task: flow hit, local backend")?
     ))
 }
 
@@ -111,7 +111,7 @@ impl Report {
         let rows: Vec<String> = self.rows.iter().map(Row::cells).collect();
         format!(
             "# Programs\n\n{}\n| path | caches | ns per packet |\n\
-             |---|---|---|\n{}\n\n![the table as a picture](programs.svg)\n",
+             |---|---|---|\n{}\n\n![chart of the table](programs.svg)\n",
             self.machine.markdown(),
             rows.join("\n")
         )
@@ -142,13 +142,13 @@ mod tests {
     #[test]
     fn headline_has_the_times_of_a_packet_to_a_task_and_of_one_to_a_virtual_address() {
         let paths = [
-            ("task: to a task here, no translation", 69.0),
-            ("task: flow hit, backend here", 174.0),
+            ("task: to a local task, no translation", 69.0),
+            ("task: flow hit, local backend", 174.0),
         ];
         let rows = paths.map(|(path, median)| Row::new(times(path, vec![median])).unwrap());
         assert_eq!(
             headline(&rows).unwrap(),
-            "a packet of a connection between two tasks of a host takes 69 ns in the BPF program, \
+            "a packet between two tasks on one node takes 69 ns in the BPF program, \
              and 174 ns if it is for a virtual IP"
         );
         assert!(headline(&rows[..1]).is_err());

@@ -14,30 +14,24 @@ use super::client::{APART, Client, ROUNDS, median, on_network, service, soon};
 use super::{Metric, Point, metric};
 use crate::swarm::{Kind, Swarm};
 
-pub const ENGINE_LOG: Metric = metric("log of 200,000 lines, from the task's engine", "s");
-pub const LEADER_LOG: Metric = metric("log of its service, from the leader", "s");
-pub const FOLLOWER_LOG: Metric = metric("log of its service, from a follower", "s");
+pub const ENGINE_LOG: Metric = metric("read 200,000 log lines from the task's engine", "s");
+pub const LEADER_LOG: Metric = metric("read the service's log from the leader", "s");
+pub const FOLLOWER_LOG: Metric = metric("read the service's log from a follower", "s");
 /// Time to create a service while ten clients read a long log: first from the task's engine, then
 /// from the leader. Changes follow each other without a pause, and so keep the managers' processors
 /// busy.
 pub const BUSY: [Metric; 2] = [
-    metric("create a service beside ten readers at the engine", "ms"),
-    metric("create a service beside ten readers at the leader", "ms"),
+    metric("create a service with ten log readers on the engine", "ms"),
+    metric("create a service with ten log readers on the leader", "ms"),
 ];
 /// Time to create a service after a pause, while ten clients read a long log: first from the task's
 /// engine, then from the leader. [`BUSY`] is the same without the pause.
 pub const ALONE: [Metric; 2] = [
-    metric(
-        "a creation that comes alone, beside readers at the engine",
-        "ms",
-    ),
-    metric(
-        "a creation that comes alone, beside readers at the leader",
-        "ms",
-    ),
+    metric("unbatched creation with log readers on the engine", "ms"),
+    metric("unbatched creation with log readers on the leader", "ms"),
 ];
-pub const START: Metric = metric("a new task runs", "s");
-pub const BESIDE_CONFIGS: Metric = metric("a new task runs beside 80 configs of 1,000 KiB", "s");
+pub const START: Metric = metric("start a task", "s");
+pub const BESIDE_CONFIGS: Metric = metric("start a task with 80 configs of 1,000 KiB", "s");
 
 const LINES: usize = 200_000;
 const READERS: usize = 10;

@@ -40,13 +40,13 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     let swarms = |size, metric| at(&docker.services, size, metric);
     for (metric, few) in [(CREATE, 50), (UPDATE, 50), (PUBLISH, 10), (NETWORK, 10)] {
         let growth = own(LARGEST, metric).and(at(&orchd.growth, few, metric.as_ratio()));
-        let name = format!("{}, 10,000 services to {few}", metric.name);
+        let name = format!("{}, 10,000 services vs. {few}", metric.name);
         goals.add(name, growth, 1.5);
     }
     for metric @ Metric { name, .. } in [CREATE, UPDATE] {
         let compared = ratio(own(LARGEST, metric), swarms(LARGEST, metric));
         goals.add(
-            format!("{name} beside 10,000, to Docker Swarm"),
+            format!("{name} among 10,000, vs. Docker Swarm"),
             compared,
             1.0,
         );
@@ -54,7 +54,7 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
     for metric @ Metric { name, .. } in CHANGES {
         let [many, few] = [5_000, 10].map(|size| at(&orchd.waiting, size, metric));
         goals.add(
-            format!("{name}, 5,000 waiting tasks to 10"),
+            format!("{name}, 5,000 pending tasks vs. 10"),
             ratio(many, few),
             1.5,
         );
@@ -70,7 +70,7 @@ pub fn of(docker: &Measured, orchd: &Measured) -> Vec<Goal> {
         goals.add(name, both.map(|(own, swarms)| own - swarms), 0.3);
     }
     let added = |points| Some(at(points, LARGEST, MEMORY)? - at(points, 10, MEMORY)?);
-    let name = "memory that 10,000 services add to the leader, to Docker Swarm";
+    let name = "memory that 10,000 services add to the leader, vs. Docker Swarm";
     let memory = ratio(added(&orchd.services), added(&docker.services));
     goals.add(name.to_owned(), memory, 1.0);
     add_bulk(&mut goals, &orchd.bulk);
@@ -84,10 +84,14 @@ fn add_bulk(goals: &mut Goals, point: &Point) {
         (bulk::BESIDE_CONFIGS, (bulk::START, "without them"), 1.1),
         (bulk::LEADER_LOG, (bulk::ENGINE_LOG, "the engine's"), 2.0),
         (bulk::FOLLOWER_LOG, (bulk::ENGINE_LOG, "the engine's"), 2.0),
-        (bulk::ALONE[1], (bulk::ALONE[0], "those at the engine"), 1.1),
-        (bulk::BUSY[1], (bulk::BUSY[0], "ten at the engine"), 1.1),
+        (
+            bulk::ALONE[1],
+            (bulk::ALONE[0], "readers on the engine"),
+            1.1,
+        ),
+        (bulk::BUSY[1], (bulk::BUSY[0], "ten on the engine"), 1.1),
     ] {
         let figure = ratio(point.get(metric), point.get(baseline));
-        goals.add(format!("{}, to {words}", metric.name), figure, most);
+        goals.add(format!("{}, vs. {words}", metric.name), figure, most);
     }
 }

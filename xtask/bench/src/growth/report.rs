@@ -24,8 +24,8 @@ pub fn headline(docker: &Measured, orchd: &Measured) -> Result<String> {
     let growth = growth.and_then(|small| Some((small.size, small.get(CREATE.as_ratio())?)));
     let (few, factor) = growth.context("the small cluster is missing")?;
     Ok(format!(
-        "beside {many} services, creating one takes {created:.1} ms (Docker Swarm: \
-         {swarm_created:.1} ms), {factor:.2} times as long as beside {few}; listing them takes \
+        "with {many} services, creating one takes {created:.1} ms (Docker Swarm: \
+         {swarm_created:.1} ms), {factor:.2} times as long as with {few}; listing them takes \
          {listed:.0} ms (Docker Swarm: {swarm_listed:.0} ms)"
     ))
 }
@@ -48,7 +48,7 @@ pub fn curves(docker: &Measured, orchd: &Measured) -> Vec<Curve> {
     let mut curves = Vec::new();
     for (docker, orchd, beside) in [
         (&docker.services, &orchd.services, ""),
-        (&docker.waiting, &orchd.waiting, " beside waiting tasks"),
+        (&docker.waiting, &orchd.waiting, " with pending tasks"),
     ] {
         curves.extend(metrics(orchd).map(|metric| Curve {
             title: format!("{}{beside}, {}", metric.name, metric.unit),
@@ -71,26 +71,28 @@ pub fn markdown(
     let mut text = format!("# Growth\n\n{}\n", machine.markdown());
     writeln!(
         text,
-        "Three managers and a worker, of each kind on the same machine, one after the other. Times \
-         of changes are medians of {ROUNDS}. Each cell is Docker Swarm / orchd.\n\n## Aims\n\n\
+        "Docker Swarm and orchd run in turn on one machine, each with three managers and a \
+         worker. Change latencies are medians of {ROUNDS}. Each cell is Docker Swarm / \
+         orchd.\n\n## Aims\n\n\
          | what | orchd | aim | |\n|---|---|---|---|"
     )?;
     for Goal { name, figure, most } in goals::of(docker, orchd) {
-        let verdict = if figure <= most { "hit" } else { "**miss**" };
+        let verdict = if figure <= most { "met" } else { "**missed**" };
         writeln!(text, "| {name} | {figure:.2} | ≤ {most} | {verdict} |")?;
     }
-    text += "\n## Services\n\nThe services have no tasks. For each ten of them there is a network, a \
+    text += "\n## Services\n\nThe services have no tasks. For every ten there is a network, a \
              secret and a config, and two publish a port.\n\n";
     text += &table("services", &docker.services, &orchd.services)?;
-    text += "\n## Large and small cluster in turns\n\nThe time of a change in orchd's largest \
-             cluster, divided by that in a small one. Both run at once and get their changes in \
-             turns, because the machine's speed varies between the columns above.\n\n";
-    text += &table("services of the small cluster", &[], &orchd.growth)?;
-    text += "\n## Tasks that wait\n\nNo node meets their constraint.\n\n";
-    text += &table("waiting tasks", &docker.waiting, &orchd.waiting)?;
-    text += "\n![the figures of both tables as curves](growth.svg)\n\n## Tasks that run\n\norchd's \
-             leader alone, with simulated hosts: its time for a change and for all that follows from \
-             it, without disk and network.\n\n";
+    text += "\n## Large and small cluster, alternating\n\nThe time of a change in orchd's \
+             largest cluster, divided by that in a small one. Both run at once and get their \
+             changes alternately, because the machine's speed varies between the columns \
+             above.\n\n";
+    text += &table("services in the small cluster", &[], &orchd.growth)?;
+    text += "\n## Pending tasks\n\nNo node meets their constraint.\n\n";
+    text += &table("pending tasks", &docker.waiting, &orchd.waiting)?;
+    text += "\n![chart of both tables](growth.svg)\n\n## Running tasks\n\norchd's leader alone, \
+             with simulated nodes: its time for a change and all resulting work, excluding disk \
+             and network.\n\n";
     text += simulated;
     text += "\n## Logs and configs\n\n";
     let [docker, orchd] = [docker, orchd].map(|measured| std::slice::from_ref(&measured.bulk));
@@ -147,16 +149,16 @@ mod tests {
         let orchd = measured([(2.0, 1.2), (3.5, 9.0)]);
         assert_eq!(
             headline(&docker, &orchd).unwrap(),
-            "beside 10000 services, creating one takes 3.5 ms (Docker Swarm: 4.0 ms), 1.60 times \
-             as long as beside 50; listing them takes 9 ms (Docker Swarm: 200 ms)"
+            "with 10000 services, creating one takes 3.5 ms (Docker Swarm: 4.0 ms), 1.60 times \
+             as long as with 50; listing them takes 9 ms (Docker Swarm: 200 ms)"
         );
         let page = markdown(&Machine::example(), (&docker, &orchd), "").unwrap();
         for row in [
             "| services | unit | 50 | 10000 |\n|---|---|---|---|\n",
             "| create a service | ms | 1.00 / 2.00 | 4.00 / 3.50 |",
-            "| create a service, 10,000 services to 50 | 1.60 | ≤ 1.5 | **miss** |",
-            "| create a service beside 10,000, to Docker Swarm | 0.88 | ≤ 1 | hit |",
-            "| list 50 services, ms more than Docker Swarm | 0.20 | ≤ 0.3 | hit |",
+            "| create a service, 10,000 services vs. 50 | 1.60 | ≤ 1.5 | **missed** |",
+            "| create a service among 10,000, vs. Docker Swarm | 0.88 | ≤ 1 | met |",
+            "| list 50 services, ms more than Docker Swarm | 0.20 | ≤ 0.3 | met |",
         ] {
             assert!(page.contains(row), "{row} is not in {page}");
         }

@@ -14,17 +14,17 @@ use crate::swarm::Swarm;
 
 const SLOWEST: Metric = metric("slowest creation while the cluster grew", "ms");
 pub const LIST: Metric = metric("list all services", "ms");
-pub const LEADER: Metric = metric("CPU of the leader for each change", "ms");
-const FOLLOWER: Metric = metric("CPU of a follower for each change", "ms");
-pub const WORKER: Metric = metric("CPU of the worker for each change", "ms");
-const SINGLE: Metric = metric("CPU of the worker for a change that comes alone", "ms");
-pub const MEMORY: Metric = metric("memory of the leader", "MB");
-const FOLLOWER_MEMORY: Metric = metric("memory of a follower", "MB");
-const WORKER_MEMORY: Metric = metric("memory of the worker", "MB");
-const START: Metric = metric("a new task runs", "s");
-pub const RESTART: Metric = metric("restart of a manager, until its list is complete", "s");
-const WORKER_RESTART: Metric = metric("restart of the worker, until a new task runs", "s");
-const ELECTION: Metric = metric("the leader is killed, until a write is accepted", "s");
+pub const LEADER: Metric = metric("leader CPU per change", "ms");
+const FOLLOWER: Metric = metric("follower CPU per change", "ms");
+pub const WORKER: Metric = metric("worker CPU per change", "ms");
+const SINGLE: Metric = metric("worker CPU per unbatched change", "ms");
+pub const MEMORY: Metric = metric("leader memory", "MB");
+const FOLLOWER_MEMORY: Metric = metric("follower memory", "MB");
+const WORKER_MEMORY: Metric = metric("worker memory", "MB");
+const START: Metric = metric("start a task", "s");
+pub const RESTART: Metric = metric("manager restart, until its list is complete", "s");
+const WORKER_RESTART: Metric = metric("worker restart, until a task starts", "s");
+const ELECTION: Metric = metric("first write after the leader is killed", "s");
 
 /// Numbers of services at which everything is measured.
 const SIZES: [u32; 5] = [10, 50, 100, 1_000, super::LARGEST];
