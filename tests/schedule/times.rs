@@ -42,13 +42,13 @@ const AT_LEAST: Duration = Duration::from_millis(500);
 const CONSTRAINT: &str = "node.labels.third==0";
 
 fn main() {
-    println!("| hosts | tasks | constraint | tasks per s | memory at most |");
+    println!("| nodes | tasks | constraint | tasks per s | peak memory |");
     println!("|---|---|---|---|---|");
     for (nodes, tasks) in SIZES {
         for constraint in [None, Some(CONSTRAINT)] {
             let state = cluster(nodes, tasks, constraint);
             let speed = measure(&state, tasks);
-            let shown = constraint.map_or("none", |_| "a third of the hosts");
+            let shown = constraint.map_or("none", |_| "a third of the nodes");
             println!("| {nodes} | {tasks} | {shown} | {speed:.0} | {} |", peak());
         }
     }

@@ -13,8 +13,8 @@ const SIZE: Size = Size {
 fn main() {
     let chapters = scale::play(SIZE, 1).expect("no violation");
     let Size { hosts, tasks } = SIZE;
-    println!("{hosts} hosts, {tasks} tasks\n");
-    println!("| what happens | s | entries | messages | MB in all | KB of the largest |");
+    println!("{hosts} nodes, {tasks} tasks\n");
+    println!("| event | s | log entries | messages | total MB | largest message, KB |");
     println!("|---|---|---|---|---|---|");
     for chapter in chapters {
         println!(
@@ -30,7 +30,7 @@ fn main() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     println!(
-        "\nMemory at most, of all of them: {}.",
+        "\nPeak memory of the manager and all nodes: {}.",
         peak.unwrap_or_default().trim()
     );
 }

@@ -126,17 +126,13 @@ pub fn play(size: Size, seed: u64) -> Result<Vec<Chapter>, Violation> {
         chapters.push(crowd.chapter.clone());
         Ok::<_, Violation>(())
     };
-    chapter(&mut crowd, "hosts join", &mut |c| c.join(size.hosts))?;
+    chapter(&mut crowd, "nodes join", &mut |c| c.join(size.hosts))?;
     chapter(&mut crowd, "services are created", &mut |c| {
         c.create(size.tasks)
     })?;
-    chapter(&mut crowd, "a task ends", &mut Crowd::end_task)?;
+    chapter(&mut crowd, "a task exits", &mut Crowd::end_task)?;
     chapter(&mut crowd, "a service is updated", &mut Crowd::update)?;
-    chapter(
-        &mut crowd,
-        "one host in a hundred is lost",
-        &mut Crowd::lose,
-    )?;
+    chapter(&mut crowd, "one node in a hundred fails", &mut Crowd::lose)?;
     chapter(
         &mut crowd,
         "another manager leads",

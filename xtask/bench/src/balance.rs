@@ -223,8 +223,8 @@ fn markdown(machine: &Machine, rows: &[Row]) -> Result<String> {
             }
         }
         let verdict = match row.nodes {
-            1 if row.ratio() >= least && row.medians()[0].failed < failures => "hit",
-            1 => "**miss**",
+            1 if row.ratio() >= least && row.medians()[0].failed < failures => "met",
+            1 => "**missed**",
             _ => "",
         };
         writeln!(text, " | {:.2} | {verdict} |", row.ratio())?;

@@ -43,31 +43,19 @@ const fn metric(name: &'static str, unit: &'static str, aim: Option<f64>) -> Met
 /// All figures that are measured, in the order of the rows in the table of results.
 const METRICS: [Metric; 10] = [
     metric("`docker swarm init`", "s", Some(0.7)),
-    metric("60 tasks run, from their service's creation", "s", None),
-    metric("memory of the leader, idle with 60 tasks", "MB", Some(60.0)),
+    metric("time to start a service with 60 tasks", "s", None),
+    metric("leader memory, idle with 60 tasks", "MB", Some(60.0)),
+    metric("leader CPU, idle with 60 tasks", "% of a CPU", Some(0.5)),
+    metric("list services on the leader", "ms", Some(10.0)),
+    metric("list tasks on the leader", "ms", Some(10.0)),
+    metric("sequential writes", "per s", None),
+    metric("time to detect a partitioned node", "s", Some(2.0)),
     metric(
-        "CPU of the leader, idle with 60 tasks",
-        "% of one",
-        Some(0.5),
-    ),
-    metric("list of services, in the leader", "ms", Some(10.0)),
-    metric("list of tasks, in the leader", "ms", Some(10.0)),
-    metric("writes, one after the other", "per s", None),
-    metric(
-        "a host that is cut off is not ready any more",
-        "s",
-        Some(2.0),
-    ),
-    metric(
-        "its only task runs elsewhere, a container's start in it",
+        "failover of its only task, including container start",
         "s",
         Some(5.0),
     ),
-    metric(
-        "a write is accepted after the leader was killed",
-        "s",
-        Some(1.5),
-    ),
+    metric("first write after the leader is killed", "s", Some(1.5)),
 ];
 
 /// A metric and its results.
@@ -129,9 +117,9 @@ fn headline(lines: &[Line]) -> Result<String> {
         )
     });
     Ok(format!(
-        "after the leader was killed, the next write is accepted after {led}; a host that was cut \
-         off is not ready any more after {missed}, and its task runs elsewhere after {replaced}; a \
-         leader accepts {:.2} times as many writes",
+        "once the leader is killed, the next write is accepted after {led}; a partitioned node \
+         is detected after {missed}, and its task runs elsewhere after {replaced}; a leader \
+         accepts {:.2} times as many sequential writes",
         writes.comparison.ratio.median
     ))
 }
@@ -140,17 +128,18 @@ fn headline(lines: &[Line]) -> Result<String> {
 /// metric.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Managers\n\n{}\n", machine.markdown());
-    text += "Three managers and a worker, of each kind on the same machine, one after the other. \
-             Medians, with the smallest and the largest in brackets. The leader is one process: of \
-             Docker the whole engine, with the containers of its host; of orchd the daemon beside \
-             the engine.\n\n\
-             | what | unit | Docker Swarm | orchd | ratio | aim | |\n|---|---|---|---|---|---|---|\n";
+    text += "Docker Swarm and orchd run in turn on one machine, each with three managers and a \
+             worker. Medians, with the range in parentheses. The leader is one process: for \
+             Docker the whole engine, which also manages its node's containers; for orchd only \
+             the daemon.\n\n\
+             | what | unit | Docker Swarm | orchd | ratio | aim | \
+             |\n|---|---|---|---|---|---|---|\n";
     for Line { metric, comparison } in lines {
         let shown = |s: Summary| format!("{:.2} ({:.2}–{:.2})", s.median, s.min, s.max);
         let (aim, verdict) = match metric.aim {
             None => (String::new(), ""),
-            Some(aim) if comparison.measured.median <= aim => (format!("≤ {aim}"), "hit"),
-            Some(aim) => (format!("≤ {aim}"), "**miss**"),
+            Some(aim) if comparison.measured.median <= aim => (format!("≤ {aim}"), "met"),
+            Some(aim) => (format!("≤ {aim}"), "**missed**"),
         };
         let [docker, orchd, ratio] =
             [comparison.baseline, comparison.measured, comparison.ratio].map(shown);
@@ -267,10 +256,10 @@ mod tests {
         });
         assert_eq!(
             headline(&lines).unwrap(),
-            "after the leader was killed, the next write is accepted after 0.5 s (Docker Swarm: \
-             14.6 s); a host that was cut off is not ready any more after 1.6 s (Docker Swarm: \
+            "once the leader is killed, the next write is accepted after 0.5 s (Docker Swarm: \
+             14.6 s); a partitioned node is detected after 1.6 s (Docker Swarm: \
              13.4 s), and its task runs elsewhere after 4.3 s (Docker Swarm: 18.7 s); a leader \
-             accepts 1.20 times as many writes"
+             accepts 1.20 times as many sequential writes"
         );
         assert!(headline(&lines[1..]).is_err());
     }

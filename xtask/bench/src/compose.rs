@@ -28,7 +28,7 @@ const ROWS: [(&str, &str, f64); 3] = [
         1.3,
     ),
     (
-        "the same, with the push and its spare copy",
+        "the same, including the push and its second copy",
         "`docker save` into `docker load`",
         1.3,
     ),
@@ -140,7 +140,8 @@ fn seconds(project: &Project, script: &str) -> Result<f64> {
 
 fn markdown(machine: &Machine, rows: &[Comparison]) -> Result<String> {
     let mut text = format!(
-        "# Compose projects and images\n\n{}\nMedians in seconds. The image has {IMAGE_MEGABYTES} MB.\n\n\
+        "# Compose projects and images\n\n{}\nMedians in seconds. The image is {IMAGE_MEGABYTES} \
+         MB.\n\n\
          | step | orchd | baseline | | ratio | aim |\n|---|---|---|---|---|---|\n",
         machine.markdown()
     );

@@ -51,11 +51,12 @@ pub fn run(rounds: u32) -> Result<Results> {
         .args(["address", "create", &lab::address(50)])
         .ok()?;
     let mut page = format!(
-        "# Failover of a floating IP\n\n{}\nThe pause is the longest time without a new connection, \
-         in seconds: the median and the range. The other figures are sums over {rounds} rounds with \
-         {CONNECTIONS} connections each. The rounds reuse client ports within a minute, \
-         which [costs keepalived connections](../guide/floating-ips.md#which-connections-survive).\n\n\
-         | | pause | aim | surviving connections to living tasks | retransmitted segments |\n\
+        "# Failover of a floating IP\n\n{}\nThe pause is the longest time without a new \
+         connection, in seconds: the median and the range. The other figures are sums over \
+         {rounds} rounds with {CONNECTIONS} connections each. The rounds reuse client ports \
+         within a minute, which [costs keepalived \
+         connections](../guide/floating-ips.md#which-connections-survive).\n\n\
+         | | pause | aim | connections kept to surviving tasks | retransmitted segments |\n\
          |---|---|---|---|---|\n",
         machine.markdown()
     );
@@ -88,8 +89,8 @@ pub fn run(rounds: u32) -> Result<Results> {
         subject: "failover",
         machine: machine.short(),
         headline: Ok(format!(
-            "a floating IP pauses for {:.1} s after a power loss, and {:.1} s if its holder led \
-             (keepalived: {:.1} s)",
+            "a floating IP pauses for {:.1} s after a power loss, and {:.1} s if its holder was \
+             the leader (keepalived: {:.1} s)",
             pauses[1], pauses[2], pauses[4]
         )),
         page,

@@ -9,14 +9,14 @@ use super::results::Results;
 
 /// `cargo xtask bench dispatch`: one manager sends updates to ten thousand hosts, in virtual time.
 pub fn dispatch() -> Result<Results> {
-    println!("bench: building, then running a manager with ten thousand hosts");
+    println!("bench: building, then running a manager with ten thousand nodes");
     let title = "Updates from a manager to its nodes";
     run("dispatch", title, dispatch_headline)
 }
 
 /// `cargo xtask bench scheduler`: assigns up to a million waiting tasks to hosts.
 pub fn scheduler() -> Result<Results> {
-    println!("bench: building, then assigning a million tasks to ten thousand hosts");
+    println!("bench: building, then assigning a million tasks to ten thousand nodes");
     run("scheduler", "Speed of the scheduler", scheduler_headline)
 }
 
@@ -50,17 +50,16 @@ pub fn output(subject: &str) -> Result<String> {
 
 fn dispatch_headline(printed: &str) -> Result<String> {
     let size = printed.lines().next().unwrap_or_default();
-    let megabytes = cell(printed, "| a task ends |", 3)?;
+    let megabytes = cell(printed, "| a task exits |", 3)?;
     Ok(format!(
-        "one manager, {size}: the end of a task costs {megabytes} MB of messages to all hosts \
-         together"
+        "one manager, {size}: a task's exit costs {megabytes} MB of messages to all nodes in total"
     ))
 }
 
 fn scheduler_headline(printed: &str) -> Result<String> {
     let speed: f64 = cell(printed, "| 10000 | 1000000 | none |", 0)?.parse()?;
     Ok(format!(
-        "{:.0} thousand tasks per second get a host, with a million tasks on 10,000 hosts",
+        "{:.0} thousand tasks are scheduled per second, with a million tasks on 10,000 nodes",
         speed / 1e3
     ))
 }
@@ -81,19 +80,19 @@ mod tests {
     #[test]
     fn dispatch_headline_has_the_clusters_size_and_the_megabytes_sent_when_a_task_ends() {
         let printed = "\
-10000 hosts, 30000 tasks
+10000 nodes, 30000 tasks
 
-| what happens | s | entries | messages | MB in all | KB of the largest |
+| event | s | log entries | messages | total MB | largest message, KB |
 |---|---|---|---|---|---|
-| hosts join | 0.23 | 20 | 10000 | 1053.7 | 105.4 |
-| a task ends | 4.32 | 5 | 30001 | 8.5 | 2.4 |
+| nodes join | 0.23 | 20 | 10000 | 1053.7 | 105.4 |
+| a task exits | 4.32 | 5 | 30001 | 8.5 | 2.4 |
 ";
         assert_eq!(
             dispatch_headline(printed).unwrap(),
-            "one manager, 10000 hosts, 30000 tasks: the end of a task costs 8.5 MB of messages to \
-             all hosts together"
+            "one manager, 10000 nodes, 30000 tasks: a task's exit costs 8.5 MB of messages to \
+             all nodes in total"
         );
-        assert!(dispatch_headline("10000 hosts, 30000 tasks\n").is_err());
+        assert!(dispatch_headline("10000 nodes, 30000 tasks\n").is_err());
     }
 
     #[test]
@@ -101,11 +100,11 @@ mod tests {
         let printed = "\
 | 10000 | 100000 | none | 344418 | 329 MB |
 | 10000 | 1000000 | none | 198065 | 3021 MB |
-| 10000 | 1000000 | a third of the hosts | 206837 | 3081 MB |
+| 10000 | 1000000 | a third of the nodes | 206837 | 3081 MB |
 ";
         assert_eq!(
             scheduler_headline(printed).unwrap(),
-            "198 thousand tasks per second get a host, with a million tasks on 10,000 hosts"
+            "198 thousand tasks are scheduled per second, with a million tasks on 10,000 nodes"
         );
     }
 }

@@ -77,7 +77,7 @@ pub fn run(rounds: u32) -> Result<Results> {
         machine: machine.short(),
         headline: Ok(format!(
             "metrics and the web UI change an idle manager's memory by {memory:+.1} MB and its \
-             CPU time by {processor:+.2} %; a scrape beside {SERVICES} services takes \
+             CPU time by {processor:+.2} %; a scrape with {SERVICES} services takes \
              {scrape:.1} ms"
         )),
         page: markdown(&machine, figures)?,
@@ -150,20 +150,20 @@ fn markdown(machine: &Machine, figures: [Summary; 4]) -> Result<String> {
     let mut text = format!("# Metrics and the web UI\n\n{}\n", machine.markdown());
     writeln!(
         text,
-        "One manager, built for release. For the first two lines it runs {TASKS} tasks, and is \
-         started in turns with and without `--metrics-addr` and `--ui-addr`; its allocator \
+        "One manager, release build. For the first two rows it runs {TASKS} tasks, and is \
+         started alternately with and without `--metrics-addr` and `--ui-addr`; its allocator \
          returns freed memory at once. The services of the \
-         third line have no tasks. Medians; in brackets the smallest and the largest value.\n\n\
+         third row have no tasks. Medians, with the range in parentheses.\n\n\
          | | measured | aim | |\n|---|---|---|---|"
     )?;
     let names = [
         "additional memory when idle (MB)".to_owned(),
         "additional CPU time when idle (% of one CPU)".to_owned(),
-        format!("a scrape beside {SERVICES} services (ms)"),
+        format!("a scrape with {SERVICES} services (ms)"),
         format!("additional CPU time with {SAMPLED} more tasks (% of one CPU)"),
     ];
     for ((name, Summary { median, min, max }), aim) in names.iter().zip(figures).zip(AIMS) {
-        let verdict = if median <= aim { "reached" } else { "missed" };
+        let verdict = if median <= aim { "met" } else { "**missed**" };
         let measured = format!("{median:.2} ({min:.2} to {max:.2})");
         writeln!(text, "| {name} | {measured} | at most {aim} | {verdict} |")?;
     }

@@ -59,8 +59,9 @@ pub fn run(rounds: u32) -> Result<Results> {
         Summary::of(rounds.iter().map(|it| it[row])).context("there are rounds")
     };
     let mut page = format!(
-        "# Changes of policy and bans\n\n{}\nThe median and the range of {rounds} rounds. The aim for \
-         each delay is 1,000 ms.\n\n| | alone | beside 10,000 rules and 100,000 bans |\n|---|---|---|\n",
+        "# Changes of policy and bans\n\n{}\nThe median and the range of {rounds} rounds. The \
+         aim for each delay is 1,000 ms.\n\n| | no other rules | with 10,000 rules and 100,000 \
+         bans |\n|---|---|---|\n",
         machine.markdown()
     );
     let cell = |it: Summary| format!("{:.0} ({:.0} to {:.0})", it.median, it.min, it.max);
@@ -72,8 +73,8 @@ pub fn run(rounds: u32) -> Result<Results> {
         subject: "policy",
         machine: machine.short(),
         headline: Ok(format!(
-            "beside 10,000 rules and 100,000 bans, removing a rule ends its connections after \
-             {:.0} ms, and a ban is in force after {:.0} ms",
+            "with 10,000 rules and 100,000 bans, removing a rule resets its connections after \
+             {:.0} ms, and a ban takes effect after {:.0} ms",
             of(&full, 1)?.median,
             of(&full, 3)?.median
         )),

@@ -104,8 +104,8 @@ impl Row {
         let figures = &self.comparison;
         let aim = self.aim.map(|aim| self.metric.bound(aim));
         let hit = match self.hit {
-            Some(true) => "hit",
-            Some(false) => "**miss**",
+            Some(true) => "met",
+            Some(false) => "**missed**",
             None => "",
         };
         format!(
@@ -127,7 +127,7 @@ impl Report {
         let bridge = self.round_trip(Route::TaskHere, Route::DockerBridge)?;
         Ok(format!(
             "a round trip between tasks takes {overlay:.2} times as long as through Docker's \
-             overlay on two hosts, and {bridge:.2} times as long as through Docker's bridge on one"
+             overlay on two nodes, and {bridge:.2} times as long as through Docker's bridge on one"
         ))
     }
 
@@ -153,10 +153,9 @@ impl Report {
         });
         let rounds = self.results.iter().map(|result| result.rounds.len()).min();
         let mut text = format!(
-            "# Data path\n\n{}\
-             - Load average before each measurement: {load}\n\
-             - {} comparisons each, {} s per kind of traffic. Client, servers and all hosts share \
-             this machine: Gbit/s is cost in CPU time, not wire.\n\n",
+            "# Data path\n\n{}- Load average before each measurement: {load}\n\
+             - {} comparisons each, {} s per kind of traffic. Client, servers and all nodes share \
+             this machine, so Gbit/s reflects CPU cost, not wire speed.\n\n",
             self.machine.markdown(),
             rounds.unwrap_or_default(),
             self.seconds,
@@ -172,7 +171,7 @@ impl Report {
                 pair.measured, pair.baseline, pair.reason
             ));
         }
-        text.push_str("\n![the ratios as a picture](datapath.svg)\n");
+        text.push_str("\n![chart of the ratios](datapath.svg)\n");
         text
     }
 
@@ -213,7 +212,7 @@ impl Report {
         let verdicts: Vec<bool> = verdicts.filter_map(|row| row.hit).collect();
         let hit = verdicts.iter().filter(|hit| **hit).count();
         format!(
-            "{hit} of {} aims hit, {} missed",
+            "{hit} of {} aims met, {} missed",
             verdicts.len(),
             verdicts.len() - hit
         )
@@ -264,13 +263,13 @@ mod tests {
         let expected = "\
 | what | against | | baseline | measured | ratio | aim | |
 |---|---|---|---|---|---|---|---|
-| task to task, other host | bare underlay | p50 µs | 10.0 (10.0–10.0) | 11.0 (10.5–12.0) | \
-1.10 (1.05–1.20) | ≤ 1.12 | hit |
+| task to task, other node | bare underlay | p50 µs | 10.0 (10.0–10.0) | 11.0 (10.5–12.0) | \
+1.10 (1.05–1.20) | ≤ 1.12 | met |
 |  |  | p99 µs | 20.0 (20.0–20.0) | 22.0 (21.0–24.0) | 1.10 (1.05–1.20) |  |  |
-|  |  | Gbit/s | 10.0 (10.0–10.0) | 7.0 (6.0–8.0) | 0.70 (0.60–0.80) | ≥ 0.90 | **miss** |
+|  |  | Gbit/s | 10.0 (10.0–10.0) | 7.0 (6.0–8.0) | 0.70 (0.60–0.80) | ≥ 0.90 | **missed** |
 ";
         assert_eq!(report().table(), expected);
-        assert_eq!(report().verdict(), "1 of 2 aims hit, 1 missed");
+        assert_eq!(report().verdict(), "1 of 2 aims met, 1 missed");
     }
 
     #[test]
@@ -295,7 +294,7 @@ mod tests {
         assert_eq!(
             report.headline().unwrap(),
             "a round trip between tasks takes 0.68 times as long as through Docker's overlay on \
-             two hosts, and 0.78 times as long as through Docker's bridge on one"
+             two nodes, and 0.78 times as long as through Docker's bridge on one"
         );
     }
 

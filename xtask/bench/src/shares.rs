@@ -277,8 +277,8 @@ fn headline(lines: &[Line]) -> Result<String> {
         anyhow::bail!("both kinds of load are needed");
     };
     Ok(format!(
-        "beside a container that takes all it can get, another one waits {:.2} times as long for \
-         names and {:.2} times as long for a service as when that load is outside of orchd",
+        "next to a noisy neighbor, a container waits {:.2} times as long for DNS and {:.2} times \
+         as long for a service as when that load bypasses orchd",
         names.comparison()?.ratio.median,
         conversations.comparison()?.ratio.median
     ))
@@ -288,16 +288,16 @@ fn headline(lines: &[Line]) -> Result<String> {
 /// kind of load.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Shares\n\n{}\n", machine.markdown());
-    text += "Milliseconds until a container gets an answer while another one of its host asks a \
-             silent name server almost 1,000 times a second, or begins conversations over UDP as \
-             fast as it can. Medians; in brackets the smallest and the largest ratio. The aim is at \
-             most 2.00, and no answer lost.\n\n\
-             | answers | load outside of orchd | load within | ratio | lost |\n\
+    text += "Milliseconds until a container gets a response while another one on its node \
+             queries an unresponsive DNS server almost 1,000 times a second, or opens UDP \
+             connections as fast as it can. Medians, with the range of the ratio in parentheses. \
+             The aim is at most 2.00, with no response lost.\n\n\
+             | request | load bypasses orchd | load through orchd | ratio | lost |\n\
              |---|---|---|---|---|\n";
     for line in lines {
         let all = line.comparison()?;
         let what = match line.what {
-            What::Names => "names outside of the cluster",
+            What::Names => "external DNS names",
             What::Conversations => "a service",
         };
         let (outside, within, ratio) = (all.baseline.median, all.measured.median, all.ratio);
@@ -323,8 +323,8 @@ mod tests {
         });
         assert_eq!(
             headline(&lines).unwrap(),
-            "beside a container that takes all it can get, another one waits 1.10 times as long \
-             for names and 1.50 times as long for a service as when that load is outside of orchd"
+            "next to a noisy neighbor, a container waits 1.10 times as long for DNS and 1.50 \
+             times as long for a service as when that load bypasses orchd"
         );
     }
 }

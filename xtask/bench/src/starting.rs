@@ -147,7 +147,7 @@ fn headline(lines: &[Line]) -> Result<String> {
         anyhow::Ok(format!("{min:.2} to {max:.2} times"))
     };
     Ok(format!(
-        "starting a service's containers takes {} as long as starting plain ones all at once \
+        "starting a service's containers takes {} as long as starting plain ones concurrently \
          (Docker Swarm: {})",
         range(Starter::Orchd)?,
         range(Starter::Swarm)?
@@ -158,11 +158,11 @@ fn headline(lines: &[Line]) -> Result<String> {
 /// action and number of containers.
 fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
     let mut text = format!("# Containers\n\n{}\n", machine.markdown());
-    text += "Seconds until all run, and until all are gone, on three hosts of one machine: plain \
-             containers that are started all at once, a service of Docker Swarm, and one of orchd. \
-             Each has a network of its own. Replaced: one after the other, stopped and another one \
-             started, as an update does it. Medians; in brackets how much longer than the plain \
-             containers that were started right before them.\n\n\
+    text += "Seconds until all containers are running, and until all are removed, on three nodes \
+             on one machine: plain containers started concurrently, a Docker Swarm service, and \
+             an orchd service. Each has its own network. Replaced: one at a time, stop-first, as \
+             in a rolling update. Medians; in parentheses, the ratio to the plain containers \
+             started just before.\n\n\
              | containers | | plain | Swarm | orchd |\n|---|---|---|---|---|\n";
     for of_orchd in lines.iter().filter(|line| line.starter == Starter::Orchd) {
         let comparison = |starter: Starter| {
@@ -175,8 +175,8 @@ fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
         let plain = orchd.baseline.median;
         let (swarm, orchd) = (shown(swarm), shown(orchd));
         let (size, what) = match of_orchd.what {
-            What::Run(size) => (size, "run"),
-            What::End(size) => (size, "gone"),
+            What::Run(size) => (size, "running"),
+            What::End(size) => (size, "removed"),
             What::Replace(size) => (size, "replaced"),
         };
         writeln!(text, "| {size} | {what} | {plain:.1} | {swarm} | {orchd} |")?;
@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(
             headline(&lines).unwrap(),
             "starting a service's containers takes 1.09 to 1.15 times as long as starting plain \
-             ones all at once (Docker Swarm: 1.25 to 1.74 times)"
+             ones concurrently (Docker Swarm: 1.25 to 1.74 times)"
         );
         assert!(headline(&lines[..2]).is_err());
     }
