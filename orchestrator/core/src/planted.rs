@@ -64,11 +64,15 @@ pub enum Fault {
     RestoreRecordedSnapshot,
     /// A drain stops a task whose volume is being backed up.
     StopDuringBackup,
+    /// A task is placed without regard to the node of its placement group.
+    LeaveGroup,
+    /// Tasks leave a node under memory pressure although their service does not allow that.
+    RelieveWithoutLabel,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 31] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -98,6 +102,8 @@ impl Fault {
         Self::DeleteWithoutSource,
         Self::RestoreRecordedSnapshot,
         Self::StopDuringBackup,
+        Self::LeaveGroup,
+        Self::RelieveWithoutLabel,
     ];
 }
 

@@ -9,7 +9,7 @@ use orch_core::store::State;
 use orch_core::time::Timestamp;
 
 use super::user::options::PERIOD;
-use super::{Violation, ensure};
+use super::{Violation, ensure, memory};
 
 /// Largest allowed number of moves of a service's tasks in one rebalancing. A service has up to
 /// five tasks, and faults may crowd them on few nodes again meanwhile.
@@ -40,6 +40,9 @@ impl Clockwork {
             let old = before.service(&service.id).map(AsRef::as_ref);
             self.run_starts_once(old, service)?;
             self.rebalancing_ends(old, service)?;
+            if let Some(old) = old {
+                memory::relief_moves_a_slot_once(after, old, service)?;
+            }
         }
         let moves = after.services().filter_map(|s| moving(s)).count();
         ensure!(moves <= 1, "{moves} moves are under way");

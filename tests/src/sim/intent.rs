@@ -286,7 +286,7 @@ pub(super) fn description(address: IpAddr, level: Level) -> NodeDescription {
         architecture: "x86_64".to_owned(),
         os: "linux".to_owned(),
         nano_cpus: 4_000_000_000,
-        memory_bytes: 8 << 30,
+        memory_bytes: super::memory::TOTAL,
         generic: generic(),
         level,
         ..NodeDescription::default()

@@ -24,6 +24,7 @@ mod intent;
 mod invariants;
 mod ledger;
 mod manager;
+mod memory;
 mod placement;
 mod process;
 mod queue;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_core::network::Protocol;
 use orch_core::objects::node::{Availability, NodeState};
+use orch_core::objects::options::placement::GROUP;
 use orch_core::objects::{GenericAmounts, GenericResource, Node, SlotId, Task};
 use orch_core::store::{Change, Object, State};
 use orch_core::task_state::{DesiredState, TaskState};
@@ -120,6 +121,13 @@ pub(super) fn is_possible(
             has_its_own(state, task),
             "another task claims the same resources as {task:#?}"
         );
+        let group = group_nodes(state, task);
+        ensure!(
+            node.is_none_or(|node| group.contains(&node.as_ref()))
+                || group.is_empty()
+                || !group.into_iter().all(is_sound),
+            "a task is not on the node of its group: {task:#?}"
+        );
         let roomy = |node: &Node| Load::of(state, node, task, false).has_room(state, node, task);
         ensure!(
             node.is_none_or(|node| roomy(node)),
@@ -137,8 +145,31 @@ pub(super) fn fits_somewhere(state: &State, task: &Task) -> bool {
         // their data.
         meant && is_open(node) && node.level() >= state.level()
     };
-    let mut nodes = state.nodes().filter(|node| takes(node));
-    nodes.any(|node| has_room(state, node, task))
+    let fits = |node: &Node| takes(node) && has_room(state, node, task);
+    let mut group = group_nodes(state, task);
+    group.retain(|node| node.spec.availability != Availability::Drain);
+    state.nodes().any(|node| fits(node)) && group.into_iter().all(fits)
+}
+
+/// The nodes with other wanted tasks of a task's placement group.
+fn group_nodes<'a>(state: &'a State, task: &Task) -> Vec<&'a Node> {
+    let group_of = |task: &Task| state.service(task.service()?)?.spec.labels.get(GROUP);
+    let Some(group) = group_of(task) else {
+        return Vec::new();
+    };
+    let members = state.tasks().filter(|other| {
+        other.id != task.id
+            && other.is_wanted()
+            && other.occupies_node()
+            && group_of(other) == Some(group)
+    });
+    let nodes = members.filter_map(|member| state.node(member.node.as_ref()?));
+    nodes.map(AsRef::as_ref).collect()
+}
+
+/// Whether nothing makes the tasks of a node leave it.
+fn is_sound(node: &Node) -> bool {
+    node.may_serve() && node.unfit.is_none() && node.spec.availability != Availability::Drain
 }
 
 /// Whether a node has room for a task beside all others.

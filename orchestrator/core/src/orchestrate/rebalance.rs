@@ -21,6 +21,7 @@ use crate::objects::options::rebalance::is_automatic;
 use crate::objects::service::{PublishMode, UpdateConfig};
 use crate::objects::task::RestartCondition;
 use crate::objects::{Balance, Move, Service, ServiceSpec, Task};
+use crate::planted::{self, Fault};
 use crate::schedule::{self, Gain};
 use crate::scope::{Scope, Unit};
 use crate::store::{Object, State, Tx};
@@ -238,7 +239,10 @@ pub(crate) fn relieve(tx: &mut Tx<'_>, node: &NodeId) -> bool {
     let services = BTreeSet::from_iter(services).into_iter();
     let next = services
         .filter_map(|id| tx.service(id))
-        .filter(|service| is_automatic(&service.spec.labels) == Ok(true))
+        .filter(|service| {
+            is_automatic(&service.spec.labels) == Ok(true)
+                || planted::is(Fault::RelieveWithoutLabel)
+        })
         .filter_map(|service| candidate(tx, service, Some(node)))
         .filter(|found| found.gain == Gain::Relief)
         .max_by_key(|found| usage.demand(&found.old).used);

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use super::may_run_on;
 use crate::objects::node::Availability;
 use crate::objects::{Node, Service, Task};
+use crate::planted::{self, Fault};
 use crate::store::State;
 
 /// The node on which the next task of a grouped service must run: that of the group's oldest task,
 /// or else the one with its data. `None` if the task is free to choose for the whole group.
 pub(super) fn group_node(state: &State, service: &Service) -> Option<Arc<Node>> {
+    if planted::is(Fault::LeaveGroup) {
+        return None;
+    }
     let members = || state.group_of(service);
     let is_allowed = |node: &Node| {
         node.spec.availability != Availability::Drain

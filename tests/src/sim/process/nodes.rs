@@ -3,6 +3,7 @@
 use orch_core::dispatch::{self, SessionSender};
 use orch_core::ids::NodeId;
 use orch_core::lead::Moment;
+use orch_core::usage::NodeSample;
 
 use super::{Process, broken};
 use crate::sim::Violation;
@@ -41,6 +42,12 @@ impl Process {
     pub(in crate::sim) fn beat(&mut self, node: &NodeId, session: u64, now: Moment) -> bool {
         let lead = self.lead.as_mut();
         lead.is_some_and(|lead| lead.beat(node, &session.to_string(), now))
+    }
+
+    pub(in crate::sim) fn measured(&mut self, node: &NodeId, sample: NodeSample, now: Moment) {
+        if let Some(lead) = &mut self.lead {
+            lead.measured(node, sample, now);
+        }
     }
 
     pub(in crate::sim) fn broken(&mut self, node: &NodeId, session: u64, now: Moment) {

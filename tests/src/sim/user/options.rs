@@ -6,6 +6,7 @@ use std::time::Duration;
 use orch_core::control::{self, ControlError};
 use orch_core::level::Level;
 use orch_core::objects::ServiceSpec;
+use orch_core::objects::options::placement::GROUP;
 use orch_core::objects::options::update::CANARY;
 use orch_core::store::{State, Tx};
 
@@ -24,6 +25,7 @@ pub(in crate::sim) fn are_used(state: &State) -> bool {
 /// Gives most jobs a schedule, and some services the labels for canaries, rebalancing and a proxy.
 /// Does this only in the simulated clusters that test these features (`are_used`).
 pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
+    join_group(state, spec);
     if !are_used(state) {
         return;
     }
@@ -42,6 +44,15 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
     }
     if dice.percent(30) {
         set("traefik.enable", "true");
+    }
+}
+
+/// In another quarter of the clusters, the replicas of services without volumes share a node.
+fn join_group(state: &State, spec: &mut ServiceSpec) {
+    let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
+    let has_groups = state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 2);
+    if has_groups && spec.replicas().is_some() && !spec.task.is_stateful() {
+        spec.labels.insert(GROUP.to_owned(), "group".to_owned());
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Event, ForManager, World};
-use crate::sim::floating;
 use crate::sim::intent::Intent;
+use crate::sim::{floating, memory};
 
 impl World<'_> {
     pub(super) fn register_soon(&mut self, index: usize) {
@@ -83,6 +83,10 @@ impl World<'_> {
                 .is_some_and(|process| process.beat(&host.id, session, now));
         let there = self.managers[leader].host;
         if alive && self.talk(index, there) {
+            let sample = memory::sample(&self.ledger.state, index, host);
+            if let Some((process, sample)) = self.managers[leader].process.as_mut().zip(sample) {
+                process.measured(&host.id, sample, now);
+            }
             let is_broken = self.now < host.engine_broken_until;
             if self
                 .ledger
