@@ -80,15 +80,16 @@ fn task(bits: u128, owner: TaskOwner, desired: DesiredState) -> Task {
         spec_version: 2,
         node: Some(NodeId::from_random(9)),
         status: TaskStatus {
-            state: TaskState::Running,
-            since: Timestamp::from_nanos(1_700_000_000_000_000_000),
-            message: "started".to_owned(),
-            error: String::new(),
             container: Some(ContainerStatus {
                 id: "c1".to_owned(),
                 pid: 42,
                 ..ContainerStatus::default()
             }),
+            ..TaskStatus::new(
+                TaskState::Running,
+                Timestamp::from_nanos(1_700_000_000_000_000_000),
+                "started",
+            )
         },
         desired,
         not_before: None,

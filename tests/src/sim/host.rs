@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orch_core::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
+use orch_core::agent::{self, Action, Container, ContainerState, Exit, Health, Refusal, Step};
 use orch_core::dispatch::{Assignment, Message, SessionError, SessionReceiver, TaskReport};
 use orch_core::ids::{NodeId, TaskId};
 use orch_core::level::Level;
@@ -191,12 +191,12 @@ impl Host {
             .iter()
             .find(|t| t.id == *id)
             .map(Arc::as_ref);
-        let unknown = || TaskStatus {
-            state: orch_core::task_state::TaskState::Assigned,
-            since: Default::default(),
-            message: String::new(),
-            error: String::new(),
-            container: None,
+        let unknown = || {
+            TaskStatus::new(
+                orch_core::task_state::TaskState::Assigned,
+                Default::default(),
+                "",
+            )
         };
         while !self.busy.contains(id) {
             let status = self.statuses.get(id).cloned().unwrap_or_else(unknown);
@@ -384,9 +384,5 @@ impl Host {
 }
 
 fn ended(exit_code: i64) -> ContainerState {
-    ContainerState::Ended {
-        exit_code,
-        out_of_memory: false,
-        error: String::new(),
-    }
+    ContainerState::Ended(Exit::with_code(exit_code))
 }

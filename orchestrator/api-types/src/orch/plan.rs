@@ -70,6 +70,9 @@ pub struct Suitability {
     pub obstacles: Vec<String>,
     pub volumes: Vec<String>,
     pub failing: bool,
+    /// Whether the service needs privileges that the node does not allow.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_privileges: bool,
 }
 
 /// An element of the response to `POST /orch/plan`.

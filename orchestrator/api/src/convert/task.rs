@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use ipnet::IpNet;
 use orch_api_types::{GenericResource, Port, TaskSpec};
+use orch_core::objects::Cause;
 use orch_core::objects::service::PublishMode;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::objects::{Network, SlotId, Task};
@@ -86,6 +87,9 @@ struct Status<'a> {
     port_status: PortStatus,
     #[serde(skip_serializing_if = "str::is_empty")]
     err: &'a str,
+    /// Only orchd has this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<Cause>,
     #[serde(skip_serializing_if = "Option::is_none")]
     container_status: Option<ContainerStatus<'a>>,
 }
@@ -208,6 +212,7 @@ fn status(task: &Task) -> Status<'_> {
         message: &status.message,
         port_status: PortStatus { ports: Vec::new() },
         err: warning,
+        cause: status.cause,
         container_status: container_status(status),
     }
 }
@@ -290,14 +295,11 @@ mod tests {
     fn failed_task_never_has_the_exit_code_of_success() {
         let code = |state, container: Option<Option<i64>>| {
             let status = TaskStatus {
-                state,
-                since: Default::default(),
-                message: String::new(),
-                error: String::new(),
                 container: container.map(|exit_code| task::ContainerStatus {
                     exit_code,
                     ..Default::default()
                 }),
+                ..TaskStatus::new(state, Default::default(), "")
             };
             container_status(&status).map(|container| container.exit_code)
         };

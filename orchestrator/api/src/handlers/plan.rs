@@ -108,6 +108,7 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             obstacles: host.obstacles,
             volumes: host.volumes,
             failing: host.failing,
+            refuses_privileges: host.refuses_privileges,
         });
     orch::Reasons {
         service: service.spec.name.clone(),

@@ -7,15 +7,15 @@ pub mod holdings;
 mod tests;
 pub mod volume;
 
+use orch_common::cause::CANNOT_STOP;
+pub use orch_common::cause::Exit;
+
 use crate::objects::mount::MountSource;
 use crate::objects::task::{ContainerStatus, TaskOwner, TaskStatus};
-use crate::objects::{Task, UNHEALTHY};
+use crate::objects::{Cause, Problem, Task};
 use crate::planted::{self, Fault};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-
-/// How the message of a task begins whose container does not exit.
-pub const CANNOT_STOP: &str = "the engine cannot stop it";
 
 /// A task's container as the engine shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,14 +60,7 @@ pub enum ContainerState {
         health: Health,
     },
     /// Its process ended.
-    Ended {
-        /// The process's exit code.
-        exit_code: i64,
-        /// Whether the kernel killed it because memory ran out.
-        out_of_memory: bool,
-        /// The engine's error message, if there is one.
-        error: String,
-    },
+    Ended(Exit),
 }
 
 /// Whether a running container can serve clients.
@@ -139,13 +132,15 @@ pub fn next(task: Option<&Task>, status: &TaskStatus, container: Option<&Contain
         _ if finished && running => Step::Act(Action::Stop),
         DesiredState::Remove if finished && container.is_some() => Step::Act(Action::Remove),
         _ if finished => Step::Wait,
-        _ if status.error == UNHEALTHY && running => Step::Act(Action::Stop),
-        _ if status.error == UNHEALTHY => {
-            report(TaskState::Failed, &status.message, UNHEALTHY, container)
-        }
+        _ if status.is_unhealthy() && running => Step::Act(Action::Stop),
+        _ if status.is_unhealthy() => Step::Report(TaskStatus {
+            cause: status.cause,
+            error: status.error.clone(),
+            ..observed(TaskState::Failed, &status.message, container)
+        }),
         DesiredState::Shutdown | DesiredState::Remove if running => Step::Act(Action::Stop),
         DesiredState::Shutdown | DesiredState::Remove => {
-            report(TaskState::Shutdown, "shutdown", "", container)
+            report(TaskState::Shutdown, "shutdown", container)
         }
         DesiredState::Ready | DesiredState::Running => forward(task.desired, status, container),
     }
@@ -155,31 +150,36 @@ pub fn next(task: Option<&Task>, status: &TaskStatus, container: Option<&Contain
 fn forward(desired: DesiredState, status: &TaskStatus, container: Option<&Container>) -> Step {
     let Some(container) = container else {
         return if status.state < TaskState::Accepted {
-            report(TaskState::Accepted, "accepted", "", None)
+            report(TaskState::Accepted, "accepted", None)
         } else if status.state < TaskState::Preparing {
-            report(TaskState::Preparing, "preparing", "", None)
+            report(TaskState::Preparing, "preparing", None)
         } else if status.state <= TaskState::Ready {
             // `docker system prune` also removes containers that wait for their start.
             Step::Act(Action::Prepare)
         } else {
             let gone = "the task's container was removed from the engine";
-            report(TaskState::Failed, &status.message, gone, None)
+            let cause = match status.state == TaskState::Running {
+                true => Cause::Exited,
+                false => Cause::NotStarted,
+            };
+            let failed = observed(TaskState::Failed, &status.message, None);
+            Step::Report(failed.because(cause.with(gone)))
         };
     };
     let reached = |state, message| {
         if status.state < state {
-            report(state, message, "", Some(container))
+            report(state, message, Some(container))
         } else {
             Step::Wait
         }
     };
     match &container.state {
         ContainerState::Created if status.state < TaskState::Ready => {
-            report(TaskState::Ready, "prepared", "", Some(container))
+            report(TaskState::Ready, "prepared", Some(container))
         }
         ContainerState::Created if desired < DesiredState::Running => Step::Wait,
         ContainerState::Created if status.state < TaskState::Starting => {
-            report(TaskState::Starting, "starting", "", Some(container))
+            report(TaskState::Starting, "starting", Some(container))
         }
         ContainerState::Created => Step::Act(Action::Start),
         ContainerState::Running { health, .. } => {
@@ -194,24 +194,17 @@ fn forward(desired: DesiredState, status: &TaskStatus, container: Option<&Contai
             let was_away = status.container.as_ref().is_some_and(|known| known.is_away);
             // A task that has run stays in that state, and says whether it serves clients.
             if status.state == TaskState::Running && is_away != was_away {
-                return report(TaskState::Running, message, "", Some(container));
+                return report(TaskState::Running, message, Some(container));
             }
             reached(state, message)
         }
-        ContainerState::Ended { .. } if planted::is(Fault::RunAgain) => Step::Act(Action::Start),
-        ContainerState::Ended {
-            exit_code: 0,
-            error,
-            ..
-        } if error.is_empty() => report(TaskState::Complete, "finished", "", Some(container)),
-        ContainerState::Ended {
-            exit_code,
-            out_of_memory,
-            error,
-        } => {
-            let words = exit_error(*exit_code, *out_of_memory, error);
-            report(TaskState::Failed, "started", &words, Some(container))
-        }
+        ContainerState::Ended(_) if planted::is(Fault::RunAgain) => Step::Act(Action::Start),
+        ContainerState::Ended(exit) => Step::Report(match Problem::of_exit(exit) {
+            None => observed(TaskState::Complete, "finished", Some(container)),
+            Some(problem) => {
+                observed(TaskState::Failed, "started", Some(container)).because(problem)
+            }
+        }),
     }
 }
 
@@ -222,7 +215,11 @@ fn unhealthy(status: &TaskStatus, container: &Container) -> Step {
         true => TaskState::Failed,
         false => status.state.max(TaskState::Starting),
     };
-    report(state, &status.message, UNHEALTHY, Some(container))
+    let cause = match status.state == TaskState::Running {
+        true => Cause::Unhealthy,
+        false => Cause::NeverHealthy,
+    };
+    Step::Report(observed(state, &status.message, Some(container)).because(cause.with("")))
 }
 
 /// The status of a task whose process has ended, while the engine is still stopping its container.
@@ -243,11 +240,7 @@ pub fn ended_early(
         return None;
     }
     let ended = Container {
-        state: ContainerState::Ended {
-            exit_code,
-            out_of_memory: false,
-            error: String::new(),
-        },
+        state: ContainerState::Ended(Exit::with_code(exit_code)),
         ..container.clone()
     };
     match next(Some(task), status, Some(&ended)) {
@@ -277,7 +270,8 @@ pub fn refused(
         Action::Start => (TaskState::Failed, "starting"),
         Action::Stop | Action::Remove => return None,
     };
-    let mut status = status(state, message, &refusal.words, container);
+    let mut status =
+        observed(state, message, container).because(Problem::not_started(&refusal.words));
     if let Some(container) = &mut status.container {
         container.exit_code = refusal.exit_code;
     }
@@ -290,6 +284,7 @@ pub fn cannot_stop(status: &TaskStatus, refusal: &Refusal) -> Option<TaskStatus>
     let is_new = !status.state.is_terminal() && status.message != message;
     is_new.then(|| TaskStatus {
         message,
+        cannot_stop: true,
         ..status.clone()
     })
 }
@@ -318,38 +313,15 @@ pub fn container_name(task: &Task) -> Option<String> {
     }
 }
 
-fn exit_error(exit_code: i64, out_of_memory: bool, error: &str) -> String {
-    if exit_code == 0 && !error.is_empty() {
-        return error.to_owned();
-    }
-    let mut words = format!("task: non-zero exit ({exit_code})");
-    if out_of_memory {
-        words.push_str(crate::objects::OUT_OF_MEMORY);
-    }
-    if !error.is_empty() {
-        words.push_str(": ");
-        words.push_str(error);
-    }
-    words
+fn report(state: TaskState, message: &str, container: Option<&Container>) -> Step {
+    Step::Report(observed(state, message, container))
 }
 
-fn report(state: TaskState, message: &str, error: &str, container: Option<&Container>) -> Step {
-    Step::Report(status(state, message, error, container))
-}
-
-fn status(
-    state: TaskState,
-    message: &str,
-    error: &str,
-    container: Option<&Container>,
-) -> TaskStatus {
+fn observed(state: TaskState, message: &str, container: Option<&Container>) -> TaskStatus {
     TaskStatus {
-        state,
-        // The managers set it by their clock.
-        since: Timestamp::default(),
-        message: message.to_owned(),
-        error: error.to_owned(),
         container: container.map(container_status),
+        // The managers set the time by their clock.
+        ..TaskStatus::new(state, Timestamp::default(), message)
     }
 }
 
@@ -357,7 +329,7 @@ fn container_status(container: &Container) -> ContainerStatus {
     let (pid, exit_code, is_away) = match &container.state {
         ContainerState::Created => (0, None, false),
         ContainerState::Running { pid, health } => (*pid, None, !health.serves()),
-        ContainerState::Ended { exit_code, .. } => (0, Some(*exit_code), false),
+        ContainerState::Ended(exit) => (0, Some(exit.code), false),
     };
     ContainerStatus {
         id: container.id.clone(),

@@ -40,7 +40,7 @@ fn task(desired: DesiredState) -> Task {
 }
 
 fn at(state: TaskState) -> TaskStatus {
-    status(state, "before", "", None)
+    observed(state, "before", None)
 }
 
 fn container(state: ContainerState) -> Container {
@@ -61,11 +61,7 @@ fn running(health: Health) -> Container {
 }
 
 fn ended(exit_code: i64) -> Container {
-    container(ContainerState::Ended {
-        exit_code,
-        out_of_memory: false,
-        error: String::new(),
-    })
+    container(ContainerState::Ended(Exit::with_code(exit_code)))
 }
 
 /// The state that a step reports.
@@ -231,11 +227,10 @@ fn agent_reports_only_state_changes_that_it_may_make() {
 
 #[test]
 fn container_that_ran_out_of_memory_is_reported_with_this_reason() {
-    let killed = container(ContainerState::Ended {
-        exit_code: 137,
-        out_of_memory: true,
-        error: String::new(),
-    });
+    let killed = container(ContainerState::Ended(Exit {
+        is_out_of_memory: true,
+        ..Exit::with_code(137)
+    }));
     let step = next(
         Some(&task(DesiredState::Running)),
         &at(TaskState::Running),

@@ -3,7 +3,9 @@
 use super::AddressBook;
 use super::endpoints::Refusals;
 use crate::ids::NetworkId;
+use crate::objects::Cause;
 use crate::objects::task::NetworkAttachment;
+use crate::objects::task::TaskStatus;
 use crate::objects::{Network, Service, Task};
 use crate::scope::Scope;
 use crate::store::Tx;
@@ -26,7 +28,7 @@ pub(super) fn settle(tx: &mut Tx<'_>, scope: &Scope, book: &mut AddressBook, ref
         if let Err(reason) = needed(tx, &task, book, refusals)
             && reason != task.status.error
         {
-            task.status.error = reason;
+            task.status = task.status.because(Cause::Unschedulable.with(&reason));
             tx.put(task);
         }
     }
@@ -38,10 +40,7 @@ fn give(tx: &mut Tx<'_>, task: &mut Task, book: &mut AddressBook, refusals: &Ref
         return false;
     };
     task.attachments = attachments;
-    task.status.state = TaskState::Pending;
-    task.status.since = tx.now();
-    task.status.message = "pending task scheduling".to_owned();
-    task.status.error.clear();
+    task.status = TaskStatus::new(TaskState::Pending, tx.now(), "pending task scheduling");
     tx.put(task.clone());
     true
 }

@@ -4,7 +4,7 @@ use crate::dispatch::TaskReport;
 use crate::ids::NodeId;
 use crate::objects::options::placement;
 use crate::objects::task::TaskOwner;
-use crate::objects::{Task, UNHEALTHY, task::TaskStatus};
+use crate::objects::{Task, task::TaskStatus};
 use crate::store::{Tx, continues};
 use crate::task_state::{Actor, TaskState, may_move};
 
@@ -54,7 +54,7 @@ fn advanced(mut task: Task, status: &TaskStatus, now: crate::time::Timestamp) ->
         if !changed || old.state.is_terminal() {
             return None;
         }
-        let turns_unhealthy = status.error == UNHEALTHY && !task.is_unhealthy();
+        let turns_unhealthy = status.is_unhealthy() && !task.is_unhealthy();
         task.status = TaskStatus {
             since: if turns_unhealthy { now } else { old.since },
             container,

@@ -1,30 +1,21 @@
 //! What a task means for the node that it was given to.
 
+use orch_common::Cause;
+
 use super::Task;
 use crate::task_state::TaskState;
-
-/// The kernel's message when a disk is full; engines pass it on, in Go's spelling.
-const NO_SPACE: &str = "no space left on device";
-
-/// The error of a task whose health check has failed. It has it from before its container is
-/// stopped, and counts as failed only after the exit.
-pub const UNHEALTHY: &str = "unhealthy container";
-/// How the error of a task ends if its engine or its host has stopped it.
-pub const INTERRUPTED: &str = "Docker Engine stopped the container when it shut down";
-/// Part of the error of a task that the kernel's OOM killer has ended.
-pub const OUT_OF_MEMORY: &str = ": the container ran out of memory";
 
 impl Task {
     /// Whether its health check has failed.
     pub fn is_unhealthy(&self) -> bool {
-        self.status.error == UNHEALTHY
+        self.status.is_unhealthy()
     }
 
     /// Whether its process has ended by itself, and was not stopped by orchd or the engine.
     pub fn has_exited(&self) -> bool {
         matches!(self.status.state, TaskState::Complete | TaskState::Failed)
             && !self.is_unhealthy()
-            && !self.status.error.ends_with(INTERRUPTED)
+            && self.status.cause != Some(Cause::Interrupted)
     }
 
     /// Whether its node has started its container, or tried to.
@@ -49,11 +40,11 @@ impl Task {
 
     /// Whether the kernel's OOM killer has ended it.
     pub fn ran_out_of_memory(&self) -> bool {
-        self.has_failed() && self.status.error.contains(OUT_OF_MEMORY)
+        self.has_failed() && self.status.cause == Some(Cause::OutOfMemory)
     }
 
     /// Whether it has failed because a disk of its node was full.
     pub fn has_lacked_space(&self) -> bool {
-        self.has_failed() && self.status.error.to_ascii_lowercase().contains(NO_SPACE)
+        self.has_failed() && self.status.cause == Some(Cause::DiskFull)
     }
 }

@@ -15,6 +15,7 @@ pub use super::container::{
     AppArmor, ContainerSpec, DnsConfig, Healthcheck, Seccomp, SelinuxContext, Ulimit,
 };
 use super::service::EndpointMode;
+pub use super::status::{ContainerStatus, TaskStatus};
 use super::{GenericAmounts, GenericResources, Labels, Meta, Takeover};
 use crate::ids::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Frontend;
@@ -229,39 +230,6 @@ pub enum TaskOwner {
         #[serde(default)]
         of_swarm: bool,
     },
-}
-
-/// Observed state of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskStatus {
-    /// The state that it has reached.
-    pub state: TaskState,
-    /// When it reached that state, by the managers' clock: they set it when they get the report.
-    pub since: Timestamp,
-    /// What happened last, in words.
-    pub message: String,
-    /// Why it waits or failed; empty if there is no problem.
-    pub error: String,
-    /// Its container, once there is one.
-    pub container: Option<ContainerStatus>,
-}
-
-/// What the engine knows of a task's container.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ContainerStatus {
-    /// The engine's container id.
-    pub id: String,
-    /// Its process id on the host; 0 when it does not run.
-    pub pid: i64,
-    /// How its process ended; `None` while it runs.
-    pub exit_code: Option<i64>,
-    /// Its host name.
-    #[serde(default)]
-    pub hostname: String,
-    /// Whether it serves no clients although its task runs: a user has paused it, ends it, or has
-    /// restarted it and its health is not known yet.
-    #[serde(default)]
-    pub is_away: bool,
 }
 
 /// What a task runs.

@@ -3,7 +3,6 @@
 use super::predicates::node_of;
 use super::restart::holds_up;
 use super::slots::{Slots, should_restart};
-use crate::agent::CANNOT_STOP;
 use crate::objects::{Service, SlotId, Task};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};
@@ -26,7 +25,7 @@ pub fn hindrance(state: &State, task: &Task) -> Option<String> {
         .tasks_of(task.service())
         .filter(|old| old.slot() == task.slot() && !old.is_canary);
     let old = slot.find(|old| holds_up(state, old, task))?;
-    let message = Some(&old.status.message).filter(|message| message.starts_with(CANNOT_STOP));
+    let message = old.status.cannot_stop.then_some(&old.status.message);
     let fault = node_fault(state, old).or(message.cloned())?;
     Some(format!("the previous task has not exited: {fault}"))
 }

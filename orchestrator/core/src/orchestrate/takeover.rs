@@ -8,8 +8,7 @@ use super::relocate;
 use super::slots::{Slot, Slots};
 use crate::ids::TaskId;
 use crate::objects::task::RestartPolicy;
-use crate::objects::{Service, Takeover, Task};
-use crate::schedule::{self, WaitsFor};
+use crate::objects::{Cause, Service, Takeover, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
@@ -71,7 +70,7 @@ pub(super) fn must_stop_first(state: &State, new: &Task, old: &Task) -> bool {
 
 /// Whether `new` got no address or no node, and may get those of `old`.
 fn is_in_the_way(state: &State, new: &Task, old: &Task) -> bool {
-    if new.status.state > TaskState::Pending || new.status.error.is_empty() {
+    if new.status.state > TaskState::Pending || new.status.cause.is_none() {
         return false;
     }
     let stops_first = new.takeover == Some(Takeover::Update);
@@ -80,7 +79,8 @@ fn is_in_the_way(state: &State, new: &Task, old: &Task) -> bool {
         return stops_first && node.is_some_and(|node| is_working(node));
     }
     // A task that needs the room beside its data stops its predecessor first, whatever the order.
-    let needs_room = schedule::waits_for(new).map_or(stops_first, |what| what == WaitsFor::Room);
+    let needs_room = new.status.cause == Some(Cause::WaitsForRoom)
+        || (new.status.cause == Some(Cause::Unschedulable) && stops_first);
     needs_room && old.occupies_node() && node.is_some_and(|node| node.is_open())
 }
 

@@ -70,13 +70,7 @@ pub(super) fn new_task(
             SlotId::Number(_) => None,
             SlotId::Node(node) => Some(node.clone()),
         },
-        status: TaskStatus {
-            state: TaskState::New,
-            since: tx.now(),
-            message: "created".to_owned(),
-            error: String::new(),
-            container: None,
-        },
+        status: TaskStatus::new(TaskState::New, tx.now(), "created"),
         desired: match not_before {
             Some(_) => DesiredState::Ready,
             None => DesiredState::Running,

@@ -20,6 +20,8 @@ pub struct Suitability {
     pub node: NodeId,
     /// All reasons why it cannot take another task, in the order of the filters.
     pub obstacles: Vec<String>,
+    /// Whether one of them is that it allows no privileges.
+    pub refuses_privileges: bool,
     /// Wanted tasks of the service there.
     pub tasks: u64,
     /// Volumes of the service whose current copy is there, for which the node is preferred.
@@ -44,6 +46,7 @@ pub fn explain(usage: &Usage, service: &Service, now: Timestamp) -> Vec<Suitabil
     }
     let nodes = NodeInfo::all(usage, now, [&service.id]).into_iter();
     let nodes = nodes.map(|info| Suitability {
+        refuses_privileges: Obstacle::Privileges.hinders(&request, &info),
         obstacles: Obstacle::ALL
             .into_iter()
             .filter(|obstacle| obstacle.hinders(&request, &info))

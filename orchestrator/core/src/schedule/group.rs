@@ -13,7 +13,8 @@ use super::tracked::{self, Destination};
 use super::{filter, volumes};
 use crate::alarm::Alarm;
 use crate::ids::{NodeId, ServiceId};
-use crate::objects::{Level, Task};
+use crate::objects::task::TaskStatus;
+use crate::objects::{Cause, Level, Problem, Task};
 use crate::planted::{self, Fault};
 use crate::store::usage::{Fit, Usage};
 use crate::store::{State, Tx};
@@ -285,10 +286,8 @@ impl Group {
         task.warning = volumes::left_behind(tx, &task, &info.node);
         task.node = Some(node);
         task.claimed = claimed;
-        task.status.state = TaskState::Assigned;
-        task.status.since = tx.now();
-        task.status.message = "scheduler assigned task to node".to_owned();
-        task.status.error.clear();
+        let message = "scheduler assigned task to node";
+        task.status = TaskStatus::new(TaskState::Assigned, tx.now(), message);
         tx.put(task);
     }
 
@@ -298,7 +297,7 @@ impl Group {
         task: &Task,
         home: &NodeInfo,
         alarm: &mut Alarm,
-    ) -> Option<String> {
+    ) -> Option<Problem> {
         if !volumes::stays_known(tx, &self.history, task) {
             return None;
         }
@@ -309,13 +308,15 @@ impl Group {
     /// Stores on each task without a node why it waits.
     pub(super) fn refuse(&mut self, tx: &mut Tx<'_>, nodes: &[NodeInfo]) -> Vec<Wait> {
         self.request.follow_group(tx);
-        let anywhere = LazyCell::new(|| filter::reason(&self.request, nodes));
+        let unschedulable =
+            |nodes: &[NodeInfo]| Cause::Unschedulable.with(&filter::reason(&self.request, nodes));
+        let anywhere = LazyCell::new(|| unschedulable(nodes));
         let mut waits = Vec::new();
         for task in self.tasks.iter().chain(&self.waiting) {
             let home = volumes::home(tx, &self.history, task, nodes).map(|index| &nodes[index]);
             let reason = match (task.node.as_ref().map(|id| index_of(nodes, id)), home) {
-                (Some(Some(index)), _) => filter::reason(&self.request, &nodes[index..=index]),
-                (Some(None), _) => "its node has left the swarm".to_owned(),
+                (Some(Some(index)), _) => unschedulable(&nodes[index..=index]),
+                (Some(None), _) => Cause::Unschedulable.with("its node has left the swarm"),
                 (None, None) => anywhere.clone(),
                 (None, Some(home)) => {
                     let mut alarm = Alarm::default();
@@ -346,11 +347,13 @@ impl Group {
     }
 }
 
-fn explain(tx: &mut Tx<'_>, task: &Task, reason: String) {
-    if task.status.error != reason {
-        let mut task = Task::clone(task);
-        task.status.error = reason;
-        tx.put(task);
+fn explain(tx: &mut Tx<'_>, task: &Task, reason: Problem) {
+    let status = task.status.clone().because(reason);
+    if status != task.status {
+        tx.put(Task {
+            status,
+            ..task.clone()
+        });
     }
 }
 

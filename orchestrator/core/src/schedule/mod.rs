@@ -32,8 +32,7 @@ pub use explain::{Suitability, explain};
 pub(crate) use filter::canonical_architecture;
 pub use group::Wait;
 pub use preference::{InvalidPreference, Preference};
-pub(crate) use tracked::{is_refused_by_target, rank_for_group};
-pub(crate) use volumes::{WaitsFor, waits_for};
+pub(crate) use tracked::rank_for_group;
 
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::task::Placement;

@@ -392,7 +392,8 @@ fn host_where_a_task_lacked_space_is_the_last_choice_for_all_services() {
     let mut failed = Task::clone(&failed.into_iter().next().unwrap());
     failed.status.state = TaskState::Rejected;
     failed.status.since = bench.now;
-    failed.status.error = "write /var/lib/docker/x: no space left on device".to_owned();
+    let problem = crate::objects::Problem::not_started("write /x: no space left on device");
+    failed.status = failed.status.because(problem);
     let put = |tx: &mut Tx<'_>| {
         tx.put(failed);
         Ok(())

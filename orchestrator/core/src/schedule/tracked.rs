@@ -8,19 +8,16 @@ use super::history::History;
 use super::nodes::{NodeInfo, index_of};
 use super::rank::Scale;
 use super::request::Request;
-use super::volumes::{self, WaitsFor};
+use super::volumes;
 use crate::alarm::Alarm;
 use crate::ids::NodeId;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::volume::OperationKind;
-use crate::objects::{Service, Task};
+use crate::objects::{Cause, Problem, Service, Task};
 use crate::store::Tx;
 use crate::store::usage::Demand;
-use crate::task_state::{DesiredState, TaskState};
+use crate::task_state::DesiredState;
 use crate::volumes::Binding;
-
-/// In the error of a task that does not fit on the target of a move.
-const REFUSED: &str = ": the target of its move refuses the task: ";
 
 /// Where a task with tracked volumes goes.
 pub(super) enum Destination {
@@ -29,12 +26,7 @@ pub(super) enum Destination {
     /// The node with this index.
     Node(usize),
     /// It waits for this reason, perhaps for room on that node.
-    Wait(String, Option<NodeId>),
-}
-
-/// Whether a task waits because it does not fit on the target of a move.
-pub(crate) fn is_refused_by_target(task: &Task) -> bool {
-    task.status.state == TaskState::Pending && task.status.error.contains(REFUSED)
+    Wait(Problem, Option<NodeId>),
 }
 
 pub(super) fn destination(
@@ -44,7 +36,7 @@ pub(super) fn destination(
     nodes: &[NodeInfo],
 ) -> Destination {
     let wait = |why: String, node: Option<&NodeId>| {
-        Destination::Wait(format!("{}{why}", WaitsFor::Volume.prefix()), node.cloned())
+        Destination::Wait(Cause::WaitsForVolume.with(&why), node.cloned())
     };
     let name = binding.volumes().first().map_or("", |volume| &volume.name);
     if let Some(operation) = binding.operation() {
@@ -56,8 +48,8 @@ pub(super) fn destination(
             return match history.obstacle_except((request, task), info, is_ignored) {
                 None => Destination::Node(index),
                 Some(obstacle) => {
-                    let why = format!("{name}{REFUSED}{}", detail(obstacle, request, info));
-                    wait(why, Some(&info.node.id))
+                    let why = Problem::refused_by_target(name, &detail(obstacle, request, info));
+                    Destination::Wait(why, Some(info.node.id.clone()))
                 }
             };
         }

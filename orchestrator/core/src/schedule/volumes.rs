@@ -11,38 +11,10 @@ use super::request::Request;
 use crate::alarm::Alarm;
 use crate::ids::NodeId;
 use crate::objects::node::Availability;
-use crate::objects::{Node, Task};
+use crate::objects::{Cause, Node, Problem, Task};
 use crate::store::{State, Tx};
 use crate::task_state::DesiredState;
 use crate::{outage, volumes};
-
-/// What a pending task waits for, instead of leaving its data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WaitsFor {
-    /// The end of a fault of the node.
-    Recovery,
-    /// The exit of another task there.
-    Room,
-    /// A tracked volume, which its node cannot provide now.
-    Volume,
-}
-
-impl WaitsFor {
-    /// How the task's error begins.
-    pub(super) fn prefix(self) -> &'static str {
-        match self {
-            Self::Recovery => "waiting for the node with its data",
-            Self::Room => "waiting for room on the node with its data",
-            Self::Volume => "waiting for volume ",
-        }
-    }
-}
-
-/// What a pending task waits for on the node with its data, if it does.
-pub(crate) fn waits_for(task: &Task) -> Option<WaitsFor> {
-    let mut all = [WaitsFor::Recovery, WaitsFor::Room, WaitsFor::Volume].into_iter();
-    all.find(|what| task.status.error.starts_with(what.prefix()))
-}
 
 /// The index of the node with the data that a task's slot used last.
 pub(super) fn home(
@@ -125,7 +97,7 @@ pub(super) fn reason_to_wait(
     (request, task): (&Request, &Task),
     (home, obstacle): (&NodeInfo, Option<Obstacle>),
     alarm: &mut Alarm,
-) -> Option<String> {
+) -> Option<Problem> {
     let node = &home.node;
     let is_excluded = node.spec.availability == Availability::Drain
         || Obstacle::Constraints.hinders(request, home)
@@ -133,7 +105,7 @@ pub(super) fn reason_to_wait(
     if is_excluded {
         return None;
     }
-    let say = |what: WaitsFor, why: &str| format!("{} ({}): {why}", what.prefix(), node.name());
+    let say = |cause: Cause, why: &str| cause.with(&format!("({}): {why}", node.name()));
     let mut others = tx.tasks_on(&node.id).filter(|other| other.occupies_node());
     let is_of_slot = |other: &Task| volumes::replica(other) == volumes::replica(task);
     let Some(obstacle) = obstacle else {
@@ -142,17 +114,17 @@ pub(super) fn reason_to_wait(
         });
         return has_writer.then(|| {
             say(
-                WaitsFor::Room,
+                Cause::WaitsForRoom,
                 "the task of the removed service has not stopped yet",
             )
         });
     };
-    let (what, is_temporary) = match obstacle {
+    let (cause, is_temporary) = match obstacle {
         Obstacle::NotAvailable if !node.may_serve() => {
             let service = tx.service(&request.service)?;
             let is_given_up = others.any(|old| is_of_slot(old) && old.is_given_up);
             (
-                WaitsFor::Recovery,
+                Cause::WaitsForRecovery,
                 !is_given_up && !outage::is_overdue(tx, (service, task), node, alarm),
             )
         }
@@ -161,12 +133,12 @@ pub(super) fn reason_to_wait(
         | Obstacle::Unfit
         | Obstacle::FullDisk
         | Obstacle::Level
-        | Obstacle::Encryption => (WaitsFor::Recovery, task.spec.is_stateful()),
+        | Obstacle::Encryption => (Cause::WaitsForRecovery, task.spec.is_stateful()),
         Obstacle::Resources | Obstacle::HostPort | Obstacle::MaxReplicas => {
             let takes_over =
                 |other: &Task| other.takeover.is_some() && other.desired == DesiredState::Ready;
             (
-                WaitsFor::Room,
+                Cause::WaitsForRoom,
                 others.any(|other| is_of_slot(other) || !other.is_wanted() || takes_over(other)),
             )
         }
@@ -178,7 +150,7 @@ pub(super) fn reason_to_wait(
             return None;
         }
     };
-    is_temporary.then(|| say(what, &detail(obstacle, request, home)))
+    is_temporary.then(|| say(cause, &detail(obstacle, request, home)))
 }
 
 /// Says that a task on the node `chosen` begins without its data. Empty if that is not so.

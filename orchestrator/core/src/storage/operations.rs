@@ -12,7 +12,7 @@ use crate::objects::operation::{OperationEvent, Phase, Work};
 use crate::objects::volume::{
     CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
 };
-use crate::objects::{Meta, Operation, Takeover, Task, Volume, VolumeCopy};
+use crate::objects::{Cause, Meta, Operation, Takeover, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
 use crate::schedule::may_run_on;
 use crate::store::{ObjectKey, State, Tx};
@@ -73,7 +73,11 @@ pub(super) fn has_lost_node(state: &State, operation: &Operation) -> bool {
 pub(crate) fn abort_stuck(tx: &mut Tx<'_>, name: &String) {
     for operation in of_group(tx, &Group::of(tx, [name])) {
         if has_lost_node(tx, &operation) {
-            abort(tx, &operation, "one of its nodes is down".to_owned());
+            abort(
+                tx,
+                &operation,
+                Abort::Failed("one of its nodes is down".to_owned()),
+            );
         }
     }
 }
@@ -100,7 +104,7 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
         let fault = node_fault(tx, &operation).or_else(|| task_fault(tx, &operation, &group));
         if let Some(fault) = fault {
-            abort(tx, &operation, fault);
+            abort(tx, &operation, Abort::Failed(fault));
         } else if operation.phase == Phase::Prepared && may_stop(tx, &operation, &tasks) {
             enter(tx, &operation, Phase::Stopping);
         } else if operation.phase == Phase::Stopping && has_stopped(tx, &operation) {
@@ -161,10 +165,10 @@ fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<Str
             && task.meta.created_at >= operation.meta.created_at
             && task.has_failed();
         let error = &task.status.error;
-        let has_no_room = task.is_wanted() && crate::schedule::is_refused_by_target(task);
+        let has_no_room = task.is_wanted() && task.status.cause == Some(Cause::RefusedByTarget);
         let has_no_address = task.is_wanted()
             && (task.takeover, task.status.state) == (Some(Takeover::Move), TaskState::New)
-            && !error.is_empty();
+            && task.status.cause.is_some();
         (is_rejected || has_no_room || has_no_address)
             .then(|| format!("node {name} cannot run a task: {error}"))
     })
@@ -230,14 +234,11 @@ pub(super) fn report(
         return;
     };
     match event {
-        OperationEvent::Failed(error) => abort(tx, &operation, error),
+        OperationEvent::Failed(error) => abort(tx, &operation, Abort::Failed(error)),
         _ if phase != operation.phase => {}
         OperationEvent::Progress(_) if has_crashed_replica(tx, &operation) => {
-            abort(
-                tx,
-                &operation,
-                "a task has ended during the copy".to_owned(),
-            );
+            let why = "a task has ended during the copy".to_owned();
+            abort(tx, &operation, Abort::Failed(why));
         }
         OperationEvent::Progress(mut progress) => {
             progress.downtime = operation.progress.and_then(|known| known.downtime);
@@ -329,8 +330,18 @@ fn saved(
     });
 }
 
+/// Why an operation is aborted.
+enum Abort {
+    Canceled,
+    Failed(String),
+}
+
 /// The current copies stay, and the worker deletes what it has made if its source exists.
-fn abort(tx: &mut Tx<'_>, operation: &Operation, error: String) {
+fn abort(tx: &mut Tx<'_>, operation: &Operation, why: Abort) {
+    let (error, is_retried) = match why {
+        Abort::Canceled => (CANCELED.to_owned(), false),
+        Abort::Failed(error) => (error, true),
+    };
     let (now, kind) = (tx.now(), operation.kind());
     let worker = tx.node(&operation.worker).map(|node| VolumeCopy::on(node));
     let made = worker.filter(|_| kind != OperationKind::Backup);
@@ -348,7 +359,7 @@ fn abort(tx: &mut Tx<'_>, operation: &Operation, error: String) {
                 let earlier = earlier.filter(|target| **target != operation.worker);
                 volume.retry = Some(Retry {
                     earlier_targets: earlier.cloned().collect(),
-                    at: (error != CANCELED).then(|| now + retry_delay(failures)),
+                    at: is_retried.then(|| now + retry_delay(failures)),
                     failures,
                     target: operation.worker.clone(),
                     error: error.clone(),
@@ -393,6 +404,6 @@ pub(super) fn cancel(tx: &mut Tx<'_>, volume: &Volume) -> bool {
     let operation = volume.operation.as_ref();
     let operation = operation.and_then(|id| tx.operation(id)).cloned();
     operation
-        .inspect(|running| abort(tx, running, CANCELED.to_owned()))
+        .inspect(|running| abort(tx, running, Abort::Canceled))
         .is_some()
 }

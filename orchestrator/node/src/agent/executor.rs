@@ -9,6 +9,7 @@ use orch_core::agent::Action;
 use orch_core::dispatch::Assignment;
 use orch_core::ids::{NetworkId, NodeId, TaskId};
 use orch_core::network::Protocol;
+use orch_core::objects::Problem;
 use orch_core::objects::node::NodeDescription;
 use orch_core::objects::{ContainerOptions, Network, StoredFile, Task};
 use tokio::sync::mpsc;
@@ -49,8 +50,8 @@ pub struct Executor {
     pub socket: DockerSocket,
     /// Whether containers on this host may have privileges.
     pub allows_privileges: bool,
-    /// Receives the progress of tasks that take long to prepare, as text.
-    pub progress: mpsc::Sender<(TaskId, String)>,
+    /// Receives the progress of tasks that take long to prepare.
+    pub progress: mpsc::Sender<(TaskId, Problem)>,
 }
 
 impl Executor {
@@ -117,9 +118,9 @@ impl Executor {
         let container = &mut Arc::make_mut(&mut task.spec).container;
         container.mounts.extend(files);
         let mut new = new_container(&task, &self.node, &networks)?;
-        let report_progress = |words| {
+        let report_progress = |progress| {
             // If the receiver is busy, it gets the next message.
-            if self.progress.try_send((task.id.clone(), words)).is_err() {
+            if self.progress.try_send((task.id.clone(), progress)).is_err() {
                 tracing::debug!(task = %task.id, "skipped a report of progress");
             }
         };
@@ -138,7 +139,7 @@ impl Executor {
         &self,
         task: &Task,
         assignment: &Assignment,
-        progress: &(dyn Fn(String) + Send + Sync),
+        progress: &(dyn Fn(Problem) + Send + Sync),
     ) -> Result<String, EngineError> {
         let spec = &task.spec.container;
         if let Some(reference) = self.artifacts.pushed_image(spec, progress).await? {

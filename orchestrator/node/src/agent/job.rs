@@ -138,11 +138,5 @@ impl Job {
 
 /// The status of a task of which nothing is known.
 pub(super) fn unknown() -> TaskStatus {
-    TaskStatus {
-        state: TaskState::New,
-        since: Timestamp::default(),
-        message: String::new(),
-        error: String::new(),
-        container: None,
-    }
+    TaskStatus::new(TaskState::New, Timestamp::default(), "")
 }

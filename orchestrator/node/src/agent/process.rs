@@ -36,6 +36,7 @@ pub(super) fn status_after_exit(job: &Job, is_unfit: bool) -> Option<TaskStatus>
     let status = TaskStatus {
         state,
         message: message.to_owned(),
+        cannot_stop: false,
         container: Some(ContainerStatus {
             pid: 0,
             is_away: true,

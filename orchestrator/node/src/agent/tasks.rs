@@ -11,6 +11,7 @@ use std::time::Duration;
 use orch_core::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
 use orch_core::dispatch::{Assignment, TaskReport};
 use orch_core::ids::TaskId;
+use orch_core::objects::Problem;
 use orch_core::objects::Task;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::task_state::TaskState;
@@ -42,7 +43,7 @@ pub struct Tasks {
     executor: Executor,
     observer: Observer,
     /// The progress of tasks that take long to prepare.
-    progress: mpsc::Receiver<(TaskId, String)>,
+    progress: mpsc::Receiver<(TaskId, Problem)>,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
     reports: mpsc::Sender<TaskReport>,
     jobs: BTreeMap<TaskId, Job>,
@@ -62,7 +63,7 @@ impl Tasks {
     pub fn new(
         executor: Executor,
         observer: Observer,
-        progress: mpsc::Receiver<(TaskId, String)>,
+        progress: mpsc::Receiver<(TaskId, Problem)>,
         mut assigned: watch::Receiver<Option<Arc<Assignment>>>,
         reports: mpsc::Sender<TaskReport>,
     ) -> Self {
@@ -97,7 +98,7 @@ impl Tasks {
                     Some(observation) => self.observe(observation),
                     None => return,
                 },
-                Some((id, words)) = self.progress.recv() => self.progressed(&id, words),
+                Some((id, progress)) = self.progress.recv() => self.progressed(&id, progress),
                 Some(finished) = self.workers.join_next() => {
                     // An aborted worker was handled when it was aborted.
                     if let Ok(finished) = finished {
@@ -320,13 +321,10 @@ impl Tasks {
         self.looks.insert(id);
     }
 
-    fn progressed(&mut self, id: &TaskId, message: String) {
+    fn progressed(&mut self, id: &TaskId, progress: Problem) {
         let job = self.jobs.get_mut(id);
         if let Some(job) = job.filter(|job| job.status.state == TaskState::Preparing) {
-            let status = TaskStatus {
-                message,
-                ..job.status.clone()
-            };
+            let status = job.status.clone().during(progress);
             job.report(id, status, &mut self.outbox);
         }
     }

@@ -12,6 +12,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::Request;
 use orch_content::{Blob, pipe};
 use orch_core::ids::TaskId;
+use orch_core::objects::Cause;
 use tokio::time::{Instant, timeout};
 
 use super::{Artifacts, Progress};
@@ -47,7 +48,7 @@ impl Artifacts {
             let report = |offset: u64| {
                 let percent = (done + offset).saturating_mul(10) / total.max(1) * 10;
                 if reported.fetch_max(percent, Ordering::Relaxed) < percent {
-                    progress(format!("fetching {what}: {percent} %"));
+                    progress(Cause::Fetching.with(&format!("fetching {what}: {percent} %")));
                 }
             };
             self.download_blob(*blob, &report).await?;

@@ -6,6 +6,7 @@
 use std::io;
 
 use orch_content::{Blob, Digest, image, pipe};
+use orch_core::objects::Cause;
 use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::{ImageRef, Task};
 
@@ -176,7 +177,7 @@ impl Artifacts {
             }
         })
         .await?;
-        progress("loading image".to_owned());
+        progress(Cause::Fetching.with("loading image"));
         let (store, image) = (self.store.clone(), (name.to_owned(), blobs.to_vec()));
         let archive = pipe::produce(move |out| {
             image::write_archive(&store, (&image.0, &image.1), omitted, out)

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use orch_content::{Digest, Store};
 use orch_core::dispatch::Assignment;
+use orch_core::objects::Problem;
 use orchd_link::ManagerClient;
 use tokio::sync::{Notify, watch};
 
@@ -30,7 +31,7 @@ use crate::locks::Locks;
 use crate::options::Options;
 
 /// Receives a description of a long step, for the task's status.
-type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
+type Progress<'a> = &'a (dyn Fn(Problem) + Send + Sync);
 
 /// The blobs of this node. They are removed with the agent's other files when the node leaves.
 pub fn store(options: &Options) -> Store {

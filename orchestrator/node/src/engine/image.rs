@@ -9,6 +9,7 @@ use bollard::query_parameters::{CreateImageOptionsBuilder, TagImageOptionsBuilde
 use futures_util::TryStreamExt as _;
 use http::HeaderValue;
 use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::{Cause, Problem};
 use orch_core::objects::{ImageRef, PullPolicy, RegistryCredentials};
 
 use super::error::found;
@@ -50,7 +51,7 @@ impl Engine {
         spec: &ContainerSpec,
         policy: PullPolicy,
         credentials: Option<&RegistryCredentials>,
-        report_progress: &(dyn Fn(String) + Send + Sync),
+        report_progress: &(dyn Fn(Problem) + Send + Sync),
         from_peers: impl FnOnce(bool) -> F,
     ) -> Result<String, EngineError> {
         let wanted = spec.pinned_image();
@@ -113,7 +114,7 @@ impl Engine {
         reference: &str,
         timeouts: Timeouts,
         credentials: Option<&RegistryCredentials>,
-        report_progress: &(dyn Fn(String) + Send + Sync),
+        report_progress: &(dyn Fn(Problem) + Send + Sync),
     ) -> Result<(), EngineError> {
         tracing::info!(image = reference, "pulling");
         let mut docker = self.docker(PULL_TIMEOUT)?;
@@ -141,7 +142,7 @@ impl Engine {
         while let Ok(next) = tokio::time::timeout(timeout, progress.try_next()).await {
             let Some(update) = next? else { return Ok(()) };
             if let Some(share) = layers.take(&update) {
-                report_progress(format!("pulling image: {share} %"));
+                report_progress(Cause::Pulling.with(&format!("{share} %")));
             }
             timeout = timeouts.next_message;
         }

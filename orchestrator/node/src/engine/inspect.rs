@@ -10,7 +10,7 @@ use bollard::models::{
     ContainerStateStatusEnum as Status, EndpointSettings, Health as ApiHealth, HealthStatusEnum,
 };
 use bollard::query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder};
-use orch_core::agent::{Container, ContainerState, Health};
+use orch_core::agent::{Container, ContainerState, Exit, Health};
 use orch_core::control::AttachmentNames;
 use orch_core::ids::{NodeId, TaskId};
 
@@ -235,11 +235,12 @@ fn container_state(state: ApiState, config: &ContainerConfig) -> ContainerState 
         Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => running,
         Some(Status::EMPTY) | None if state.running == Some(true) => running,
         Some(Status::EXITED | Status::DEAD | Status::REMOVING | Status::EMPTY) | None => {
-            ContainerState::Ended {
-                exit_code: state.exit_code.unwrap_or(0),
-                out_of_memory: state.oom_killed.unwrap_or(false),
+            ContainerState::Ended(Exit {
+                code: state.exit_code.unwrap_or(0),
+                is_out_of_memory: state.oom_killed.unwrap_or(false),
+                is_interrupted: false,
                 error: state.error.unwrap_or_default(),
-            }
+            })
         }
     }
 }
@@ -248,7 +249,7 @@ fn container_state(state: ApiState, config: &ContainerConfig) -> ContainerState 
 fn serves(state: &ContainerState) -> bool {
     match state {
         ContainerState::Running { health, .. } => health.serves(),
-        ContainerState::Created | ContainerState::Ended { .. } => false,
+        ContainerState::Created | ContainerState::Ended(_) => false,
     }
 }
 
@@ -323,11 +324,10 @@ mod tests {
         }
         for status in ["exited", "dead", "removing"] {
             let state = state_of(json!({"Status": status, "ExitCode": 137, "OOMKilled": true}));
-            let ended = ContainerState::Ended {
-                exit_code: 137,
-                out_of_memory: true,
-                error: String::new(),
-            };
+            let ended = ContainerState::Ended(Exit {
+                is_out_of_memory: true,
+                ..Exit::with_code(137)
+            });
             assert_eq!(state, ended);
         }
     }

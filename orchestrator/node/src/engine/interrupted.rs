@@ -10,7 +10,6 @@ use bollard::models::EventMessage;
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::TryStreamExt as _;
 use orch_core::agent::{Container, ContainerState};
-use orch_core::objects::INTERRUPTED;
 
 use super::{CALL_TIMEOUT, Engine, EngineError, labels};
 
@@ -70,13 +69,10 @@ impl Interrupted {
         Self(exited)
     }
 
-    /// Gives an interrupted container an error, so that its task fails.
+    /// Marks an interrupted container, so that its task fails.
     pub fn mark(&self, mut container: Container) -> Container {
-        if let ContainerState::Ended { error, .. } = &mut container.state
-            && self.0.contains(&container.id)
-            && error.is_empty()
-        {
-            INTERRUPTED.clone_into(error);
+        if let ContainerState::Ended(exit) = &mut container.state {
+            exit.is_interrupted = self.0.contains(&container.id) && exit.error.is_empty();
         }
         container
     }

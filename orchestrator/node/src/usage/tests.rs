@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orch_core::objects::task::ContainerStatus;
-use orch_core::objects::{OUT_OF_MEMORY, Task};
+use orch_core::objects::{Cause, Task};
 use orch_core::task_state::TaskState;
 use orch_core::usage::{Fill, NodeSample, TaskSample, Transferred};
 use orchd_cluster::fixtures;
@@ -172,7 +172,7 @@ fn oom_kill_that_ends_a_task_counts_once() {
     let machine = limited_v1();
     let (mut sampler, now) = (Sampler::new(machine.0.path()), Instant::now());
     let mut killed = Task::clone(&task());
-    (killed.status.state, killed.status.error) = (TaskState::Failed, OUT_OF_MEMORY.to_owned());
+    (killed.status.state, killed.status.cause) = (TaskState::Failed, Some(Cause::OutOfMemory));
     let killed = Arc::new(killed);
     let counts = [vec![task()], vec![killed.clone()], vec![killed], Vec::new()]
         .map(|tasks| sampler.sample(&tasks, None, now).oom_kills.unwrap());

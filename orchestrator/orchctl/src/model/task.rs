@@ -2,6 +2,7 @@
 
 use orch_api_types::orch::Iteration;
 use orch_api_types::{Port, TaskSpec};
+use orch_common::Cause;
 use serde::Deserialize;
 
 /// A task.
@@ -42,8 +43,30 @@ pub struct TaskStatus {
     pub state: String,
     pub message: String,
     pub err: String,
+    /// Only orchd has this field, from 0.5 on. Use [`Self::cause`].
+    pub cause: Option<Cause>,
     pub port_status: PortStatus,
     pub container_status: Option<ContainerStatus>,
+}
+
+impl TaskStatus {
+    /// Why the task waits or has failed.
+    pub fn cause(&self) -> Option<Cause> {
+        let derived = || Cause::of_released(&self.state, &self.message, &self.err);
+        self.cause.or_else(derived)
+    }
+
+    /// The message, while it has the progress of a pull or a transfer.
+    pub fn progress(&self) -> Option<&str> {
+        let is_fetching = matches!(self.cause(), Some(Cause::Pulling | Cause::Fetching));
+        (is_fetching && self.state == "preparing").then_some(&self.message)
+    }
+
+    /// Whether the task has come up, and has ended by itself since.
+    pub fn has_run_and_ended(&self) -> bool {
+        self.state == "complete"
+            || (self.state == "failed" && self.cause().is_none_or(Cause::follows_start))
+    }
 }
 
 /// What is observed of a task's container.

@@ -1,5 +1,6 @@
 //! `service ps` and `node ps`.
 
+use orch_common::Cause;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -155,8 +156,9 @@ fn row(task: &Task, name: String, names: &TaskNames, truncate: bool, now: Timest
 /// The task's state and its age. While the image is pulled, also how much of it is there.
 fn current_state(task: &Task, age: &str) -> String {
     let state = capitalize(&task.status.state);
-    match task.status.message.strip_prefix("pulling image: ") {
-        Some(share) if task.status.state == "preparing" => {
+    match (task.status.cause(), task.status.progress()) {
+        (Some(cause @ Cause::Pulling), Some(progress)) => {
+            let share = cause.detail(progress);
             format!("{state} {age} ago ({share} of its image)")
         }
         _ => format!("{state} {age} ago"),

@@ -17,7 +17,7 @@ pub fn waits_for(task: &Task) -> String {
         ("new", _) => "waiting for addresses and ports",
         ("pending" | "allocated", _) => "waiting for a node",
         ("assigned" | "accepted", _) => "waiting for its node to start it",
-        ("preparing", _) if status.message.contains(':') => &status.message,
+        ("preparing", _) => status.progress().unwrap_or_default(),
         ("ready", "ready") => WAITS_FOR_ITS_TURN,
         ("starting", _) if task.spec.container_spec.healthcheck.is_some() => {
             "waiting for its health check"

@@ -96,14 +96,11 @@ impl Cluster {
         let task = assigned.as_ref().unwrap().tasks[0].id.clone();
         drop(assigned);
         let status = TaskStatus {
-            state: TaskState::Running,
-            since: Timestamp::default(),
-            message: String::new(),
-            error: String::new(),
             container: Some(ContainerStatus {
                 id: "c".to_owned(),
                 ..ContainerStatus::default()
             }),
+            ..TaskStatus::new(TaskState::Running, Timestamp::default(), "")
         };
         let id = task.clone();
         let report = TaskReport { id, status };

@@ -225,13 +225,7 @@ async fn node_is_ready_and_gets_assignments_in_its_session_and_is_down_after_lea
     // A report about an unknown task is accepted and changes nothing.
     let report = TaskReport {
         id: TaskId::from_random(5),
-        status: TaskStatus {
-            state: TaskState::Running,
-            since: Timestamp::default(),
-            message: String::new(),
-            error: String::new(),
-            container: None,
-        },
+        status: TaskStatus::new(TaskState::Running, Timestamp::default(), ""),
     };
     link.node.reports.send(report).await.unwrap();
     link.client

@@ -4,7 +4,7 @@ use super::{Cluster, MIB};
 use crate::control;
 use crate::fixture::service_spec;
 use crate::objects::service::ServiceMode;
-use crate::objects::{OUT_OF_MEMORY, Task};
+use crate::objects::{Cause, Task};
 use crate::store::usage::{NodeSample, TaskSample};
 use crate::task_state::TaskState;
 
@@ -75,9 +75,9 @@ fn node_cannot_report_the_tasks_of_another_and_its_figures_expire() {
 fn restarts_and_oom_kills_are_counted() {
     let mut cluster = Cluster::new(&[100]);
     let web = cluster.run("web", 1, 100);
-    for error in ["", OUT_OF_MEMORY] {
+    for cause in [Cause::Exited, Cause::OutOfMemory] {
         let mut task = Task::clone(&cluster.bench.wanted(&web)[0]);
-        task.status.error = error.to_owned();
+        task.status.cause = Some(cause);
         cluster.bench.report(&task, TaskState::Failed);
         cluster.wait(10);
     }

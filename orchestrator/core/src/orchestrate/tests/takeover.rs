@@ -3,7 +3,7 @@
 use super::*;
 use crate::dispatch::{Finding, TaskReport};
 use crate::fixture::faults::with_volume;
-use crate::objects::UNHEALTHY;
+use crate::objects::Cause;
 use crate::objects::net::Protocol;
 use crate::objects::options::node::DRAIN_ORDER;
 
@@ -109,7 +109,7 @@ fn failed_health_check_pauses_an_update_before_the_task_has_stopped() {
         mut status,
         ..
     } = bench.serving(&id);
-    status.error = UNHEALTHY.to_owned();
+    status = status.because(Cause::Unhealthy.with(""));
     bench
         .change(|tx| control::report_tasks(tx, &node.unwrap(), &[TaskReport { id: task, status }]));
     bench.step();

@@ -192,10 +192,7 @@ async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>
     // The engine keeps the connection open if the command cannot be started.
     let not_started = async {
         match until(client, service, |task| task.status.state == "running").await {
-            Ok(task)
-                if task.is_over()
-                    && task.status.message != "started"
-                    && task.status.message != "finished" => {}
+            Ok(task) if task.is_over() && !task.status.has_run_and_ended() => {}
             Ok(_) | Err(_) => std::future::pending().await,
         }
     };
@@ -204,8 +201,12 @@ async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>
         () = not_started => {}
     }
     let status = until(client, service, |_| false).await?.status;
-    match status.container_status.map(|container| container.exit_code) {
-        Some(code) if status.state == "complete" || (status.message == "started" && code != 0) => {
+    match status
+        .container_status
+        .as_ref()
+        .map(|container| container.exit_code)
+    {
+        Some(code) if status.state == "complete" || (status.has_run_and_ended() && code != 0) => {
             Ok(Some(code))
         }
         Some(_) | None => bail!("the task is {}: {}", status.state, status.err),

@@ -368,9 +368,7 @@ impl<'a> Deployment<'a> {
 
 /// Whether there are hosts, and none of them was started with the permission.
 fn all_refuse_privileges(hosts: &[Suitability]) -> bool {
-    let refuses = |obstacle: &String| obstacle.contains("--allow-privileges");
-    let refuses = |host: &Suitability| host.obstacles.iter().any(refuses);
-    !hosts.is_empty() && hosts.iter().all(refuses)
+    !hosts.is_empty() && hosts.iter().all(|host| host.refuses_privileges)
 }
 
 /// Keeps what the files do not define, so that tasks without changes are not replaced. Returns

@@ -107,9 +107,7 @@ fn observe(service: &Service, tasks: &[Task], before: &Before) -> Result<Option<
     }
     let has_started = |task: &&Task| match task.status.state.as_str() {
         "running" => task.desired_state == "running" || mode.is_job(),
-        "complete" => true,
-        "failed" => task.status.message != "starting",
-        _ => false,
+        _ => task.status.has_run_and_ended(),
     };
     let (started, waiting): (Vec<_>, Vec<_>) = replicas
         .into_values()
@@ -146,8 +144,10 @@ fn cause_of_delay(task: &Task) -> Option<String> {
     if !status.err.is_empty() {
         return Some(task_error(task));
     }
-    let is_routine = !status.message.contains(' ') || status.message.starts_with("scheduler ");
-    (!is_routine).then(|| status.message.clone())
+    match status.state.as_str() {
+        "pending" => Some(status.message.clone()),
+        _ => status.progress().map(str::to_owned),
+    }
 }
 
 fn failure(service: &Service, task: &Task) -> String {

@@ -1,0 +1,140 @@
+//! The observed state of a task, and its cause.
+
+use orch_common::{Cause, Problem};
+use serde::{Deserialize, Serialize};
+
+use crate::task_state::TaskState;
+use crate::time::Timestamp;
+
+/// Observed state of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored")]
+pub struct TaskStatus {
+    /// The state that it has reached.
+    pub state: TaskState,
+    /// When it reached that state, by the managers' clock: they set it when they get the report.
+    pub since: Timestamp,
+    /// What happened last, for people.
+    pub message: String,
+    /// Why it waits or failed, for people; empty if there is no problem.
+    pub error: String,
+    /// The reason for the error, or for a long preparation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
+    /// Whether the engine refuses to stop its container. The message has the engine's error.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_stop: bool,
+    /// Its container, once there is one.
+    pub container: Option<ContainerStatus>,
+}
+
+impl TaskStatus {
+    /// A status without a problem and without a container.
+    pub fn new(state: TaskState, since: Timestamp, message: &str) -> Self {
+        Self {
+            state,
+            since,
+            message: message.to_owned(),
+            error: String::new(),
+            cause: None,
+            cannot_stop: false,
+            container: None,
+        }
+    }
+
+    /// The same status with this error.
+    #[must_use]
+    pub fn because(self, problem: Problem) -> Self {
+        Self {
+            error: problem.text,
+            cause: Some(problem.cause),
+            ..self
+        }
+    }
+
+    /// The same status with this progress as its message.
+    #[must_use]
+    pub fn during(self, progress: Problem) -> Self {
+        Self {
+            message: progress.text,
+            cause: Some(progress.cause),
+            ..self
+        }
+    }
+
+    /// Whether the task's health check has failed. It counts as failed only after the exit.
+    pub fn is_unhealthy(&self) -> bool {
+        self.cause.is_some_and(Cause::is_unhealthy)
+    }
+}
+
+/// A status as any release has written it. Those before 0.5 have only the texts.
+#[derive(Deserialize)]
+struct Stored {
+    state: TaskState,
+    since: Timestamp,
+    message: String,
+    error: String,
+    #[serde(default)]
+    cause: Option<Cause>,
+    #[serde(default)]
+    cannot_stop: bool,
+    container: Option<ContainerStatus>,
+}
+
+impl From<Stored> for TaskStatus {
+    fn from(stored: Stored) -> Self {
+        let derived = || Cause::of_released(stored.state.as_str(), &stored.message, &stored.error);
+        Self {
+            cause: stored.cause.or_else(derived),
+            cannot_stop: stored.cannot_stop || Cause::released_cannot_stop(&stored.message),
+            state: stored.state,
+            since: stored.since,
+            message: stored.message,
+            error: stored.error,
+            container: stored.container,
+        }
+    }
+}
+
+/// What the engine knows of a task's container.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ContainerStatus {
+    /// The engine's container id.
+    pub id: String,
+    /// Its process id on the host; 0 when it does not run.
+    pub pid: i64,
+    /// How its process ended; `None` while it runs.
+    pub exit_code: Option<i64>,
+    /// Its host name.
+    #[serde(default)]
+    pub hostname: String,
+    /// Whether it serves no clients although its task runs: a user has paused it, ends it, or has
+    /// restarted it and its health is not known yet.
+    #[serde(default)]
+    pub is_away: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn cause_is_derived_for_older_releases_and_kept_for_newer_ones() {
+        let read = |cause: Option<&str>| {
+            let mut stored = json!({
+                "state": "Failed", "since": 0, "message": "started", "error": "unhealthy container"
+            });
+            if let Some(cause) = cause {
+                stored["cause"] = cause.into();
+            }
+            let bytes = rmp_serde::to_vec_named(&stored).unwrap();
+            rmp_serde::from_slice::<TaskStatus>(&bytes).unwrap().cause
+        };
+        assert_eq!(read(None), Some(Cause::Unhealthy));
+        assert_eq!(read(Some("exited")), Some(Cause::Exited));
+        assert_eq!(read(Some("of-a-later-release")), Some(Cause::Other));
+    }
+}
