@@ -186,40 +186,28 @@ fn service(number: u32, constraint: Option<&str>) -> Service {
 }
 
 fn task(number: u32, service: &Service) -> Task {
+    // Spreads the ids over the whole range, as random ids are spread. So tasks that are created
+    // one after the other are not neighbours in the store.
+    let id = TaskId::from_random(u128::from(number.reverse_bits()) << 96);
+    let owner = TaskOwner::Service {
+        id: service.id.clone(),
+        name: service.spec.name.clone(),
+        slot: SlotId::Number(u64::from(number) + 1),
+        labels: Labels::new(),
+    };
+    let spec = std::sync::Arc::new(service.spec.task.clone());
+    let status = TaskStatus::new(TaskState::Pending, moment(), "pending task scheduling");
     Task {
-        // Spreads the ids over the whole range, as random ids are spread. So tasks that are created
-        // one after the other are not neighbours in the store.
-        id: TaskId::from_random(u128::from(number.reverse_bits()) << 96),
         meta: Meta {
             created_at: moment(),
             ..Meta::default()
         },
-        owner: TaskOwner::Service {
-            id: service.id.clone(),
-            name: service.spec.name.clone(),
-            slot: SlotId::Number(u64::from(number) + 1),
-            labels: Labels::new(),
-        },
-        spec: std::sync::Arc::new(service.spec.task.clone()),
         spec_version: 1,
-        node: None,
-        status: TaskStatus::new(TaskState::Pending, moment(), "pending task scheduling"),
-        desired: DesiredState::Running,
-        not_before: None,
-        running_since: None,
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
-        runs_once: false,
         attachments: vec![NetworkAttachment {
             network: NetworkId::from_random(1),
             addresses: vec!["10.0.0.5/8".parse().expect("an address")],
             aliases: Vec::new(),
         }],
-        claimed: GenericResources::default(),
-        default_log_driver: None,
+        ..Task::new(id, owner, spec, status)
     }
 }

@@ -72,42 +72,33 @@ pub fn network() -> Network {
 }
 
 fn task(bits: u128, owner: TaskOwner, desired: DesiredState) -> Task {
+    let status = TaskStatus {
+        container: Some(ContainerStatus {
+            id: "c1".to_owned(),
+            pid: 42,
+            ..ContainerStatus::default()
+        }),
+        ..TaskStatus::new(
+            TaskState::Running,
+            Timestamp::from_nanos(1_700_000_000_000_000_000),
+            "started",
+        )
+    };
     Task {
-        id: TaskId::from_random(bits),
-        meta: Meta::default(),
-        owner,
-        spec: TaskSpec::default().into(),
         spec_version: 2,
         node: Some(NodeId::from_random(9)),
-        status: TaskStatus {
-            container: Some(ContainerStatus {
-                id: "c1".to_owned(),
-                pid: 42,
-                ..ContainerStatus::default()
-            }),
-            ..TaskStatus::new(
-                TaskState::Running,
-                Timestamp::from_nanos(1_700_000_000_000_000_000),
-                "started",
-            )
-        },
         desired,
-        not_before: None,
-        running_since: None,
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
-        runs_once: false,
-        claimed: GenericResources::default(),
-        default_log_driver: None,
         attachments: vec![NetworkAttachment {
             network: network().id,
             addresses: vec!["10.0.10.5/24".parse().unwrap()],
             aliases: Vec::new(),
         }],
+        ..Task::new(
+            TaskId::from_random(bits),
+            owner,
+            TaskSpec::default().into(),
+            status,
+        )
     }
 }
 

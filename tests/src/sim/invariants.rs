@@ -95,6 +95,12 @@ fn birth_is_legal(new: &Task) -> Result<(), Violation> {
         "a task is created as {:?}: {new:#?}",
         new.status.state
     );
+    let reason = new.replaces.as_ref().map(|replacement| replacement.reason);
+    ensure!(
+        new.takeover
+            .is_none_or(|takeover| reason == Some(takeover.into())),
+        "managers of level 4 would read another reason: {new:#?}"
+    );
     Ok(())
 }
 

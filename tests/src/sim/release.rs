@@ -10,11 +10,13 @@ use super::Violation;
 
 /// Fields that a later release added to an object. In each pair, the second name is the added
 /// field. The first name is a field that the object always had, which shows that it is this object.
-const LATER: [(&str, &str); 4] = [
+const LATER: [(&str, &str); 6] = [
     ("engine_version", "orchd"),
     ("engine_version", "level"),
     ("join_tokens", "level"),
     ("pid", "hostname"),
+    ("since", "cause"),
+    ("not_before", "replaces"),
 ];
 
 /// Decodes committed data as an orchd of this level does.

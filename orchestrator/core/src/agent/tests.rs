@@ -7,35 +7,25 @@ use super::*;
 use crate::ids::{NodeId, ServiceId, TaskId};
 use crate::objects::SlotId;
 use crate::objects::mount::{Mount, MountSource};
-use crate::objects::{GenericResources, Labels, Meta, TaskSpec};
+use crate::objects::{Labels, TaskSpec};
 
 fn task(desired: DesiredState) -> Task {
+    let owner = TaskOwner::Service {
+        labels: Labels::new(),
+        id: ServiceId::from_random(1),
+        name: "web".to_owned(),
+        slot: SlotId::Number(3),
+    };
     Task {
-        id: TaskId::from_random(7),
-        meta: Meta::default(),
-        owner: TaskOwner::Service {
-            labels: Labels::new(),
-            id: ServiceId::from_random(1),
-            name: "web".to_owned(),
-            slot: SlotId::Number(3),
-        },
-        spec: TaskSpec::default().into(),
         spec_version: 1,
         node: Some(NodeId::from_random(2)),
-        status: at(TaskState::Assigned),
         desired,
-        not_before: None,
-        claimed: GenericResources::default(),
-        default_log_driver: None,
-        attachments: Vec::new(),
-        running_since: None,
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
-        runs_once: false,
+        ..Task::new(
+            TaskId::from_random(7),
+            owner,
+            TaskSpec::default().into(),
+            at(TaskState::Assigned),
+        )
     }
 }
 

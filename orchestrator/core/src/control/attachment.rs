@@ -11,9 +11,9 @@ use crate::allocate::AddressBook;
 use crate::ids::{NetworkId, NodeId, TaskId};
 use crate::network::Family;
 use crate::objects::task::{NetworkAttachment, TaskOwner, TaskStatus};
-use crate::objects::{GenericResources, Meta, Network, Task};
+use crate::objects::{Network, Task};
 use crate::store::{ObjectKey, Tx};
-use crate::task_state::{DesiredState, TaskState};
+use crate::task_state::TaskState;
 use crate::validate;
 
 /// A request for the address of an attachment.
@@ -66,34 +66,25 @@ pub fn attach(
         None => book.take_next(&mut network, request.family)?,
     };
     tx.put(network);
+    let owner = TaskOwner::Attachment {
+        endpoint: request.endpoint,
+        of_swarm: false,
+    };
+    let status = TaskStatus::new(TaskState::Running, tx.now(), "attached");
     let task = Task {
-        id: TaskId::from_random(tx.random()),
-        meta: Meta::default(),
-        owner: TaskOwner::Attachment {
-            endpoint: request.endpoint,
-            of_swarm: false,
-        },
-        spec: Arc::default(),
-        spec_version: 0,
         node: Some(node.clone()),
-        status: TaskStatus::new(TaskState::Running, tx.now(), "attached"),
-        desired: DesiredState::Running,
-        not_before: None,
-        runs_once: false,
         running_since: Some(tx.now()),
-        claimed: GenericResources::default(),
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
-        default_log_driver: None,
         attachments: vec![NetworkAttachment {
             network: request.network,
             addresses: vec![address],
             aliases: Vec::new(),
         }],
+        ..Task::new(
+            TaskId::from_random(tx.random()),
+            owner,
+            Arc::default(),
+            status,
+        )
     };
     tx.put(task.clone());
     Ok(task)

@@ -418,9 +418,9 @@ fn pull_policy(state: &State, task: &Task) -> Option<PullPolicy> {
     } else {
         service.is_updating() || task.runs_once
     };
-    match task.not_before {
-        None => Some(PullPolicy::Refresh),
-        Some(_) => is_of_update.then_some(PullPolicy::Update),
+    match task.is_successor() {
+        false => Some(PullPolicy::Refresh),
+        true => is_of_update.then_some(PullPolicy::Update),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The progress of rebalancing a service.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -46,4 +47,15 @@ pub struct Move {
     pub new: TaskId,
     /// When the move is given up.
     pub until: Timestamp,
+}
+
+impl Move {
+    /// Time in which the new task has to serve, its image included. Other services wait meanwhile.
+    pub const TIMEOUT: Duration = Duration::from_secs(600);
+
+    /// Whether its time is over, or was set by a clock that was wrong.
+    pub fn is_late(&self, now: Timestamp) -> bool {
+        let left = self.until.since(now);
+        left.is_zero() || left > Self::TIMEOUT
+    }
 }

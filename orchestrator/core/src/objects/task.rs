@@ -16,7 +16,7 @@ pub use super::container::{
 };
 use super::service::EndpointMode;
 pub use super::status::{ContainerStatus, TaskStatus};
-use super::{GenericAmounts, GenericResources, Labels, Meta, Takeover};
+use super::{GenericAmounts, GenericResources, Labels, Meta, Reason, Replacement, Takeover};
 use crate::ids::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Frontend;
 use crate::task_state::{DesiredState, TaskState};
@@ -65,7 +65,10 @@ pub struct Task {
     /// What users should know about its start; empty if there is nothing.
     #[serde(default)]
     pub warning: String,
-    /// Why the task before it in its slot continues until this one is prepared. Level 4.
+    /// What it replaces. Managers before 0.5 neither write nor keep this: use [`Self::reason`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Replacement>,
+    /// Whether the task before it in its slot continues until this one is prepared. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover: Option<Takeover>,
     /// Whether the cluster has stopped waiting for it, because its node does not answer: its
@@ -97,6 +100,51 @@ pub struct RemovedService {
 }
 
 impl Task {
+    /// A task that should run, and has no node and no address yet.
+    pub fn new(id: TaskId, owner: TaskOwner, spec: Arc<TaskSpec>, status: TaskStatus) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            owner,
+            spec,
+            spec_version: 0,
+            node: None,
+            status,
+            desired: DesiredState::Running,
+            not_before: None,
+            running_since: None,
+            runs_once: false,
+            attachments: Vec::new(),
+            claimed: GenericResources::default(),
+            default_log_driver: None,
+            removed_service: None,
+            warning: String::new(),
+            replaces: None,
+            takeover: None,
+            is_given_up: false,
+            is_canary: false,
+            replaces_in_place: false,
+        }
+    }
+
+    /// Why it replaces another task; `None` if it is the first of its slot. Of an older manager's
+    /// tasks, those that waited for a predecessor count as restarts, and those that rebalancing
+    /// has made count as first ones.
+    pub fn reason(&self) -> Option<Reason> {
+        match (&self.replaces, self.takeover) {
+            (Some(replacement), _) => Some(replacement.reason),
+            (None, _) if self.is_canary => Some(Reason::Canary),
+            (None, Some(takeover)) => Some(takeover.into()),
+            (None, None) => self.not_before.map(|_| Reason::Restart),
+        }
+    }
+
+    /// Whether its slot needed it. A first task, and one that rebalancing has made, are not missed
+    /// while they start.
+    pub fn is_successor(&self) -> bool {
+        !matches!(self.reason(), None | Some(Reason::Rebalance))
+    }
+
     /// The service it belongs to; `None` for attachments.
     pub fn service(&self) -> Option<&ServiceId> {
         match &self.owner {

@@ -1,27 +1,28 @@
 //! Runs the canary of an update: one extra task of the new spec, beside a slot's stable task.
 //!
-//! It is a start-first replacement whose handover waits for the user. The other stages do not see
-//! it until it is promoted. Its state is in the store, so it survives a leader change.
+//! It is a start-first replacement whose handover waits for the user. The other modules do not
+//! see it until it is promoted. Its state is in the store, so it survives a leader change.
 
 use std::sync::Arc;
 
 use super::monitoring::{config, monitor};
-use super::predicates::{is_drained, is_settled, is_up_to_date, node_of};
+use super::predicates::{is_drained, is_settled, is_up_to_date, node_of, stable};
+use super::replace::{self, Pass};
 use super::slots::{Slot, Slots};
-use super::tasks::new_task;
+use super::wish::{Request, Successor};
 use super::{failover, restart, update};
-use crate::alarm::Alarm;
+use crate::alarm::{Alarm, Clockwork};
 use crate::ids::ServiceId;
 use crate::objects::node::NodeState;
 use crate::objects::options::update::progress_deadline;
 use crate::objects::service::{UpdateState, UpdateStatus};
-use crate::objects::{Service, SlotId, Task};
+use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{allocate, schedule};
 
 /// Rolls back if the canary has failed, moves a promoted one into its slot, and removes those of
-/// other updates. Runs before the other stages.
+/// other updates. Runs before the decisions for the slots.
 pub(super) fn review(
     tx: &mut Tx<'_>,
     mut service: Arc<Service>,
@@ -31,7 +32,7 @@ pub(super) fn review(
 ) -> Arc<Service> {
     let canary = current(&service, canaries).filter(|_| service.canary().is_some());
     if let Some(cause) = canary.and_then(|canary| failure(tx, &service, &canary, alarm)) {
-        stop_all(tx, canaries, DesiredState::Shutdown);
+        stop_all(tx, &service, canaries, DesiredState::Shutdown);
         service = roll_back(tx, Arc::unwrap_or_clone(service), slots, &cause);
     }
     let is_held = service.canary().is_some();
@@ -46,11 +47,13 @@ pub(super) fn review(
             let canary = Arc::unwrap_or_clone(extra.0.remove(index));
             slots.0.entry(id.clone()).or_default().adopt(tx, canary);
         }
-        extra.stop(tx, DesiredState::Remove, |task| match task.is_wanted() {
+        let obsolete = extra.0.iter().filter(|task| match task.is_wanted() {
             true => !is_held || task.spec_version != service.spec_version,
             // A failed canary and its logs stay until the next update after its rollback.
             false => task.spec_version + 1 < service.spec_version,
         });
+        let request = Request::new(Reason::Canary, None).stopping(obsolete, DesiredState::Remove);
+        replace::carry_out(tx, &service, id, extra, request);
     }
     failover::give_up(tx, &service, canaries, alarm);
     service
@@ -64,9 +67,10 @@ fn current(service: &Service, canaries: &Slots) -> Option<Arc<Task>> {
         .cloned()
 }
 
-fn stop_all(tx: &mut Tx<'_>, canaries: &mut Slots, desired: DesiredState) {
-    for extra in canaries.0.values_mut() {
-        extra.stop(tx, desired, Task::is_wanted);
+fn stop_all(tx: &mut Tx<'_>, service: &Service, canaries: &mut Slots, desired: DesiredState) {
+    for (id, extra) in &mut canaries.0 {
+        let request = Request::new(Reason::Canary, None).stopping(extra.wanted(), desired);
+        replace::carry_out(tx, service, id, extra, request);
     }
 }
 
@@ -108,31 +112,39 @@ fn roll_back(tx: &mut Tx<'_>, mut service: Service, slots: &Slots, cause: &str) 
 }
 
 /// Starts the canary, replaces one that has lost its node or slot, and pauses the update after the
-/// monitor period. Runs after the other stages.
+/// monitor period. Runs after the decisions for the slots.
 pub(super) fn keep_running(
     tx: &mut Tx<'_>,
     id: &ServiceId,
     canaries: &mut Slots,
-    slots: &Slots,
-    alarm: &mut Alarm,
+    slots: &mut Slots,
+    (clockwork, alarm): (Clockwork, &mut Alarm),
 ) {
     let Some(service) = tx.service(id).filter(|of| of.canary().is_some()).cloned() else {
         return;
     };
-    let staying =
+    let mut canary =
         current(&service, canaries).filter(|task| may_stay(tx, &service, task, slots, alarm));
-    let canary = staying.or_else(|| {
-        stop_all(tx, canaries, DesiredState::Remove);
+    if canary.is_none() {
+        stop_all(tx, &service, canaries, DesiredState::Remove);
         failover::give_up(tx, &service, canaries, alarm);
-        let (slot, now) = (choose_slot(tx, &service, slots)?, tx.now());
-        let task = Task {
-            is_canary: true,
-            desired: DesiredState::Running,
-            ..new_task(tx, &service, &slot, Some(now))
+    }
+    if canary.is_none()
+        && let Some(id) = choose_slot(tx, &service, slots)
+    {
+        let slot = slots.0.entry(id.clone()).or_default();
+        let wish = Request::new(Reason::Canary, slot.wanted().next()).with(Some(Successor::Canary));
+        let mut pass = Pass {
+            service: &stable(&service),
+            clockwork,
+            alarm,
         };
-        tx.put(task.clone());
-        Some(Arc::new(task))
-    });
+        canary = replace::decide(tx, &mut pass, &id, slot, wish.into());
+        if canary.is_none() {
+            // The slot has a more urgent wish, which causes another pass.
+            return;
+        }
+    }
     let (is_paused, message) = progress(tx, &service, canary.as_deref(), alarm);
     let update_status = service.update_status.clone().map(|status| UpdateStatus {
         state: if is_paused {

@@ -1,5 +1,5 @@
-//! Moves running tasks off drained nodes, in the order and at the pace that each node asks for
-//! ([`NodeOptions`]).
+//! Wishes to move running tasks off drained nodes, in the order and at the pace that each node asks
+//! for ([`NodeOptions`]).
 //!
 //! Tasks that do not run yet, or whose node is lost, have no clients: they are replaced like tasks
 //! that ended ([`super::restart`]).
@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use super::predicates::{is_drained, is_settled, node_of, replacement};
 use super::slots::{Slot, Slots, should_restart};
+use super::wish::{Request, Successor, Wish};
 use crate::objects::node::Availability;
 use crate::objects::options::node::DrainOrder;
-use crate::objects::{Node, NodeOptions, Service, SlotId, Task};
+use crate::objects::{Node, NodeOptions, Reason, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::volumes::{self, Binding};
@@ -20,39 +21,33 @@ fn options(state: &State, task: &Task) -> NodeOptions {
     node_of(state, task).map_or_else(NodeOptions::default, |node| node.spec.options())
 }
 
-/// Makes replacements for running tasks of drained nodes. With start-first, the old task continues
-/// until the new one serves (`update::hand_over`). A task that must not be replaced runs to its
-/// end.
-pub(super) fn move_away(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
-    let mut missing = missing(tx, slots);
-    for (id, slot) in &mut slots.0 {
-        let mut leaving = staying(tx, slot);
-        leaving.retain(|task| {
-            may_leave(&options(tx, task), id, &missing) && !Binding::of(tx, task).keeps(task)
-        });
-        if leaving.is_empty() {
-            continue;
-        }
-        for task in leaving {
-            // A job's slot never has two tasks that run at the same time.
-            // On an unfit node, only a stateless task may run beside its replacement.
-            let is_unfit = node_of(tx, &task).is_some_and(|node| node.unfit.is_some());
-            let must_stop = task.runs_once
-                || (is_unfit && task.spec.is_stateful())
-                || !Binding::of(tx, &task).is_empty();
-            if options(tx, &task).drain_order == DrainOrder::StopFirst || must_stop {
-                slot.stop(tx, DesiredState::Shutdown, |t| t.id == task.id);
-            }
-        }
-        let again = slot
-            .newest()
-            .is_some_and(|newest| should_restart(newest, slot));
-        if again && replacement(tx, slot).is_none() {
-            let now = tx.now();
-            slot.create(tx, service, id, Some(now));
-            missing.insert(id.clone());
-        }
+/// The wish for a slot, while those in `missing` have no serving task. With start-first, the old
+/// task continues until the new one serves. A task that must not be replaced runs to its end.
+pub(super) fn wish(tx: &Tx<'_>, id: &SlotId, slot: &Slot, missing: &BTreeSet<SlotId>) -> Wish {
+    let mut leaving = staying(tx, slot);
+    leaving.retain(|task| may_leave(&options(tx, task), id, missing));
+    if leaving.is_empty() {
+        return Wish::Keep;
     }
+    let again = slot
+        .newest()
+        .is_some_and(|newest| should_restart(newest, slot));
+    let is_needed = again && replacement(tx, slot).is_none();
+    let stopping = leaving.iter().filter(|task| stops_first(tx, task));
+    Request::new(Reason::Drain, leaving.first())
+        .stopping(stopping, DesiredState::Shutdown)
+        .with(is_needed.then_some(Successor::After(tx.now())))
+        .into()
+}
+
+/// A job's slot never has two tasks that run at the same time. On an unfit node, only a stateless
+/// task may run beside its replacement.
+fn stops_first(state: &State, task: &Task) -> bool {
+    let is_unfit = node_of(state, task).is_some_and(|node| node.unfit.is_some());
+    options(state, task).drain_order == DrainOrder::StopFirst
+        || task.runs_once
+        || (is_unfit && task.spec.is_stateful())
+        || !Binding::of(state, task).is_empty()
 }
 
 /// The tasks of a slot that run on drained nodes and were not asked to stop.
@@ -64,7 +59,7 @@ fn staying(state: &State, slot: &Slot) -> Vec<Arc<Task>> {
 }
 
 /// The slots that have no serving task yet, for any reason.
-fn missing(state: &State, slots: &Slots) -> BTreeSet<SlotId> {
+pub(super) fn missing(state: &State, slots: &Slots) -> BTreeSet<SlotId> {
     let to_come = |task: &Arc<Task>| !is_drained(state, task) && !is_settled(state, task);
     let slots = slots
         .0

@@ -1,8 +1,8 @@
 //! Explains why a slot has no task that serves, where its tasks do not say so themselves.
 
 use super::predicates::node_of;
-use super::restart::holds_up;
 use super::slots::{Slots, should_restart};
+use super::start::holds_up;
 use crate::objects::{Service, SlotId, Task};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};

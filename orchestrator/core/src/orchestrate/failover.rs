@@ -1,17 +1,16 @@
-//! Replaces the tasks of nodes that are lost or unfit, once their wait is over ([`outage`]).
+//! Wishes to replace the tasks of lost or unfit nodes, once their wait is over ([`outage`]).
 //!
-//! The old task stays wanted until its replacement is prepared ([`super::takeover`]). So a task
-//! that no other node can run simply continues when its node recovers.
+//! The old task stays wanted until its replacement is prepared. So a task that no
+//! other node can run simply continues when its node recovers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::predicates::{is_expendable, node_of};
 use super::slots::{Slot, Slots, should_restart};
-use super::takeover::retry_at;
+use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
 use crate::ids::TaskId;
-use crate::objects::{Level, Service, SlotId, Takeover, Task};
+use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task};
 use crate::outage::{self, GRACE_PERIOD};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
@@ -54,47 +53,18 @@ pub(super) fn ends_at_once(
             || tx.level() < Level::FOURTH)
 }
 
-/// Makes a replacement in each slot that has only displaced tasks.
-pub(super) fn begin(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots, alarm: &mut Alarm) {
-    for (id, slot) in &mut slots.0 {
-        let is_due = slot
-            .wanted()
-            .all(|task| is_displaced(tx, service, task, alarm))
-            && slot
-                .wanted()
-                .last()
-                .is_some_and(|task| should_restart(task, slot));
-        if is_due {
-            let not_before = retry_at(slot, tx.now());
-            slot.replace(tx, (service, id), not_before, Some(Takeover::Failover));
-        }
+/// A slot that has only displaced tasks gets a replacement.
+pub(super) fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot, alarm: &mut Alarm) -> Wish {
+    let mut wanted = slot.wanted();
+    let are_displaced = wanted.all(|task| is_displaced(tx, service, task, alarm));
+    let last = slot.wanted().last();
+    if !are_displaced || !last.is_some_and(|task| should_restart(task, slot)) {
+        return Wish::Keep;
     }
-}
-
-/// Removes the replacements of tasks whose nodes have recovered. They must leave no history,
-/// because a slot's newest task decides about restarts.
-pub(super) fn cancel(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots, alarm: &mut Alarm) {
-    let is_unused = |task: &Task| {
-        task.takeover == Some(Takeover::Failover)
-            && task.desired != DesiredState::Running
-            && !task.has_started()
-    };
-    for slot in slots.0.values_mut() {
-        let is_back = |task: &Arc<Task>, alarm: &mut Alarm| {
-            task.desired == DesiredState::Running
-                && node_of(tx, task).is_some()
-                && !is_displaced(tx, service, task, alarm)
-        };
-        if !slot.history().any(|task| is_unused(task)) {
-            continue;
-        }
-        let back = slot.wanted().find(|task| is_back(task, alarm));
-        if let Some(created_at) = back.map(|task| task.meta.created_at) {
-            slot.stop(tx, DesiredState::Remove, |task| {
-                is_unused(task) && (task.is_wanted() || task.meta.created_at >= created_at)
-            });
-        }
-    }
+    let successor = Successor::TakesOver(slot.retry_at(tx.now()), Takeover::Failover);
+    Request::new(Reason::Failover, last)
+        .with(Some(successor))
+        .into()
 }
 
 /// Gives up the overdue tasks of lost nodes, and takes that back when a node returns. A task that

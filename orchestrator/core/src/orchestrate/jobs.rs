@@ -13,10 +13,11 @@
 
 use std::sync::Arc;
 
+use super::replace::Pass;
 use super::slots::{Slot, Slots};
 use super::tasks::new_in_pass;
-use super::{drain, failover, global, relocate, restart, takeover};
-use crate::alarm::Alarm;
+use super::{failover, global, start, turns};
+use crate::alarm::{Alarm, Clockwork};
 use crate::objects::service::ServiceMode;
 use crate::objects::{JobRun, Service, SlotId, Task};
 use crate::store::{Object, Tx};
@@ -45,19 +46,21 @@ pub(super) fn advance(
     if mode == ServiceMode::GlobalJob {
         global::leave(tx, &service, slots);
     }
-    failover::cancel(tx, &service, slots, alarm);
-    restart::replace_ended(tx, &service, slots, alarm);
-    relocate::follow_volumes(tx, &service, slots);
-    failover::begin(tx, &service, slots, alarm);
-    takeover::stop_predecessors(tx, slots);
-    drain::move_away(tx, &service, slots);
+    let mut pass = Pass {
+        service: &service,
+        // Only rebalancing depends on it, which moves no job.
+        clockwork: Clockwork::Runs,
+        alarm,
+    };
+    turns::all(tx, &mut pass, slots);
+    turns::of_drains(tx, &mut pass, slots);
     for id in next(tx, &service, &mode, slots) {
         // Tasks of an earlier run in the same slot must stop first.
         let not_before = slots.0.get(&id).map(|_| tx.now());
         slots.create(tx, &service, &id, not_before);
     }
     failover::give_up(tx, &service, slots, alarm);
-    restart::start_waiting(tx, slots, alarm);
+    start::start_waiting(tx, slots, alarm);
     if completed(&service) != before && has_succeeded(&service, (version, &mode), slots) {
         let now = tx.now();
         tx.update_stats(&service.id, |stats| stats.last_success = Some(now));

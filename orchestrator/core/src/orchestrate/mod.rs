@@ -1,13 +1,12 @@
 //! Decides which tasks there are: how many, in which slots, from which spec, wanted or not.
 //!
-//! The stages of a pass over one service, in this order: judge the failures of an update, keep
-//! tasks whose nodes fit a new placement, scale, replace what ended or was lost, follow volumes,
-//! hand over from old tasks to new ones, make room for those that have none, continue the update,
-//! move tasks off drained nodes, start what was waiting, and see whether the update is done. Jobs
-//! have stages of their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services.
-//! While an update is held at its [`canary`], the stages keep the slots at the stable spec.
+//! A pass over one service judges its update, scales it, lets [`replace`] decide for each slot,
+//! starts the tasks that were waiting, and sees whether the update is done. Jobs have a pass of
+//! their own ([`jobs`], [`cron`]). Rebalancing begins its moves after all services. While an update
+//! is held at its [`canary`], the slots keep the stable spec.
 
 mod canary;
+mod commands;
 pub mod cron;
 mod drain;
 mod explain;
@@ -19,21 +18,24 @@ mod predicates;
 mod reaper;
 pub mod rebalance;
 mod relocate;
+mod replace;
 mod replicated;
 mod restart;
 mod slots;
-mod takeover;
+mod start;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod update;
+mod wish;
 
+pub(crate) use commands::{restart_slot, start_ended};
 pub use drain::drain_progress;
 pub use explain::{exhausted_slots, hindrance};
 pub use predicates::is_up_to_date;
 pub(crate) use predicates::{is_settled, takes_tasks};
 pub(crate) use reaper::reap;
-pub(crate) use restart::{restart_slot, start_ended};
 pub(crate) use tasks::stop;
 
 use std::sync::Arc;
@@ -44,6 +46,7 @@ use crate::scope::Scope;
 use crate::store::Tx;
 use crate::task_state::DesiredState;
 
+use replace::Pass;
 use slots::Slots;
 
 /// Brings the tasks of services in line with their specs.
@@ -66,7 +69,7 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
                 true => jobs::run(tx, service, slots, alarm),
                 false => {
                     keep_running(tx, service, &mut slots, (clockwork, alarm));
-                    canary::keep_running(tx, &id, &mut canaries, &slots, alarm);
+                    canary::keep_running(tx, &id, &mut canaries, &mut slots, (clockwork, alarm));
                 }
             }
         }
@@ -90,21 +93,21 @@ fn keep_running(
         Some(replicas) => replicated::scale(tx, &stable, replicas, slots),
         None => global::cover(tx, &stable, slots),
     }
-    failover::cancel(tx, &stable, slots, alarm);
-    takeover::cancel_outdated(tx, &stable, slots);
-    restart::replace_ended(tx, &stable, slots, alarm);
-    relocate::follow_volumes(tx, &stable, slots);
-    failover::begin(tx, &stable, slots, alarm);
-    let service = rebalance::follow(tx, service, slots, (clockwork, alarm));
-    let stable = predicates::stable(&service);
-    update::hand_over(tx, &stable, slots);
-    takeover::stop_predecessors(tx, slots);
-    update::make_room(tx, &stable, slots);
-    let service = update::roll(tx, service, slots, alarm);
-    let stable = predicates::stable(&service);
-    drain::move_away(tx, &stable, slots);
+    let mut pass = Pass {
+        service: &stable,
+        clockwork,
+        alarm,
+    };
+    turns::all(tx, &mut pass, slots);
+    let room = update::make_room(tx, &stable, slots);
+    turns::take(tx, &mut pass, slots, room);
+    // These two change only the service's status, which the slots do not depend on.
+    let mut service = rebalance::follow(tx, Arc::clone(&service), pass.alarm);
+    let updated = update::turns(tx, &mut service, slots, pass.alarm);
+    turns::take(tx, &mut pass, slots, updated);
+    turns::of_drains(tx, &mut pass, slots);
     failover::give_up(tx, &stable, slots, alarm);
-    restart::start_waiting(tx, slots, alarm);
+    start::start_waiting(tx, slots, alarm);
     slots.record_volumes(tx);
     let id = service.id.clone();
     update::finish(tx, service, slots, alarm);

@@ -40,7 +40,7 @@ pub(super) fn monitor(config: &UpdateConfig) -> Duration {
 
 /// Whether the update in progress made the task as a replacement.
 pub(super) fn is_made_by(since: Timestamp, service: &Service, task: &Task) -> bool {
-    task.meta.created_at >= since && task.not_before.is_some() && is_up_to_date(service, task)
+    task.meta.created_at >= since && task.is_successor() && is_up_to_date(service, task)
 }
 
 /// Whether a task counts as a failure of the update in progress: it ended by itself before the time

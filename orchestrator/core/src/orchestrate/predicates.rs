@@ -1,4 +1,4 @@
-//! Questions that several stages of a pass ask about tasks and their nodes.
+//! Questions that several modules ask about tasks and their nodes.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -51,6 +51,11 @@ pub(super) fn lost_node(state: &State, task: &Task) -> bool {
         None => true,
     };
     task.node.as_ref().is_some_and(is_lost)
+}
+
+/// Whether a task's node is lost or unfit.
+pub(super) fn has_failed_node(state: &State, task: &Task) -> bool {
+    lost_node(state, task) || node_of(state, task).is_some_and(|node| node.unfit.is_some())
 }
 
 /// Whether a task serves clients and may stay on its node.

@@ -9,18 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cron::LEVEL;
-use super::predicates::{is_drained, is_settled, is_up_to_date, lost_node, node_of};
-use super::slots::Slots;
-use super::tasks::{new_task, stop};
+use super::predicates::{has_failed_node, is_drained, is_settled, is_up_to_date, node_of};
+use super::replace::{self, Pass};
+use super::slots::{Slot, Slots};
+use super::wish::{Request, Successor};
 use crate::alarm::{Alarm, Clockwork};
 use crate::allocate;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::mount::MountSource;
 use crate::objects::options::cron::asks_for_runs;
 use crate::objects::options::rebalance::is_automatic;
-use crate::objects::service::{PublishMode, UpdateConfig};
+use crate::objects::service::PublishMode;
 use crate::objects::task::RestartCondition;
-use crate::objects::{Balance, Move, Service, ServiceSpec, Task};
+use crate::objects::{Balance, Move, Reason, Service, ServiceSpec, Task};
 use crate::planted::{self, Fault};
 use crate::schedule::{self, Gain};
 use crate::scope::{Scope, Unit};
@@ -29,12 +30,6 @@ use crate::task_state::DesiredState;
 
 /// Time for which the hosts must have stayed the same before tasks are moved by themselves.
 pub const CALM: Duration = Duration::from_secs(600);
-/// Time in which a new task has to serve, its image included. Other services wait meanwhile.
-const PATIENCE: Duration = Duration::from_secs(600);
-
-/// Longest time for which a new task is watched before the old one stops. The service's time for
-/// watching updates counts if it is shorter.
-const LONGEST_WATCH: Duration = Duration::from_secs(60);
 
 /// Why the tasks of a service are never moved.
 pub fn why_fixed(spec: &ServiceSpec) -> Option<&'static str> {
@@ -61,29 +56,13 @@ pub fn why_fixed(spec: &ServiceSpec) -> Option<&'static str> {
     })
 }
 
-/// Continues the move of a service.
-pub(super) fn follow(
-    tx: &mut Tx<'_>,
-    service: Arc<Service>,
-    slots: &mut Slots,
-    (clockwork, alarm): (Clockwork, &mut Alarm),
-) -> Arc<Service> {
-    let Some(moving) = service.balance.as_ref().and_then(|of| of.moving.as_ref()) else {
+/// Ends the move of a service, if it is over or has failed.
+pub(super) fn follow(tx: &mut Tx<'_>, service: Arc<Service>, alarm: &mut Alarm) -> Arc<Service> {
+    let balance = service.balance.as_ref();
+    let Some(moving) = balance.and_then(|balance| balance.moving.as_ref()) else {
         return service;
     };
-    let monitor = service
-        .spec
-        .update
-        .as_ref()
-        .and_then(|config| config.monitor);
-    let watch = match clockwork {
-        Clockwork::Runs => monitor
-            .unwrap_or(UpdateConfig::DEFAULT_MONITOR)
-            .min(LONGEST_WATCH),
-        // In a plan no task fails.
-        Clockwork::Stands => Duration::ZERO,
-    };
-    match progress(tx, (moving, watch), slots, alarm) {
+    match progress(tx, moving, alarm) {
         Ok(false) => service,
         Ok(true) => change(tx, service, |balance| balance.moving = None),
         Err(why) => change(tx, service, |balance| end(balance, Some(why))),
@@ -111,51 +90,34 @@ fn end(balance: &mut Balance, failure: Option<String>) {
     balance.is_by_label = false;
 }
 
-/// Stops the old task once the new one has served for the time `watch`. Returns whether the move is
-/// over, which includes the old task's last connections, or why it has failed.
-fn progress(
-    tx: &mut Tx<'_>,
-    (moving, watch): (&Move, Duration),
-    slots: &mut Slots,
-    alarm: &mut Alarm,
-) -> Result<bool, String> {
-    let (old, new) = (tx.task(&moving.old).cloned(), tx.task(&moving.new).cloned());
-    let is_late = moving.until.since(tx.now()).is_zero() || moving.until.since(tx.now()) > PATIENCE;
+/// Whether the move is over, which includes the old task's last connections, or why it has failed.
+fn progress(tx: &Tx<'_>, moving: &Move, alarm: &mut Alarm) -> Result<bool, String> {
+    let is_late = moving.is_late(tx.now());
+    let old = tx.task(&moving.old);
     let Some(old) = old.filter(|old| !old.status.state.is_terminal()) else {
         return Ok(true);
     };
     // From here on it is a failover, in which the task that serves takes over.
-    if has_failed_node(tx, &old) {
+    if has_failed_node(tx, old) {
         return Ok(true);
     }
-    let mut is_leaving = !old.is_wanted() || is_drained(tx, &old);
     if old.is_wanted() {
         // Its slot was scaled away if it has no record.
-        let Some(new) = new else {
+        let Some(new) = tx.task(&moving.new) else {
             return Ok(true);
         };
-        let slot = old.slot().and_then(|id| slots.0.get_mut(id));
-        let proved = new.running_since.unwrap_or_default() + watch;
-        if is_settled(tx, &new) && proved > tx.now() && !is_late {
-            alarm.set(proved);
-        } else if let Some(slot) = slot.filter(|_| is_settled(tx, &new)) {
-            slot.stop(tx, DesiredState::Shutdown, |task| task.id == old.id);
-            is_leaving = true;
-        } else if is_late || !new.is_wanted() || is_drained(tx, &new) || has_failed_node(tx, &new) {
-            return Err(failure(tx, &new));
+        if is_late || !new.is_wanted() || is_drained(tx, new) || has_failed_node(tx, new) {
+            return Err(failure(tx, new));
         }
     }
+    let is_leaving = !old.is_wanted() || is_drained(tx, old);
     // A host that does not answer would not report the end of the old task.
-    let is_silent = !node_of(tx, &old).is_some_and(|node| node.may_serve());
+    let is_silent = !node_of(tx, old).is_some_and(|node| node.may_serve());
     let is_over = is_late || (is_leaving && is_silent);
     if !is_over {
         alarm.set(moving.until);
     }
     Ok(is_over)
-}
-
-fn has_failed_node(state: &State, task: &Task) -> bool {
-    lost_node(state, task) || node_of(state, task).is_some_and(|node| node.unfit.is_some())
 }
 
 fn failure(state: &State, new: &Task) -> String {
@@ -305,23 +267,43 @@ fn candidate(tx: &Tx<'_>, service: &Arc<Service>, only: Option<&NodeId>) -> Opti
 /// Makes the new task, and gives it its addresses and its node at once. It must not wait for them:
 /// it would hold up all other moves, and could run on no other node if the old task ended.
 fn begin_move(tx: &mut Tx<'_>, next: Candidate) -> Result<Move, String> {
-    let slot = next.old.slot().ok_or("its task has no slot")?;
-    let new = Task {
-        node: Some(next.to),
-        ..new_task(tx, &next.service, slot, None)
+    let (id, service) = (
+        next.old.slot().ok_or("its task has no slot")?,
+        &next.service,
+    );
+    let slots = Slots::by_service(tx.tasks_of(Some(&service.id))).remove(&service.id);
+    let mut slot = slots
+        .and_then(|mut slots| slots.0.remove(id))
+        .unwrap_or_default();
+    let wish = Request::new(Reason::Rebalance, slot.wanted().next())
+        .with(Some(Successor::On(next.to)))
+        .into();
+    // The service's own pass sets the alarms of its slots.
+    let mut pass = Pass {
+        service,
+        clockwork: Clockwork::Runs,
+        alarm: &mut Alarm::default(),
     };
-    let id = new.id.clone();
-    tx.put(new);
+    let new = replace::decide(tx, &mut pass, id, &mut slot, wish);
+    let new = new.ok_or("its task is being replaced for another reason")?;
     let scope = Scope::Only(BTreeSet::from([Unit::Service(next.service.id.clone())]));
     allocate::run(tx, &scope);
     schedule::run(tx, &scope);
-    if let Some(waiting) = tx.task(&id).filter(|new| !new.occupies_node()).cloned() {
-        stop(tx, Task::clone(&waiting), DesiredState::Remove);
+    if let Some(waiting) = tx.task(&new.id).filter(|new| !new.occupies_node()).cloned() {
+        let cancel =
+            Request::new(Reason::Rebalance, None).stopping([&waiting], DesiredState::Remove);
+        replace::carry_out(
+            tx,
+            service,
+            id,
+            &mut Slot(vec![Arc::clone(&waiting)]),
+            cancel,
+        );
         return Err(failure(tx, &waiting));
     }
     Ok(Move {
-        old: next.old.id,
-        new: id,
-        until: tx.now() + PATIENCE,
+        old: next.old.id.clone(),
+        new: new.id.clone(),
+        until: tx.now() + Move::TIMEOUT,
     })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::ids::ServiceId;
 use crate::objects::options::placement;
 use crate::objects::task::{RestartCondition, RestartPolicy, TaskOwner};
-use crate::objects::{Service, SlotId, Takeover, Task};
+use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 
@@ -60,7 +60,7 @@ impl Slots {
         self.0.get(id).is_some_and(Slot::is_live)
     }
 
-    /// Makes a new task in a slot.
+    /// Makes the first task of a slot, or of a run of its job.
     pub(super) fn create(
         &mut self,
         tx: &mut Tx<'_>,
@@ -75,7 +75,8 @@ impl Slots {
             .iter()
             .any(|task| task.occupies_node() && task.spec.is_stateful());
         let not_before = not_before.or(has_writer.then_some(tx.now()));
-        slot.create(tx, service, id, not_before);
+        let task = new_task(tx, service, id, not_before);
+        slot.push(tx, task);
     }
 
     /// Records which copies of their volumes the slots use. Of two tasks that run, the older one
@@ -144,31 +145,15 @@ impl Slot {
         }
     }
 
-    /// Makes a new task in this slot.
-    pub(super) fn create(
-        &mut self,
-        tx: &mut Tx<'_>,
-        service: &Service,
-        id: &SlotId,
-        not_before: Option<Timestamp>,
-    ) {
-        let task = new_task(tx, service, id, not_before);
-        self.push(tx, task);
-    }
-
-    /// Makes a replacement. With a `takeover`, the slot's wanted tasks stop once it is prepared.
-    pub(super) fn replace(
-        &mut self,
-        tx: &mut Tx<'_>,
-        (service, id): (&Service, &SlotId),
-        not_before: Timestamp,
-        takeover: Option<Takeover>,
-    ) {
-        let task = Task {
-            takeover: takeover.filter(|_| self.wanted().next().is_some()),
-            ..new_task(tx, service, id, Some(not_before))
-        };
-        self.push(tx, task);
+    /// When another attempt to replace its running task may start: at once, unless the last attempt
+    /// has ended by itself.
+    pub(super) fn retry_at(&self, now: Timestamp) -> Timestamp {
+        let has_ended =
+            |task: &Arc<Task>| task.has_failed() || task.status.state == TaskState::Complete;
+        match self.newest().is_some_and(has_ended) {
+            true => now + RestartPolicy::DEFAULT_DELAY,
+            false => now,
+        }
     }
 
     /// Makes a canary an ordinary task of this slot.
@@ -240,8 +225,8 @@ fn always_fails_over(task: &Task) -> bool {
 }
 
 /// Restarts in the slot so far, of the same spec and within the policy's window: every task but the
-/// first is one. Tasks that were scaled away do not count, nor those that rebalancing or a
-/// failover has made.
+/// first is one. Tasks that were scaled away do not count, nor those that rebalancing, a move or
+/// a failover has made.
 fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
     let since = policy
         .window
@@ -259,11 +244,10 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
             |t: &&Arc<Task>| t.id != task.id && t.has_exited() && t.status.since >= since;
         return same_spec.filter(is_earlier_exit).count() as u64;
     }
-    let first = same_spec.next().map(|first| first.meta.created_at);
-    let is_moved = |t: &Task| {
-        matches!(t.takeover, Some(Takeover::Failover | Takeover::Move))
-            || (t.not_before.is_none() && Some(t.meta.created_at) > first)
+    same_spec.next();
+    let is_attempt = |task: &Task| {
+        task.is_successor() && !matches!(task.reason(), Some(Reason::Failover | Reason::Move))
     };
-    let restarts = same_spec.filter(|t| t.meta.created_at >= since && !is_moved(t));
+    let restarts = same_spec.filter(|task| task.meta.created_at >= since && is_attempt(task));
     restarts.count() as u64
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::objects::options::container::ATTACHED;
 use crate::objects::task::{TaskOwner, TaskStatus};
-use crate::objects::{GenericResources, Meta, Service, SlotId, Task};
+use crate::objects::{Service, SlotId, Task};
 use crate::store::{self, Tx};
 use crate::task_state::{Actor, DesiredState, TaskState, may_move};
 use crate::time::Timestamp;
@@ -55,39 +55,33 @@ pub(super) fn new_task(
     let not_before = is_attached
         .then(|| tx.now() + ATTACH_TIMEOUT)
         .or(not_before);
+    let owner = TaskOwner::Service {
+        id: service.id.clone(),
+        name: service.spec.name.clone(),
+        slot: slot.clone(),
+        labels: service.spec.labels.clone(),
+    };
+    let status = TaskStatus::new(TaskState::New, tx.now(), "created");
     Task {
-        id: crate::ids::TaskId::from_random(tx.random()),
-        meta: Meta::default(),
-        owner: TaskOwner::Service {
-            id: service.id.clone(),
-            name: service.spec.name.clone(),
-            slot: slot.clone(),
-            labels: service.spec.labels.clone(),
-        },
-        spec: Arc::new(service.spec.task.clone()),
         spec_version: service.spec_version,
         node: match slot {
             SlotId::Number(_) => None,
             SlotId::Node(node) => Some(node.clone()),
         },
-        status: TaskStatus::new(TaskState::New, tx.now(), "created"),
         desired: match not_before {
             Some(_) => DesiredState::Ready,
             None => DesiredState::Running,
         },
         not_before,
-        running_since: None,
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
         runs_once: service.runs_once(),
-        attachments: Vec::new(),
-        claimed: GenericResources::default(),
         default_log_driver: tx
             .cluster()
             .and_then(|cluster| cluster.spec.log_driver.clone()),
+        ..Task::new(
+            crate::ids::TaskId::from_random(tx.random()),
+            owner,
+            Arc::new(service.spec.task.clone()),
+            status,
+        )
     }
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use super::monitoring::{config, first_failure, is_made_by, is_rollback, monitor, rolling_since};
 use super::predicates::{is_drained, is_settled, is_up_to_date, lost_node, takes_tasks};
 use super::slots::{Slot, Slots};
-use super::takeover::retry_at;
+use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
 use crate::allocate;
 use crate::objects::options::update::progress_deadline;
 use crate::objects::service::{
     FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-use crate::objects::{Level, Service, SlotId, Takeover, Task, TaskSpec};
+use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task, TaskSpec};
 use crate::references;
 use crate::schedule;
 use crate::store::{Object, State, Tx};
@@ -167,84 +167,49 @@ pub(super) fn keep_in_place(tx: &mut Tx<'_>, service: &Service, slots: &mut Slot
     }
 }
 
-/// If a task serves and may stay, stops the others of its slot: those of an old spec, those on
-/// drained nodes, and replacements that are no longer needed because a drain was cancelled. If its
-/// own spec is old, only those on drained nodes are stopped, and the update continues. The new task
-/// of a move is no surplus while it starts.
-pub(super) fn hand_over(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
-    let moving = service
-        .balance
-        .as_ref()
-        .and_then(|balance| balance.moving.as_ref());
-    for slot in slots.0.values_mut() {
-        let settled: Vec<&Arc<Task>> = slot.wanted().filter(|t| is_settled(tx, t)).collect();
-        let current = settled.iter().find(|t| is_up_to_date(service, t));
-        let Some(staying) = current.or(settled.first()).map(|t| t.id.clone()) else {
-            continue;
-        };
-        let (state, is_current) = (State::clone(tx), current.is_some());
-        slot.stop(tx, DesiredState::Shutdown, |t| {
-            t.is_wanted()
-                && t.id != staying
-                && moving.is_none_or(|moving| moving.new != t.id)
-                && (is_current || is_drained(&state, t))
-                && !super::relocate::is_unused(t)
-        });
-    }
-}
-
 /// Stops the predecessor of a new task that fits nowhere because every node has the maximum number
 /// of the service's tasks. The old task must stop first then, whatever the order is. Only one at a
 /// time, so that the others continue.
-pub(super) fn make_room(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
+pub(super) fn make_room(tx: &Tx<'_>, service: &Service, slots: &Slots) -> Option<(SlotId, Wish)> {
     let comes_up = |task: &Arc<Task>| task.node.is_some() && !is_settled(tx, task);
     if service.spec.task.placement.max_replicas == 0
         || slots.0.values().flat_map(Slot::wanted).any(comes_up)
     {
-        return;
+        return None;
     }
-    let full = {
-        let waits_for_place = schedule::waits_for_place(tx, &service.id);
-        let place = |slot: &Slot| {
-            let waiting = slot
-                .wanted()
-                .find(|t| t.status.state == TaskState::Pending)?;
-            let old = slot.wanted().find(|t| t.is_serving())?;
-            waits_for_place(waiting, old.node.as_ref()?).then(|| old.id.clone())
-        };
-        let mut slots = slots.0.iter();
-        slots.find_map(|(id, slot)| Some((id.clone(), place(slot)?)))
-    };
-    if let Some((id, old)) = full
-        && let Some(slot) = slots.0.get_mut(&id)
-    {
-        slot.stop(tx, DesiredState::Shutdown, |t| t.id == old);
-    }
+    let waits_for_place = schedule::waits_for_place(tx, &service.id);
+    slots.0.iter().find_map(|(id, slot)| {
+        let waiting = slot
+            .wanted()
+            .find(|task| task.status.state == TaskState::Pending)?;
+        let old = slot.wanted().find(|task| task.is_serving())?;
+        let request =
+            Request::new(Reason::Update, Some(old)).stopping([old], DesiredState::Shutdown);
+        waits_for_place(waiting, old.node.as_ref()?).then(|| (id.clone(), request.into()))
+    })
 }
 
-/// Replaces old tasks slot by slot, as many slots at a time as the service allows. Slots that an
-/// earlier update left without a running task come first: otherwise they would be missing in
-/// addition to those that this update stops.
-pub(super) fn roll(
+/// The slots whose turn it is, as many as the service allows. Slots that an earlier update left
+/// without a running task come first: otherwise they would be missing in addition to those that
+/// this update stops.
+pub(super) fn turns(
     tx: &mut Tx<'_>,
-    mut service: Arc<Service>,
-    slots: &mut Slots,
+    service: &mut Arc<Service>,
+    slots: &Slots,
     alarm: &mut Alarm,
-) -> Arc<Service> {
-    let dirty = concerned(tx, slots).filter(|(_, slot)| is_dirty(&service, slot));
-    let mut dirty: Vec<_> = dirty
-        .map(|(id, slot)| (turn(tx, slot), id.clone()))
-        .collect();
+) -> Vec<(SlotId, Wish)> {
+    let dirty = concerned(tx, slots).filter(|(_, slot)| is_dirty(service, slot));
+    let mut dirty = Vec::from_iter(dirty.map(|(id, _)| id.clone()));
     if dirty.is_empty() {
-        return service;
+        return Vec::new();
     }
-    dirty.sort();
-    let Some(since) = begin(tx, &mut service) else {
-        return service;
+    dirty.sort_by_cached_key(|id| turn(tx, &slots.0[id]));
+    let Some(since) = begin(tx, service) else {
+        return Vec::new();
     };
-    let config = config(&service);
+    let config = config(service);
     let busy = concerned(tx, slots)
-        .filter(|(_, slot)| is_busy(tx, since, &service, slot, alarm))
+        .filter(|(_, slot)| is_busy(tx, since, service, slot, alarm))
         .count();
     let mut free = match config.parallelism {
         0 => dirty.len(),
@@ -252,18 +217,17 @@ pub(super) fn roll(
             .unwrap_or(usize::MAX)
             .saturating_sub(busy),
     };
-    for (_, id) in dirty {
-        let Some(slot) = slots.0.get_mut(&id) else {
-            continue;
-        };
+    let mut wishes = Vec::new();
+    for id in dirty {
+        let slot = &slots.0[&id];
         // A slot that has failed has had its turn, and is retried beside the others.
-        let turns = usize::from(first_failure(&service, slot).is_none());
+        let turns = usize::from(first_failure(service, slot).is_none());
         if let Some(left) = free.checked_sub(turns) {
             free = left;
-            replace(tx, &service, &id, slot, config.order);
+            wishes.push((id, wish(tx, service, slot, config.order)));
         }
     }
-    service
+    wishes
 }
 
 /// Marks an update as begun, unless one is running, or is paused and waits for the user.
@@ -353,7 +317,7 @@ fn is_busy(
         let end = failed.status.since.awaited(config(service).delay, tx.now());
         return end.inspect(|end| alarm.set(*end)).is_some();
     }
-    let is_new = |task: &&Arc<Task>| task.not_before.is_some() && is_up_to_date(service, task);
+    let is_new = |task: &&Arc<Task>| task.is_successor() && is_up_to_date(service, task);
     let Some(task) = slot.wanted().find(is_new) else {
         return false;
     };
@@ -374,30 +338,30 @@ fn is_up(task: &Task) -> bool {
     task.status.state == TaskState::Running && !task.is_unhealthy()
 }
 
-/// Makes a new task in a slot. The old task runs until the new one is prepared or, with
-/// start-first, until the new one runs.
-fn replace(tx: &mut Tx<'_>, service: &Service, id: &SlotId, slot: &mut Slot, order: UpdateOrder) {
+/// The old task runs until the new one is prepared or, with start-first, until the new one runs.
+fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot, order: UpdateOrder) -> Wish {
     // Two tasks cannot share a port of their host.
     let stop_first = order == UpdateOrder::StopFirst || !service.host_ports().is_empty();
     // An older leader would start the new task beside the old one.
     let stops_now = stop_first && tx.level() < Level::FOURTH;
-    slot.stop(tx, DesiredState::Shutdown, |t| {
-        t.is_wanted() && (stops_now || !t.is_serving())
-    });
+    let (staying, stopping): (Vec<_>, Vec<_>) = slot
+        .wanted()
+        .partition(|task| task.is_serving() && !stops_now);
     let is_retry = slot
         .newest()
         .is_some_and(|task| is_up_to_date(service, task));
-    let not_before = if is_retry {
-        retry_at(slot, tx.now())
-    } else {
-        tx.now()
+    let time = match is_retry && !staying.is_empty() {
+        true => slot.retry_at(tx.now()),
+        false => tx.now(),
     };
-    slot.replace(
-        tx,
-        (service, id),
-        not_before,
-        stop_first.then_some(Takeover::Update),
-    );
+    let successor = match stop_first {
+        true => Successor::TakesOver(time, Takeover::Update),
+        false => Successor::After(time),
+    };
+    Request::new(Reason::Update, staying.first().copied().or(slot.newest()))
+        .stopping(stopping, DesiredState::Shutdown)
+        .with(Some(successor))
+        .into()
 }
 
 /// Ends an update once every slot is updated and the time for which its new tasks are watched is

@@ -11,7 +11,7 @@ use crate::objects::node::Availability;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{OperationKind, Retry};
-use crate::objects::{Node, Operation, Service, Takeover, Task, Volume};
+use crate::objects::{Node, Operation, Reason, Service, Task, Volume};
 use crate::planted::{self, Fault};
 use crate::refusal::ControlError;
 use crate::schedule::{self, may_run_on};
@@ -142,7 +142,7 @@ fn restores_on(state: &State, node: &NodeId) -> usize {
 fn other_slot_is_moving(state: &State, group: &Group) -> bool {
     let own = group.tasks(state);
     let is_starting = |task: &Arc<Task>| {
-        task.takeover == Some(Takeover::Move)
+        task.reason() == Some(Reason::Move)
             && task.is_wanted()
             && task.occupies_node()
             && task.running_since.is_none()

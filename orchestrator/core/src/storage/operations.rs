@@ -12,7 +12,7 @@ use crate::objects::operation::{OperationEvent, Phase, Work};
 use crate::objects::volume::{
     CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
 };
-use crate::objects::{Cause, Meta, Operation, Takeover, Task, Volume, VolumeCopy};
+use crate::objects::{Cause, Meta, Operation, Reason, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
 use crate::schedule::may_run_on;
 use crate::store::{ObjectKey, State, Tx};
@@ -167,7 +167,7 @@ fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<Str
         let error = &task.status.error;
         let has_no_room = task.is_wanted() && task.status.cause == Some(Cause::RefusedByTarget);
         let has_no_address = task.is_wanted()
-            && (task.takeover, task.status.state) == (Some(Takeover::Move), TaskState::New)
+            && (task.reason(), task.status.state) == (Some(Reason::Move), TaskState::New)
             && task.status.cause.is_some();
         (is_rejected || has_no_room || has_no_address)
             .then(|| format!("node {name} cannot run a task: {error}"))

@@ -337,23 +337,16 @@ mod tests {
     }
 
     fn task() -> Arc<Task> {
+        let owner = TaskOwner::Service {
+            labels: Labels::new(),
+            id: ServiceId::from_random(1),
+            name: "web".to_owned(),
+            slot: SlotId::Number(1),
+        };
+        let status = TaskStatus::new(TaskState::Ready, Timestamp::default(), "");
         Arc::new(Task {
-            id: TaskId::from_random(7),
-            meta: Meta::default(),
-            owner: TaskOwner::Service {
-                labels: Labels::new(),
-                id: ServiceId::from_random(1),
-                name: "web".to_owned(),
-                slot: SlotId::Number(1),
-            },
-            spec: TaskSpec::default().into(),
             spec_version: 1,
             node: Some(NodeId::from_random(2)),
-            status: TaskStatus::new(TaskState::Ready, Timestamp::default(), ""),
-            desired: DesiredState::Running,
-            not_before: None,
-            claimed: GenericResources::default(),
-            default_log_driver: None,
             attachments: vec![NetworkAttachment {
                 network: NetworkId::from_random(1),
                 addresses: ["10.0.10.5/24", "fd00:10::5/64"]
@@ -361,14 +354,12 @@ mod tests {
                     .to_vec(),
                 aliases: Vec::new(),
             }],
-            running_since: None,
-            removed_service: None,
-            takeover: None,
-            is_given_up: false,
-            is_canary: false,
-            replaces_in_place: false,
-            warning: String::new(),
-            runs_once: false,
+            ..Task::new(
+                TaskId::from_random(7),
+                owner,
+                TaskSpec::default().into(),
+                status,
+            )
         })
     }
 

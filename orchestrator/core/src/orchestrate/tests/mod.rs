@@ -26,6 +26,7 @@ mod drain;
 mod failover;
 mod global;
 mod jobs;
+mod pairs;
 mod parallelism;
 mod rebalance;
 mod takeover;

@@ -52,32 +52,18 @@ fn attachment(network: u128, address: &str) -> NetworkAttachment {
 }
 
 fn task(spec: TaskSpec) -> Task {
+    let owner = TaskOwner::Service {
+        labels: Labels::new(),
+        id: ServiceId::from_random(1),
+        name: "web".to_owned(),
+        slot: SlotId::Number(3),
+    };
+    let status = TaskStatus::new(TaskState::Assigned, Timestamp::default(), "");
     Task {
-        id: TaskId::from_random(7),
-        meta: Meta::default(),
-        owner: TaskOwner::Service {
-            labels: Labels::new(),
-            id: ServiceId::from_random(1),
-            name: "web".to_owned(),
-            slot: SlotId::Number(3),
-        },
-        spec: spec.into(),
         spec_version: 1,
         node: Some(NodeId::from_random(2)),
-        status: TaskStatus::new(TaskState::Assigned, Timestamp::default(), ""),
-        desired: DesiredState::Running,
-        not_before: None,
-        claimed: GenericResources::default(),
-        default_log_driver: None,
         attachments: vec![attachment(1, "10.0.1.5/24"), attachment(2, "10.0.2.9/24")],
-        running_since: None,
-        removed_service: None,
-        takeover: None,
-        is_given_up: false,
-        is_canary: false,
-        replaces_in_place: false,
-        warning: String::new(),
-        runs_once: false,
+        ..Task::new(TaskId::from_random(7), owner, spec.into(), status)
     }
 }
 

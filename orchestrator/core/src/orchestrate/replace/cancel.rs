@@ -1,0 +1,79 @@
+//! Cancels replacements whose reason has gone. Those that never started leave no history, because a
+//! slot's newest task decides about restarts.
+
+use std::sync::Arc;
+
+use super::Pass;
+use crate::objects::{Reason, Task};
+use crate::orchestrate::failover::is_displaced;
+use crate::orchestrate::predicates::{is_up_to_date, node_of};
+use crate::orchestrate::relocate::is_unused;
+use crate::orchestrate::slots::{Slot, should_restart};
+use crate::store::Tx;
+use crate::task_state::DesiredState;
+use crate::volumes::Binding;
+
+pub(super) fn needless(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
+    after_recovery(tx, pass, slot);
+    if !pass.service.runs_once() {
+        after_rollback(tx, pass, slot);
+    }
+    after_aborted_move(tx, slot);
+}
+
+/// The failovers of a task whose node has recovered.
+fn after_recovery(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
+    let is_idle = |task: &Task| {
+        task.reason() == Some(Reason::Failover)
+            && task.desired != DesiredState::Running
+            && !task.has_started()
+    };
+    if !slot.history().any(|task| is_idle(task)) {
+        return;
+    }
+    let back = slot.wanted().find(|task| {
+        task.desired == DesiredState::Running
+            && node_of(tx, task).is_some()
+            && !is_displaced(tx, pass.service, task, pass.alarm)
+    });
+    if let Some(created_at) = back.map(|task| task.meta.created_at) {
+        slot.stop(tx, DesiredState::Remove, |task| {
+            is_idle(task) && (task.is_wanted() || task.meta.created_at >= created_at)
+        });
+    }
+}
+
+/// Those with a spec that was rolled back, if an older task has the current one. A rollback skips
+/// such slots, so the bad spec would take over after it has completed. If the older task still has
+/// to leave, it gets another replacement.
+fn after_rollback(tx: &mut Tx<'_>, pass: &Pass<'_>, slot: &mut Slot) {
+    let current = slot.wanted().find(|task| is_up_to_date(pass.service, task));
+    let Some(created_at) = current.map(|task| task.meta.created_at) else {
+        return;
+    };
+    let is_outdated = |task: &Task| {
+        task.is_wanted()
+            && task.meta.created_at > created_at
+            && !task.is_serving()
+            && !is_up_to_date(pass.service, task)
+    };
+    slot.stop(tx, DesiredState::Remove, |task| {
+        is_outdated(task) && is_unused(task)
+    });
+    slot.stop(tx, DesiredState::Shutdown, is_outdated);
+}
+
+/// That of a task which continues after an abort, or has ended by itself and must not run again.
+fn after_aborted_move(tx: &mut Tx<'_>, slot: &mut Slot) {
+    if !slot.wanted().any(|task| is_unused(task)) {
+        return;
+    }
+    let last = slot.history().rfind(|task| !is_unused(task));
+    let is_over = |task: &Arc<Task>| match task.is_wanted() && task.occupies_node() {
+        true => Binding::of(tx, task).operation().is_none(),
+        false => task.has_exited() && !should_restart(task, slot),
+    };
+    if last.is_some_and(is_over) {
+        slot.stop(tx, DesiredState::Remove, is_unused);
+    }
+}

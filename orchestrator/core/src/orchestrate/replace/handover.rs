@@ -1,0 +1,128 @@
+//! Stops a task once its replacement is ready to take its place.
+//!
+//! In a takeover, that is when the replacement has a node, its image and a container. So a registry
+//! outage or a wrong image name takes no running service down. Otherwise, it is when it serves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Pass;
+use crate::alarm::Clockwork;
+use crate::ids::TaskId;
+use crate::objects::service::UpdateConfig;
+use crate::objects::{Cause, Move, Takeover, Task};
+use crate::orchestrate::predicates::{
+    has_failed_node, is_drained, is_expendable, is_settled, is_up_to_date, is_working, node_of,
+};
+use crate::orchestrate::relocate;
+use crate::orchestrate::slots::Slot;
+use crate::store::{State, Tx};
+use crate::task_state::{DesiredState, TaskState};
+use crate::volumes::Binding;
+
+/// Longest time for which rebalancing watches a new task before the old one stops. The service's
+/// time for watching updates counts if it is shorter.
+const LONGEST_WATCH: Duration = Duration::from_secs(60);
+
+pub(super) fn stop_replaced(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
+    if slot.wanted().count() < 2 {
+        return;
+    }
+    let stop = |tx: &mut Tx<'_>, slot: &mut Slot, tasks: Vec<TaskId>| {
+        slot.stop(tx, DesiredState::Shutdown, |task| tasks.contains(&task.id));
+    };
+    if !pass.service.runs_once() {
+        let old = rebalanced(tx, pass, slot);
+        stop(tx, slot, Vec::from_iter(old));
+        let others = surplus(tx, pass, slot);
+        stop(tx, slot, others);
+    }
+    let predecessors = taken_over(tx, slot);
+    stop(tx, slot, predecessors);
+}
+
+fn moving<'a>(pass: &Pass<'a>) -> Option<&'a Move> {
+    pass.service.balance.as_ref()?.moving.as_ref()
+}
+
+/// The old task of a rebalancing, once the new one has served for long enough.
+fn rebalanced(tx: &Tx<'_>, pass: &mut Pass<'_>, slot: &Slot) -> Option<TaskId> {
+    let moving = moving(pass)?;
+    let old = slot.wanted().find(|task| task.id == moving.old)?;
+    let new = slot.wanted().find(|task| task.id == moving.new)?;
+    if has_failed_node(tx, old) || !is_settled(tx, new) {
+        return None;
+    }
+    let config = pass.service.spec.update.as_ref();
+    let watch = match (pass.clockwork, config.and_then(|config| config.monitor)) {
+        // In a plan no task fails.
+        (Clockwork::Stands, _) => Duration::ZERO,
+        (Clockwork::Runs, monitor) => monitor.unwrap_or(UpdateConfig::DEFAULT_MONITOR),
+    };
+    let proved = new.running_since.unwrap_or_default() + watch.min(LONGEST_WATCH);
+    if proved > tx.now() && !moving.is_late(tx.now()) {
+        pass.alarm.set(proved);
+        return None;
+    }
+    Some(old.id.clone())
+}
+
+/// If a task serves and may stay, the others of its slot: those of an old spec, those on drained
+/// nodes, and replacements of a drain that was canceled. If its own spec is old, only those on
+/// drained nodes, and the update continues.
+fn surplus(state: &State, pass: &Pass<'_>, slot: &Slot) -> Vec<TaskId> {
+    let settled = || slot.wanted().filter(|task| is_settled(state, task));
+    let current = settled().find(|task| is_up_to_date(pass.service, task));
+    let Some(staying) = current.or_else(|| settled().next()) else {
+        return Vec::new();
+    };
+    let others = slot.wanted().filter(|task| {
+        task.id != staying.id
+            && moving(pass).is_none_or(|moving| moving.new != task.id)
+            && (current.is_some() || is_drained(state, task))
+            && !relocate::is_unused(task)
+    });
+    others.map(|task| task.id.clone()).collect()
+}
+
+/// The tasks whose replacements are prepared, or cannot be while they run.
+fn taken_over(tx: &Tx<'_>, slot: &Slot) -> Vec<TaskId> {
+    let is_due = |old: &&Arc<Task>| {
+        let mut others = slot.wanted().filter(|new| new.id != old.id);
+        (old.desired == DesiredState::Running || old.is_serving())
+            && others.any(|new| is_prepared(tx, new, old) || is_in_the_way(tx, new, old))
+    };
+    let due = slot.wanted().filter(is_due);
+    due.map(|old| old.id.clone()).collect()
+}
+
+fn is_prepared(tx: &Tx<'_>, new: &Task, old: &Task) -> bool {
+    must_stop_first(tx, new, old)
+        && (new.desired, new.status.state) == (DesiredState::Ready, TaskState::Ready)
+        && new.waits(tx.now()).is_none()
+        && node_of(tx, new).is_some_and(|node| is_working(node))
+        && !Binding::of(tx, new).holds(new)
+}
+
+/// Whether `new` may start only after `old`, which is still wanted. A stateless task on an unfit
+/// node serves until its replacement does.
+pub(in crate::orchestrate) fn must_stop_first(state: &State, new: &Task, old: &Task) -> bool {
+    let serves_on = is_expendable(state, old) && old.is_serving() && new.node != old.node;
+    new.takeover.is_some() && !serves_on
+}
+
+/// Whether `new` got no address or no node, and may get those of `old`.
+fn is_in_the_way(state: &State, new: &Task, old: &Task) -> bool {
+    if new.status.state > TaskState::Pending || new.status.cause.is_none() {
+        return false;
+    }
+    let stops_first = new.takeover == Some(Takeover::Update);
+    let node = node_of(state, old);
+    if new.status.state == TaskState::New {
+        return stops_first && node.is_some_and(|node| is_working(node));
+    }
+    // A task that needs the room beside its data stops its predecessor first, whatever the order.
+    let needs_room = new.status.cause == Some(Cause::WaitsForRoom)
+        || (new.status.cause == Some(Cause::Unschedulable) && stops_first);
+    needs_room && old.occupies_node() && node.is_some_and(|node| node.is_open())
+}

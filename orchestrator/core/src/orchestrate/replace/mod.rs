@@ -1,0 +1,131 @@
+//! The one owner of replacements: creates them, hands slots over to them, and cancels them.
+//!
+//! Restart, relocation, failover, update, drain, rebalancing and canary only state a [`Wish`]. The
+//! first three are asked for every slot. The others pace themselves over all slots, and bring their
+//! wish when it is a slot's turn.
+
+mod cancel;
+pub(super) mod handover;
+
+use std::sync::Arc;
+
+use super::slots::Slot;
+use super::tasks::new_task;
+use super::wish::{self, Request, Successor, Wish};
+use super::{failover, relocate, restart};
+use crate::alarm::{Alarm, Clockwork};
+use crate::objects::{Reason, Replacement, Service, SlotId, Task};
+use crate::store::Tx;
+use crate::task_state::DesiredState;
+
+/// What the decisions for all slots of a service have in common.
+pub(super) struct Pass<'a> {
+    /// With the spec that its slots must run.
+    pub service: &'a Service,
+    pub clockwork: Clockwork,
+    pub alarm: &'a mut Alarm,
+}
+
+/// Decides for a slot. `turn` is the wish of a module that paces itself. Returns the task that was
+/// created for that wish.
+pub(super) fn decide(
+    tx: &mut Tx<'_>,
+    pass: &mut Pass<'_>,
+    id: &SlotId,
+    slot: &mut Slot,
+    turn: Wish,
+) -> Option<Arc<Task>> {
+    cancel::needless(tx, pass, slot);
+    // Each request ends a task, or gives one its successor. Anything beyond that waits for the next
+    // pass, so that this one ends whatever the modules wish.
+    for _ in 0..=slot.wanted().count() {
+        let Some(request) = wish::rank(wishes(tx, pass, slot)) else {
+            break;
+        };
+        carry_out(tx, pass.service, id, slot, request);
+    }
+    handover::stop_replaced(tx, pass, slot);
+    let Wish::Replace(paced) = turn else {
+        return None;
+    };
+    let mut all = wishes(tx, pass, slot);
+    all.push(Wish::Replace(paced.clone()));
+    let request = wish::rank(all).filter(|first| *first == paced)?;
+    carry_out(tx, pass.service, id, slot, request)
+}
+
+fn wishes(tx: &Tx<'_>, pass: &mut Pass<'_>, slot: &Slot) -> Vec<Wish> {
+    let mut wishes = Vec::new();
+    for task in slot.wanted() {
+        wishes.push(restart::wish(tx, pass.service, slot, task, pass.alarm));
+        wishes.push(relocate::wish(tx, slot, task));
+        wishes.push(relocate::hold(tx, task));
+    }
+    wishes.push(failover::wish(tx, pass.service, slot, pass.alarm));
+    wishes
+}
+
+/// Stops the request's tasks, and returns the successor that it has created. Outside of [`decide`],
+/// this is only for requests that nothing can outrank: commands, and the end of an extra task.
+pub(super) fn carry_out(
+    tx: &mut Tx<'_>,
+    service: &Service,
+    id: &SlotId,
+    slot: &mut Slot,
+    request: Request,
+) -> Option<Arc<Task>> {
+    if request.reason == Reason::Restart || request.reason == Reason::Eviction {
+        restart::count(tx, service, &request);
+    }
+    for (stopped, desired) in &request.stop {
+        slot.stop(tx, *desired, |task| task.id == *stopped);
+    }
+    let mut task = successor(tx, service, id, request.successor?)?;
+    if slot.wanted().next().is_none() && request.reason != Reason::Move {
+        task.takeover = None;
+    }
+    task.replaces = Some(match task.takeover.map(Reason::from) {
+        // A takeover that has failed is tried again, for the same task and the same reason.
+        Some(reason) if reason != request.reason => Replacement {
+            task: slot.wanted().next().map(|old| old.id.clone()),
+            reason,
+        },
+        Some(_) | None => Replacement {
+            task: request.old,
+            reason: request.reason,
+        },
+    });
+    let created = task.id.clone();
+    match task.is_canary {
+        true => tx.put(task),
+        false => slot.push(tx, task),
+    }
+    tx.task(&created).cloned()
+}
+
+fn successor(
+    tx: &mut Tx<'_>,
+    service: &Service,
+    slot: &SlotId,
+    successor: Successor,
+) -> Option<Task> {
+    Some(match successor {
+        Successor::After(time) => new_task(tx, service, slot, Some(time)),
+        Successor::TakesOver(time, takeover) => Task {
+            takeover: Some(takeover),
+            ..new_task(tx, service, slot, Some(time))
+        },
+        Successor::On(node) => Task {
+            node: Some(node),
+            ..new_task(tx, service, slot, None)
+        },
+        Successor::Canary => {
+            let (updated, now) = (Arc::clone(tx.service(&service.id)?), tx.now());
+            Task {
+                is_canary: true,
+                desired: DesiredState::Running,
+                ..new_task(tx, &updated, slot, Some(now))
+            }
+        }
+    })
+}
