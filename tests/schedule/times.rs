@@ -13,11 +13,11 @@ use orch_core::objects::service::{Endpoint, EndpointSpec, ServiceMode};
 use orch_core::objects::task::{
     ContainerSpec, NetworkAttachment, ResourceAmounts, Resources, TaskOwner, TaskSpec, TaskStatus,
 };
-use orch_core::objects::{GenericResources, Labels, Meta, Service, ServiceSpec, SlotId, Task};
+use orch_core::objects::{Labels, Meta, Service, ServiceSpec, SlotId, Task};
 use orch_core::schedule;
 use orch_core::scope::Scope;
 use orch_core::store::{Change, Entropy, Object, State, Tx};
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::task_state::TaskState;
 use orch_core::time::Timestamp;
 
 /// The same allocator as in the daemon, so that the measured speed is that of the daemon.
@@ -113,7 +113,7 @@ fn node(number: u32) -> Node {
         meta: Meta::default(),
         spec: NodeSpec {
             name: None,
-            labels,
+            labels: labels.into(),
             role: Role::Worker,
             availability: Availability::Active,
         },
@@ -164,7 +164,7 @@ fn service(number: u32, constraint: Option<&str>) -> Service {
         meta: Meta::default(),
         spec: ServiceSpec {
             name: format!("app{number}"),
-            labels: Labels::new(),
+            labels: Default::default(),
             task,
             mode: ServiceMode::Replicated {
                 replicas: REPLICAS.into(),
@@ -193,7 +193,7 @@ fn task(number: u32, service: &Service) -> Task {
         id: service.id.clone(),
         name: service.spec.name.clone(),
         slot: SlotId::Number(u64::from(number) + 1),
-        labels: Labels::new(),
+        labels: Default::default(),
     };
     let spec = std::sync::Arc::new(service.spec.task.clone());
     let status = TaskStatus::new(TaskState::Pending, moment(), "pending task scheduling");

@@ -8,9 +8,7 @@ use orch_core::objects::service::{Endpoint, EndpointSpec, ServiceMode};
 use orch_core::objects::task::{
     ContainerStatus, NetworkAttachment, TaskOwner, TaskSpec, TaskStatus,
 };
-use orch_core::objects::{
-    GenericResources, Labels, Meta, Network, Service, ServiceSpec, SlotId, Task,
-};
+use orch_core::objects::{Labels, Meta, Network, Service, ServiceSpec, SlotId, Task};
 use orch_core::store::{Change, State as Store};
 use orch_core::task_state::{DesiredState, TaskState};
 use orch_core::time::Timestamp;
@@ -22,7 +20,7 @@ pub fn service(bits: u128, name: &str) -> Service {
         meta: Meta::default(),
         spec: ServiceSpec {
             name: name.to_owned(),
-            labels: Labels::from([("app".to_owned(), name.to_owned())]),
+            labels: Labels::from([("app".to_owned(), name.to_owned())]).into(),
             task: TaskSpec::default(),
             mode: ServiceMode::Replicated { replicas: 1 },
             networks: Vec::new(),

@@ -304,7 +304,7 @@ fn description(index: u8) -> NodeDescription {
 pub(crate) fn service_spec(name: &str, replicas: u64) -> ServiceSpec {
     ServiceSpec {
         name: name.to_owned(),
-        labels: BTreeMap::new(),
+        labels: Default::default(),
         task: TaskSpec {
             container: ContainerSpec {
                 image: "image:1".to_owned(),

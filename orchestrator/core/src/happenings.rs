@@ -172,7 +172,7 @@ const NEEDS: [fn(&mut ServiceSpec); 5] = [
         });
     },
     |spec| spec.task.placement.max_replicas = 1,
-    |spec| spec.task.placement.constraints = vec!["node.labels.none==here".to_owned()],
+    |spec| spec.task.placement.constraints = vec!["node.labels.none==here".to_owned()].into(),
 ];
 
 /// A name that several services and containers have.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use crate::alarm::Alarm;
 use crate::objects::node::{NodeState, Outage};
-use crate::objects::options::cluster::host_loss_delay;
 use crate::objects::task::RestartPolicy;
 use crate::objects::{Node, Service, Task};
 use crate::planted::{self, Fault};
@@ -51,7 +50,7 @@ pub(crate) fn is_overdue(
     };
     let (until_down, long) = delays(tx);
     let waits_long = task.spec.is_stateful() || task.runs_once;
-    let delay = match host_loss_delay(&service.spec.labels).ok().flatten() {
+    let delay = match service.spec.options().host_loss_delay {
         Some(own) if own < until_down => own,
         _ if !is_down => return false,
         Some(own) => own,

@@ -97,7 +97,7 @@ impl Context {
 
 /// Refuses a service with templates that no node could fill in.
 pub fn check(spec: &ServiceSpec) -> Result<(), TemplateError> {
-    let service = ("", spec.name.as_str(), &spec.labels);
+    let service = ("", spec.name.as_str(), &*spec.labels);
     let anywhere = Context(template_values(
         service,
         ("", &NodeDescription::default()),

@@ -68,7 +68,7 @@ fn create_service(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
     let mounts = Vec::from_iter(volume_of(&name));
     let mut spec = ServiceSpec {
         name,
-        labels: progress_deadline(dice),
+        labels: progress_deadline(dice).into(),
         task: TaskSpec {
             container: ContainerSpec {
                 image: "image:1".to_owned(),
@@ -343,7 +343,7 @@ fn set_availability(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(
         Availability::Drain,
     ];
     node.spec.availability = dice.pick(&choices).unwrap_or(Availability::Active);
-    node.spec.labels = drain_options(&node);
+    node.spec.labels = drain_options(&node).into();
     control::update_node(tx, &node.id, node.meta.version, node.spec, group)
 }
 

@@ -21,7 +21,7 @@ pub fn render(state: &State, ip: &FloatingIp) -> orch::Address {
         (false, Some(_)) => "unavailable",
     };
     let is_own = |service: &&Service| {
-        let ports = service.spec.endpoint_options().ports;
+        let ports = &service.spec.options().endpoint.ports;
         ports.values().any(|port| port.address == Some(ip.address))
     };
     let publishers = state
@@ -33,7 +33,7 @@ pub fn render(state: &State, ip: &FloatingIp) -> orch::Address {
     orch::Address {
         address: ip.address,
         announce: ip.announce.as_str().to_owned(),
-        constraints: ip.constraints.clone(),
+        constraints: ip.constraints.to_source(),
         holders: holders(state, ip).into_iter().map(str::to_owned).collect(),
         state: word.to_owned(),
         problem: problem.unwrap_or_default(),

@@ -147,7 +147,7 @@ fn container() -> impl Strategy<Value = task::ContainerSpec> {
     (text(), map(), words, lists, flags, parts).prop_map(
         |(image, labels, words, lists, flags, parts)| task::ContainerSpec {
             image,
-            labels,
+            labels: labels.into(),
             hostname: words.0,
             dir: words.1,
             user: words.2,
@@ -229,7 +229,7 @@ fn networks() -> impl Strategy<Value = Vec<task::NetworkAttachmentConfig>> {
 fn task_spec() -> impl Strategy<Value = task::TaskSpec> {
     let placement = (texts(), texts(), any::<u64>(), vec((text(), text()), 0..3)).prop_map(
         |(constraints, preferences, max_replicas, platforms)| task::Placement {
-            constraints,
+            constraints: constraints.into(),
             preferences,
             max_replicas,
             platforms,
@@ -335,7 +335,7 @@ pub fn service_spec() -> impl Strategy<Value = model::ServiceSpec> {
             |(name, labels, task, replicas, networks, update, rollback, endpoint)| {
                 model::ServiceSpec {
                     name,
-                    labels,
+                    labels: labels.into(),
                     task,
                     mode: model::ServiceMode::Replicated { replicas },
                     networks,

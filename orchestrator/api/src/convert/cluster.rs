@@ -62,7 +62,7 @@ fn lay_over(
         spec.name = wire.name;
     }
     if labels_given {
-        spec.labels = wire.labels;
+        spec.labels = wire.labels.into();
     }
     if let Some(limit) = wire.orchestration.task_history_retention_limit {
         spec.task_history_limit = limit;
@@ -110,7 +110,7 @@ fn set_if_given<T: Default + PartialEq>(setting: &mut T, value: T) {
 fn encode(spec: &ClusterSpec) -> Spec {
     Spec {
         name: spec.name.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_source(),
         orchestration: Orchestration {
             task_history_retention_limit: Some(spec.task_history_limit),
         },

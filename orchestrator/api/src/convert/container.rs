@@ -25,7 +25,7 @@ pub fn decode(wire: ContainerSpec) -> Result<model::ContainerSpec, ConvertError>
     Ok(model::ContainerSpec {
         image: wire.image,
         image_digest: None,
-        labels: wire.labels,
+        labels: wire.labels.into(),
         command: wire.command,
         args: wire.args,
         hostname: nonempty(wire.hostname),
@@ -71,7 +71,7 @@ pub fn decode(wire: ContainerSpec) -> Result<model::ContainerSpec, ConvertError>
 pub fn encode(spec: &model::ContainerSpec) -> ContainerSpec {
     ContainerSpec {
         image: spec.image.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_source(),
         command: spec.command.clone(),
         args: spec.args.clone(),
         hostname: spec.hostname.clone().unwrap_or_default(),

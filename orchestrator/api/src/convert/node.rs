@@ -17,7 +17,7 @@ pub fn decode(input: &Value) -> Result<NodeSpec, ConvertError> {
     let missing = |field| ConvertError::invalid(field, "a value is required");
     let spec = NodeSpec {
         name: nonempty(wire.name),
-        labels: wire.labels,
+        labels: wire.labels.into(),
         role: words::parse("Role", words::ROLES, &wire.role)?.ok_or_else(|| missing("Role"))?,
         availability: words::parse("Availability", words::AVAILABILITIES, &wire.availability)?
             .ok_or_else(|| missing("Availability"))?,
@@ -29,7 +29,7 @@ pub fn decode(input: &Value) -> Result<NodeSpec, ConvertError> {
 pub fn encode(spec: &NodeSpec) -> Spec {
     Spec {
         name: spec.name.clone().unwrap_or_default(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_source(),
         role: words::word(words::ROLES, spec.role).to_owned(),
         availability: words::word(words::AVAILABILITIES, spec.availability).to_owned(),
     }

@@ -17,7 +17,7 @@ pub fn decode(input: &Value) -> Result<model::ServiceSpec, ConvertError> {
     let wire: ServiceSpec = lossless::parse(input)?;
     let spec = model::ServiceSpec {
         name: wire.name,
-        labels: wire.labels,
+        labels: wire.labels.into(),
         task: task_spec::decode(wire.task_template)?,
         mode: mode::decode(wire.mode)?,
         networks: task_spec::decode_networks(wire.networks)?,
@@ -54,7 +54,7 @@ pub fn render_spec(spec: &model::ServiceSpec) -> Value {
 fn encode(spec: &model::ServiceSpec) -> ServiceSpec {
     ServiceSpec {
         name: spec.name.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_source(),
         task_template: task_spec::encode(&spec.task),
         mode: mode::encode(&spec.mode),
         update_config: spec.update.as_ref().map(encode_update),

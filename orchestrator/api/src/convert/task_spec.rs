@@ -146,7 +146,7 @@ fn encode_restart(policy: &model::RestartPolicy) -> RestartPolicy {
 
 fn decode_placement(wire: Placement) -> model::Placement {
     model::Placement {
-        constraints: wire.constraints,
+        constraints: wire.constraints.into(),
         preferences: wire
             .preferences
             .into_iter()
@@ -168,7 +168,7 @@ fn encode_placement(placement: &model::Placement) -> Placement {
         os: os.clone(),
     };
     Placement {
-        constraints: placement.constraints.clone(),
+        constraints: placement.constraints.to_source(),
         preferences: placement.preferences.iter().map(preference).collect(),
         max_replicas: placement.max_replicas,
         platforms: placement.platforms.iter().map(platform).collect(),

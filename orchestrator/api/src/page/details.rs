@@ -191,7 +191,7 @@ fn service_settings(state: &Store, service: &Service) -> Settings {
     vec![
         ("Limits", amounts(task.resources.limits)),
         ("Reservations", amounts(task.resources.reservations)),
-        ("Constraints", task.placement.constraints.clone()),
+        ("Constraints", task.placement.constraints.to_source()),
         ("Spread over", task.placement.preferences.clone()),
         ("Networks", networks.collect()),
         ("Mounts", task.container.mounts.iter().map(mount).collect()),

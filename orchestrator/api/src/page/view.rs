@@ -11,7 +11,6 @@ use orch_core::objects::service::ServiceMode;
 use orch_core::objects::token::Scope;
 use orch_core::objects::{Node, Service, Task};
 use orch_core::orchestrate::cron::next_run;
-use orch_core::schedule::Constraint;
 use orch_core::store::State;
 use orchd_cluster::manager::now;
 use orchd_node::engine::labels::STACK;
@@ -140,11 +139,11 @@ fn explain(state: &State, service: &Service, error: &str) -> String {
     if !error.contains("scheduling constraints not satisfied") {
         return super::plain_error(error, &task.container.image);
     }
-    let constraints = task.placement.constraints.iter().map(String::as_str);
-    let unmet = constraints.filter(|text| {
-        let constraint = Constraint::from_store(text);
-        state.nodes().any(|node| !constraint.holds(node))
-    });
+    let constraints = &task.placement.constraints;
+    let unmet = constraints.iter().zip(&constraints.options().0);
+    let unmet = unmet
+        .filter(|(_, constraint)| state.nodes().any(|node| !constraint.holds(node)))
+        .map(|(expression, _)| expression.as_str());
     format!("{error}: {}", unmet.collect::<Vec<_>>().join(", "))
 }
 

@@ -76,7 +76,7 @@ mod tests {
     use orch_core::objects::node::{
         Availability, ManagerStatus, NodeSpec, NodeState, NodeStatus, Role,
     };
-    use orch_core::objects::{Labels, Meta, Node};
+    use orch_core::objects::{Meta, Node};
     use orch_core::store::Change;
 
     use super::*;
@@ -88,7 +88,7 @@ mod tests {
             meta: Meta::default(),
             spec: NodeSpec {
                 name: None,
-                labels: Labels::new(),
+                labels: Default::default(),
                 role: Role::Manager,
                 availability: Availability::Active,
             },

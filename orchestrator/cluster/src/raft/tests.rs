@@ -74,7 +74,7 @@ fn node(n: u128) -> Change {
         meta: Meta::default(),
         spec: NodeSpec {
             name: Some(SECRET.to_owned()),
-            labels: Labels::new(),
+            labels: Default::default(),
             role: Role::Worker,
             availability: Availability::Active,
         },

@@ -11,7 +11,7 @@ use crate::objects::{Labels, TaskSpec};
 
 fn task(desired: DesiredState) -> Task {
     let owner = TaskOwner::Service {
-        labels: Labels::new(),
+        labels: Default::default(),
         id: ServiceId::from_random(1),
         name: "web".to_owned(),
         slot: SlotId::Number(3),

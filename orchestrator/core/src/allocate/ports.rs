@@ -27,7 +27,7 @@ pub fn check_ports(
     own: Option<&ServiceId>,
     spec: &ServiceSpec,
 ) -> Result<(), ControlError> {
-    let options = spec.endpoint_options();
+    let options = &spec.options().endpoint;
     let api = state.remote_api().map(|api| api.port);
     let is_of_api = |port: &PortConfig| port.protocol == Protocol::Tcp && port.published == api;
     if let Some(api) = api.filter(|_| spec.endpoint.ports.iter().any(is_of_api)) {
@@ -41,14 +41,14 @@ pub fn check_ports(
     let publishers: BTreeMap<&ServiceId, &Arc<Service>> =
         publishers.map(|service| (&service.id, service)).collect();
     for service in publishers.into_values().filter(|s| Some(&s.id) != own) {
-        let other_options = service.spec.endpoint_options();
+        let other_options = &service.spec.options().endpoint;
         for taken in named(&service.spec.endpoint.ports).chain(named(&service.endpoint.ports)) {
             let both_host = |wanted: &PortConfig| {
                 wanted.mode == PublishMode::Host && taken.mode == PublishMode::Host
             };
             let clash =
                 spec.endpoint.ports.iter().any(|wanted| {
-                    options.clash(wanted, &other_options, taken) && !both_host(wanted)
+                    options.clash(wanted, other_options, taken) && !both_host(wanted)
                 });
             if clash {
                 return Err(in_use(taken, service));

@@ -125,7 +125,7 @@ fn node_may_fetch_only_what_it_holds_or_its_tasks_need() {
     let mut bench = cluster();
     let mut spec = service_spec("web", 1);
     spec.task.container.image = "app".to_owned();
-    spec.task.placement.constraints = vec!["node.hostname==n4".to_owned()];
+    spec.task.placement.constraints = vec!["node.hostname==n4".to_owned()].into();
     // A node that is not a holder cannot make itself one.
     copy(&mut bench, 2, CopyState::Stored);
     bench.create(spec);

@@ -1,7 +1,8 @@
 //! Warnings about services with the labels of swarm-cronjob.
 
 use crate::objects::ServiceSpec;
-use crate::objects::options::cron::{CRON, Schedule, ignored_label, is_for_add_on, needs_login};
+use crate::objects::options::cron::{CRON, ignored_label, is_for_add_on, needs_login};
+use crate::objects::schedule::Schedule;
 use crate::orchestrate::cron;
 use crate::store::State;
 

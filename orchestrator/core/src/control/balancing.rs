@@ -1,7 +1,7 @@
 //! Warnings about load balancing options that will not have their full effect.
 
 use crate::objects::ServiceSpec;
-use crate::objects::options::balancing::{BALANCE, PREFER, locality_label};
+use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::endpoint::{has_traefik_label, keeps_traefik_off_tasks};
 use crate::objects::options::update::CANARY;
 use crate::objects::service::EndpointMode;
@@ -32,9 +32,9 @@ fn bypass(spec: &ServiceSpec) -> Option<String> {
 }
 
 fn unknown_label(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let label = locality_label(&spec.labels)?;
+    let label = spec.options().locality_label()?;
     let is_known = state
         .nodes()
-        .any(|node| node.spec.labels.contains_key(&label));
+        .any(|node| node.spec.labels.contains_key(label));
     (!is_known).then(|| format!("{PREFER} has no effect yet: no node has the label {label}"))
 }

@@ -37,7 +37,7 @@ pub(super) fn follow_update(
             ..stable.clone()
         }));
     }
-    if new.spec.canary_percent().is_none() {
+    if new.spec.options().canary_percent.is_none() {
         return Ok(());
     }
     check_shared_endpoint(stable, &new.spec)?;
@@ -59,7 +59,7 @@ pub(super) fn follow_update(
 
 /// A service without tasks has no clients to protect.
 fn needs_canary(state: &State, old: &Service, spec: &ServiceSpec) -> bool {
-    spec.canary_percent().is_some()
+    spec.options().canary_percent.is_some()
         && spec.replicas() != Some(0)
         && !old.runs_once()
         && state.tasks_of(Some(&old.id)).any(|task| task.is_wanted())

@@ -109,7 +109,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         meta: Meta::default(),
         spec: NodeSpec {
             name: None,
-            labels: Labels::new(),
+            labels: Default::default(),
             role: Role::Manager,
             availability: init.availability,
         },

@@ -11,14 +11,15 @@ use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
 use crate::objects::options::container::{API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, NO_NETWORK};
-use crate::objects::options::cron::{Schedule, has_options};
+use crate::objects::options::cron::has_options;
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
 use crate::objects::options::{policy, volumes};
-use crate::objects::{EndpointOptions, Node, ServiceSpec};
+use crate::objects::schedule::Schedule;
+use crate::objects::{Node, ServiceSpec};
 use crate::orchestrate::cron;
 use crate::store::State;
 
@@ -65,7 +66,8 @@ const FEATURES: &[Feature] = &[
     // An older leader cannot parse it, and stops running the job.
     fourth("the syntax of this schedule", |_, command| {
         let schedule = spec_of(command).and_then(|spec| Schedule::of(spec).ok()?);
-        schedule.is_some_and(|of| !of.is_of_add_on && of.timetable.needs_level_4)
+        let timing = schedule.map(|schedule| schedule.timing);
+        timing.is_some_and(|timing| !timing.is_of_add_on && timing.timetable.needs_level_4)
     }),
     // An older leader refuses every later update of a service with a label that it does not know.
     Feature {
@@ -139,7 +141,7 @@ const FEATURES: &[Feature] = &[
     Feature {
         concerns_all_nodes: true,
         ..fourth("a ban or rate limit", |_, command| {
-            let options = spec_of(command).map(|spec| EndpointOptions::from_store(&spec.labels));
+            let options = spec_of(command).map(|spec| &spec.options().endpoint);
             let mut ports = options.iter().flat_map(|options| options.ports.values());
             matches!(command, Command::Ban(_)) || ports.any(|port| port.sources.rate.is_some())
         })
@@ -167,7 +169,7 @@ const FEATURES: &[Feature] = &[
         has_container_label(command, NO_NETWORK)
     }),
     fourth("a port on a loopback address", |_, command| {
-        let options = spec_of(command).map(|spec| EndpointOptions::from_store(&spec.labels));
+        let options = spec_of(command).map(|spec| &spec.options().endpoint);
         let mut ports = options.iter().flat_map(|options| options.ports.values());
         ports.any(|port| port.address.is_some_and(|address| address.is_loopback()))
     }),

@@ -9,9 +9,10 @@ use super::ControlError;
 use crate::floating::{hand_over, hindrance, successor};
 use crate::ids::NodeId;
 use crate::objects::floating::{AddressReports, Announce};
+use crate::objects::options::Parsed;
+use crate::objects::options::constraint::Constraints;
 use crate::objects::service::PublishMode;
 use crate::objects::{FloatingIp, Meta, ServiceSpec};
-use crate::schedule::Constraint;
 use crate::store::{ObjectKey, State, Tx};
 
 /// A change of a floating IP.
@@ -57,9 +58,10 @@ fn create(
     announce: Announce,
     constraints: Vec<String>,
 ) -> Result<(), ControlError> {
-    for constraint in &constraints {
-        Constraint::parse(constraint).map_err(|error| ControlError::invalid(error.to_string()))?;
-    }
+    let constraints = Parsed::<Constraints>::from(constraints);
+    constraints
+        .check()
+        .map_err(|error| ControlError::invalid(error.to_string()))?;
     if tx.floating_ip(&address).is_some() {
         return Err(ControlError::AlreadyExists {
             kind: "address".into(),
@@ -120,7 +122,7 @@ fn conflict(state: &State, address: IpAddr) -> Option<String> {
 }
 
 fn host_mode_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
-    let options = spec.endpoint_options();
+    let options = &spec.options().endpoint;
     let ports = spec.endpoint.ports.iter();
     let ports = ports.filter(|port| port.mode == PublishMode::Host);
     ports

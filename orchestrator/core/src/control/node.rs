@@ -14,7 +14,7 @@ use crate::objects::node::{
 };
 use crate::objects::task::TaskOwner;
 use crate::objects::{
-    Cluster, ClusterSpec, HostRanges, HostVolumes, Labels, Level, Meta, Node, NodeSpec, Task,
+    Cluster, ClusterSpec, HostRanges, HostVolumes, Level, Meta, Node, NodeSpec, Task,
 };
 use crate::store::{ObjectKey, Tx};
 use crate::task_state::{Actor, TaskState, may_move};
@@ -47,7 +47,7 @@ pub fn admit_node(
         meta: Meta::default(),
         spec: NodeSpec {
             name: None,
-            labels: Labels::new(),
+            labels: Default::default(),
             role,
             availability,
         },

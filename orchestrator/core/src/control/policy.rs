@@ -30,7 +30,7 @@ pub(super) fn restrict_network(
 
 /// Warnings about the policy of a service.
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let Some(policy) = Policy::from_store(&spec.labels) else {
+    let Some(policy) = spec.options().policy.clone() else {
         return Vec::new();
     };
     let mut warnings = unknown_services(state, &spec.labels, &policy);

@@ -3,7 +3,7 @@
 use super::ControlError;
 use super::artifact::check_platform;
 use super::command::Command;
-use crate::objects::{ContainerOptions, Node, ServiceSpec};
+use crate::objects::{Node, ServiceSpec};
 use crate::schedule::may_run_on;
 use crate::store::State;
 use crate::{allocate, validate};
@@ -22,7 +22,7 @@ pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlErr
     allocate::check_ports(state, existing.map(|service| &service.id), spec)?;
     check_platform(state, &spec.task.container)?;
     let task = &spec.task;
-    let options = ContainerOptions::from_labels(&task.container.labels).unwrap_or_default();
+    let options = task.container.options();
     let mut nodes: Vec<&Node> = state.nodes().map(AsRef::as_ref).collect();
     let mut require = |what: String, has: &dyn Fn(&Node) -> bool| {
         nodes.retain(|node| has(node));

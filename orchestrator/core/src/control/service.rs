@@ -11,9 +11,7 @@ use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
 use crate::network::Protocol;
 use crate::objects::node::TakenPort;
-use crate::objects::options::container::ATTACHED;
 use crate::objects::options::cron::{Overlap, has_same_times};
-use crate::objects::options::rebalance::is_automatic;
 use crate::objects::service::{PublishMode, UpdateState, UpdateStatus};
 use crate::objects::task::INTERFACE_SYSCTLS;
 use crate::objects::{
@@ -146,7 +144,7 @@ pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError
         orchestrate::start_ended(tx, &service);
     }
     let waiting = tx.tasks_of(Some(id)).filter(|task| {
-        task.desired == DesiredState::Ready && task.spec.container.has_option(ATTACHED)
+        task.desired == DesiredState::Ready && task.spec.container.options().attached
     });
     for task in Vec::from_iter(waiting.cloned()) {
         tx.put(Task {
@@ -227,7 +225,7 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
 pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError> {
     let mut service = get(tx, id)?;
     let name = &service.spec.name;
-    let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.overlap);
+    let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.timing.overlap);
     let refusal = if !service.runs_once() {
         format!("service {name} is not a job managed by orchd: see \"orchctl service ls\"")
     } else if overlap != Some(Overlap::Replace) && cron::still_works(tx, &service) {
@@ -327,7 +325,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 }
 
 fn rebalance_warning(spec: &ServiceSpec) -> Option<String> {
-    let why = why_fixed(spec).filter(|_| is_automatic(&spec.labels) == Ok(true))?;
+    let why = why_fixed(spec).filter(|_| spec.options().rebalances)?;
     Some(format!("this service is never rebalanced: {why}"))
 }
 

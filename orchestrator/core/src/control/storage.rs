@@ -8,7 +8,7 @@ use super::ControlError;
 use crate::ids::{CopyId, NodeId};
 use crate::objects::lineage::Origin;
 use crate::objects::operation::Request;
-use crate::objects::options::volumes::{POLICY, Policy, VolumeOptions};
+use crate::objects::options::volumes::{POLICY, Policy};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
 use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
 use crate::orchestrate;
@@ -298,13 +298,12 @@ pub(super) fn check_volume_options(
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), ControlError> {
-    let options = VolumeOptions::from_store(&spec.labels);
+    let options = &spec.options().volumes;
     let is_tracked = options.has_backups() || options.policy.is_some_and(|of| of != Policy::Prefer);
     let obstacle = storage::obstacle(spec).filter(|_| is_tracked);
     let obstacle = obstacle.map(|what| format!("{POLICY} and backups cannot be used with {what}"));
     let repository = &options.method.repository;
-    let is_known =
-        |old: &ServiceSpec| VolumeOptions::from_store(&old.labels).method.repository == *repository;
+    let is_known = |old: &ServiceSpec| old.options().volumes.method.repository == *repository;
     let is_new = options.has_backups() && !old.is_some_and(is_known);
     let secret = is_new.then(|| storage::find_repository(state, repository).err());
     match options.conflict().or(obstacle).or(secret.flatten()) {
@@ -315,7 +314,7 @@ pub(super) fn check_volume_options(
 
 /// Warnings about volume options that do less than they seem to.
 pub(super) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
-    let options = VolumeOptions::from_store(&spec.labels);
+    let options = &spec.options().volumes;
     let mounts = spec.task.container.mounts.iter();
     let mut local = mounts
         .filter(|mount| mount.local_volume().is_some())

@@ -2,7 +2,6 @@
 
 use crate::dispatch::TaskReport;
 use crate::ids::NodeId;
-use crate::objects::options::placement;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Task, task::TaskStatus};
 use crate::store::{Tx, continues};
@@ -39,7 +38,7 @@ fn went_with_the_cluster(task: &Task, status: &TaskStatus, version: u64) -> bool
     };
     (status.state, &status.container) == (TaskState::Failed, &None)
         && !continues(task.meta.version, version)
-        && placement::always_fails_over(labels) == Ok(true)
+        && labels.options().always_fails_over
 }
 
 /// The task after the report; `None` if the report is outdated or changes nothing.

@@ -197,7 +197,7 @@ mod tests {
             let mut bench = Bench::with_nodes(3);
             let mut spec = service_spec("s", 1);
             spec.endpoint.mode = mode;
-            spec.labels = labels;
+            spec.labels = labels.into();
             let service = bench.create(spec);
             bench.simulate_nodes();
             let task = bench.wanted(&service)[0].clone();

@@ -13,7 +13,6 @@ use crate::objects::floating::{AddressReport, Announce, Claim, Obstacle};
 use crate::objects::node::{Availability, NodeState, Role};
 use crate::objects::{FloatingIp, Level, Node};
 use crate::planted::{self, Fault};
-use crate::schedule::Constraint;
 use crate::store::{State, Tx};
 
 /// Maximum of nodes that a message names for one reason.
@@ -98,8 +97,7 @@ pub(crate) fn successor(state: &State, ip: &FloatingIp) -> Option<NodeId> {
 
 /// Why a node is not eligible, as a phrase that follows its name; `None` if it is.
 pub(crate) fn hindrance(node: &Node, ip: &FloatingIp) -> Option<String> {
-    let unmet = |text: &&String| !Constraint::from_store(text).holds(node);
-    if let Some(constraint) = ip.constraints.iter().find(unmet) {
+    if let Some(constraint) = ip.constraints.unmet_by(node).next() {
         return Some(format!("does not meet {constraint}"));
     }
     let fixed = match node.spec.availability {

@@ -89,7 +89,7 @@ fn task_of_a_lost_host_does_not_count_as_running() {
 #[test]
 fn service_without_a_suitable_host_is_down_and_has_the_reason() {
     let mut spec = service_spec("web", 1);
-    spec.task.placement.constraints = vec!["node.labels.a==b".to_owned()];
+    spec.task.placement.constraints = vec!["node.labels.a==b".to_owned()].into();
     let (bench, id) = running(spec);
     let health = Health::of(&bench.state, &bench.service(&id));
     assert_eq!((health.condition, health.waiting), (Condition::Down, 1));

@@ -185,8 +185,8 @@ fn labels_that_older_nodes_cannot_parse_wait_for_level_4() {
     ] {
         let mut spec = service_spec("web", 1);
         let labels = match label {
-            "orch.shm-size" => &mut spec.task.container.labels,
-            _ => &mut spec.labels,
+            "orch.shm-size" => &mut *spec.task.container.labels,
+            _ => &mut *spec.labels,
         };
         labels.insert(label.to_owned(), value.to_owned());
         let create = Command::CreateService {

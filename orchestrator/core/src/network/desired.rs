@@ -22,7 +22,6 @@ use super::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Sources, Vni,
 };
 use crate::ids::{NetworkId, NodeId, ServiceId};
-use crate::objects::options::endpoint::rest_of_addresses;
 use crate::objects::options::policy::LABELS;
 use crate::objects::service::{EndpointMode, PublishMode};
 use crate::objects::task::{RemovedService, TaskOwner};
@@ -73,8 +72,8 @@ pub fn published_here<'a>(
     let here: Vec<_> = here.collect();
     for (service, tasks) in serving_tasks(here.iter().copied(), state) {
         if let Some(service) = state.service(service) {
-            let options = service.spec.endpoint_options();
-            view.add_published(service, &options, &tasks, PublishMode::Host);
+            let options = &service.spec.options().endpoint;
+            view.add_published(service, options, &tasks, PublishMode::Host);
         }
     }
     let leaving = here.into_iter().filter(|t| t.is_leaving());
@@ -85,9 +84,9 @@ pub fn published_here<'a>(
 /// What a removed service's tasks still need from it for their clients.
 pub(crate) fn removed_service(state: &State, service: &Service) -> RemovedService {
     let view = View::without_objects(state);
-    let options = service.spec.endpoint_options();
+    let options = &service.spec.options().endpoint;
     let ports = |mode| {
-        let published = view.published(service, &options, mode).into_iter();
+        let published = view.published(service, options, mode).into_iter();
         published.map(|port| port.frontend).collect()
     };
     let mut policy = service.spec.labels.clone();
@@ -175,9 +174,9 @@ impl<'a> View<'a> {
         let serving = serving_tasks(self.tasks.iter().copied(), self.state);
         for service in self.services.clone() {
             let tasks = serving.get(&service.id).map_or(&[][..], Vec::as_slice);
-            let options = service.spec.endpoint_options();
-            self.add_vips(service, &options, tasks);
-            self.add_published(service, &options, tasks, PublishMode::Ingress);
+            let options = &service.spec.options().endpoint;
+            self.add_vips(service, options, tasks);
+            self.add_published(service, options, tasks, PublishMode::Ingress);
             self.add_service_names(service, tasks);
         }
         self.add_removed();
@@ -320,8 +319,8 @@ impl<'a> View<'a> {
     fn keep_host_ports(&mut self, task: &Task) {
         let service = task.service().and_then(|id| self.state.service(id));
         if let Some(service) = service {
-            let options = service.spec.endpoint_options();
-            let ports = self.published(service, &options, PublishMode::Host);
+            let options = &service.spec.options().endpoint;
+            let ports = self.published(service, options, PublishMode::Host);
             let ports = ports.into_iter().map(|port| port.frontend);
             self.refuse_at(&ports.collect(), task);
         } else if let Some(removed) = &task.removed_service {
@@ -392,8 +391,7 @@ impl<'a> View<'a> {
         // to a monitor, unless a label says that a proxy uses its address.
         let is_replaceable = |task: &Task| {
             let service = task.service().and_then(|id| self.state.service(id));
-            let by_label =
-                service.and_then(|s| rest_of_addresses(&s.spec.labels, EndpointMode::Vip));
+            let by_label = service.and_then(|s| s.spec.rest_of_addresses(EndpointMode::Vip));
             by_label.is_some() || task.slot().is_some_and(|slot| slot.number().is_some())
         };
         let is_lost = |task: &Task| {
@@ -466,7 +464,7 @@ fn served_by(families: &BTreeSet<Family>, client: Family, protocol: Protocol) ->
 pub(crate) fn drain_time(state: &State, task: &Task) -> Duration {
     let service = task.service().and_then(|id| state.service(id));
     let removed = task.removed_service.as_ref().map(|removed| removed.drain);
-    let of_service = service.map(|s| s.spec.endpoint_options().drain);
+    let of_service = service.map(|s| s.spec.options().endpoint.drain);
     of_service.or(removed).unwrap_or_default()
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::TaskSpec;
 use crate::ids::NetworkId;
 
 /// A task's addresses in one network.
@@ -36,27 +35,8 @@ pub const INTERFACE_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 impl NetworkAttachmentConfig {
     /// The kernel parameters of the container's interface.
-    fn sysctls(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn sysctls(&self) -> impl Iterator<Item = &str> {
         let all = self.driver_options.get(INTERFACE_SYSCTLS).into_iter();
         all.flat_map(|all| all.split(',')).map(str::trim)
-    }
-}
-
-impl TaskSpec {
-    /// Whether the container uses IPv6 in a network that has it. Kernel parameters of the container
-    /// or of its interface can switch that off.
-    pub fn has_ipv6(&self, network: &NetworkId) -> bool {
-        let is_off = |scope: &str| {
-            let name = format!("net.ipv6.conf.{scope}.disable_ipv6");
-            self.container
-                .sysctls
-                .get(&name)
-                .is_some_and(|value| value == "1")
-        };
-        let configs = self.networks.iter().filter(|n| n.target == *network);
-        let mut of_interface = configs.flat_map(NetworkAttachmentConfig::sysctls);
-        !is_off("all")
-            && !is_off("default")
-            && !of_interface.any(|set| set == "net.ipv6.conf.IFNAME.disable_ipv6=1")
     }
 }

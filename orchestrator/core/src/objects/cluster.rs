@@ -7,9 +7,11 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+pub use super::ca::{Fingerprint, RootCa};
+use super::options::Parsed;
 use super::task::LogDriver;
 use super::token::RemoteApi;
-use super::{ClusterOptions, Labels, Meta};
+use super::{ClusterOptions, Meta};
 use crate::ids::{ClusterId, NodeId};
 use crate::objects::Level;
 use crate::time::Timestamp;
@@ -93,7 +95,7 @@ pub struct ClusterSpec {
     /// Always `default`, as in Docker.
     pub name: String,
     /// User labels.
-    pub labels: Labels,
+    pub labels: Parsed<ClusterOptions>,
     /// Finished tasks kept per slot; negative keeps all.
     pub task_history_limit: i64,
     /// Raft and snapshot settings.
@@ -143,8 +145,8 @@ pub struct RaftSettings {
 
 impl ClusterSpec {
     /// The options in its labels.
-    pub fn options(&self) -> ClusterOptions {
-        ClusterOptions::from_store(&self.labels)
+    pub fn options(&self) -> &ClusterOptions {
+        self.labels.options()
     }
 }
 
@@ -152,7 +154,7 @@ impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
             name: "default".to_owned(),
-            labels: Labels::new(),
+            labels: Parsed::default(),
             task_history_limit: 5,
             raft: RaftSettings {
                 snapshot_interval: 10_000,
@@ -170,19 +172,6 @@ impl Default for ClusterSpec {
         }
     }
 }
-
-/// The certificate authority that signs node certificates.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RootCa {
-    /// Self-signed root certificate, PEM.
-    pub certificate_pem: String,
-    /// Its private key, PKCS#8 PEM. Stored only in the managers' sealed log. `None` if only an
-    /// external CA has it.
-    pub key_pem: Option<String>,
-}
-
-/// SHA-256 of a root certificate, in the form that join tokens have.
-pub type Fingerprint = String;
 
 /// A rotation: a new authority replaces the current one ([`crate::trust`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::ContainerOptions;
+use super::FileMount;
 use super::mount::Mount;
-use super::{FileMount, Labels};
+use super::options::Parsed;
 
 /// What a container runs and how. `None` and empty mean the image's or the engine's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +20,7 @@ pub struct ContainerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_digest: Option<String>,
     /// Labels of the container.
-    pub labels: Labels,
+    pub labels: Parsed<ContainerOptions>,
     /// Entry point.
     pub command: Vec<String>,
     /// Arguments.
@@ -153,4 +155,11 @@ pub struct Ulimit {
     pub soft: i64,
     /// Hard limit; -1 is none.
     pub hard: i64,
+}
+
+impl ContainerSpec {
+    /// The options in its labels.
+    pub fn options(&self) -> &ContainerOptions {
+        self.labels.options()
+    }
 }

@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::Meta;
+use super::options::Parsed;
+use super::options::constraint::Constraints;
 use crate::ids::NodeId;
 
 /// An address that every node serves, and whose traffic its holder attracts.
@@ -21,7 +23,7 @@ pub struct FloatingIp {
     /// How the network learns where the address is.
     pub announce: Announce,
     /// Placement constraints for its holders.
-    pub constraints: Vec<String>,
+    pub constraints: Parsed<Constraints>,
     /// One node at most, except with [`Announce::Route`].
     pub holders: BTreeSet<NodeId>,
     /// The last holder, which keeps answering until the new one does.

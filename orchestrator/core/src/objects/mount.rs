@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Labels;
+use super::options::files::VolumeFiles;
 
 /// A mount of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +129,16 @@ impl MountSource {
             non_recursive: false,
             create: false,
             submounts: Submounts::default(),
+        }
+    }
+}
+
+impl Mount {
+    /// The files that fill this volume, if any.
+    pub fn files(&self) -> Option<VolumeFiles> {
+        match &self.source {
+            MountSource::Volume { labels, .. } => VolumeFiles::from_labels(labels).ok()?,
+            MountSource::Bind { .. } | MountSource::Tmpfs { .. } => None,
         }
     }
 }

@@ -5,10 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::cluster::Fingerprint;
+use super::ca::Fingerprint;
 use super::disk::{DiskVolume, DiskVolumes};
 use super::encryption::NodeEncryption;
 use super::floating::AddressReports;
+use super::options::Parsed;
 use super::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
 use crate::ids::NodeId;
 use crate::objects::Level;
@@ -211,7 +212,7 @@ pub struct NodeSpec {
     /// A name given by the user; usually none.
     pub name: Option<String>,
     /// Labels for placement.
-    pub labels: Labels,
+    pub labels: Parsed<NodeOptions>,
     /// The role it should have.
     pub role: Role,
     /// Whether tasks may be placed on it.
@@ -221,7 +222,7 @@ pub struct NodeSpec {
 impl NodeSpec {
     /// The options that its labels give.
     pub fn options(&self) -> NodeOptions {
-        NodeOptions::from_store(&self.labels)
+        *self.labels.options()
     }
 }
 

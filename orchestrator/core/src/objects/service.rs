@@ -7,11 +7,11 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::options::container::NO_NETWORK;
+use super::options::Parsed;
 use super::options::endpoint::rest_of_addresses;
-use super::options::update::canary_percent;
+pub use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use super::task::{NetworkAttachmentConfig, TaskSpec};
-use super::{Balance, EndpointOptions, JobRun, Labels, Meta, RegistryCredentials, Runs};
+use super::{Balance, JobRun, Meta, RegistryCredentials, Runs, ServiceOptions};
 use crate::ids::{NetworkId, ServiceId};
 use crate::objects::net::Protocol;
 use crate::time::Timestamp;
@@ -55,7 +55,7 @@ impl Service {
 
     /// For how long the address of an ended task leads to other tasks; `None` if it does not.
     pub fn rest_of_addresses(&self) -> Option<Duration> {
-        rest_of_addresses(&self.spec.labels, self.endpoint.spec.mode)
+        self.spec.rest_of_addresses(self.endpoint.spec.mode)
     }
 
     /// Which run of a job this is, from 0.
@@ -91,7 +91,7 @@ pub struct ServiceSpec {
     /// Unique name, a DNS label.
     pub name: String,
     /// User labels of the service.
-    pub labels: Labels,
+    pub labels: Parsed<ServiceOptions>,
     /// What each task runs.
     pub task: TaskSpec,
     /// How many tasks, and where.
@@ -126,7 +126,7 @@ impl ServiceSpec {
     /// Whether its tasks get an address in a network of the cluster.
     #[must_use]
     pub fn needs_network(&self) -> bool {
-        !self.is_on_host() && !self.task.container.has_option(NO_NETWORK)
+        !self.is_on_host() && !self.task.container.options().no_network
     }
 
     /// Whether it publishes ports on the host's network, where they only affect placement.
@@ -141,14 +141,14 @@ impl ServiceSpec {
             .is_some_and(|config| config.failure_action == FailureAction::Rollback)
     }
 
-    /// The share of new connections that the canary of an update gets; `None` for no canary.
-    pub fn canary_percent(&self) -> Option<u8> {
-        canary_percent(&self.labels).ok().flatten()
+    /// The options in its labels.
+    pub fn options(&self) -> &ServiceOptions {
+        self.labels.options()
     }
 
-    /// The options of its endpoint.
-    pub fn endpoint_options(&self) -> EndpointOptions {
-        EndpointOptions::from_store(&self.labels)
+    /// For how long the address of an ended task leads to other tasks in this mode, if it does.
+    pub fn rest_of_addresses(&self, mode: EndpointMode) -> Option<Duration> {
+        rest_of_addresses(&self.labels, &self.options().endpoint, mode)
     }
 
     /// The number of tasks that must always run; `None` for modes without such a number.
@@ -247,49 +247,6 @@ pub enum UpdateOrder {
     StopFirst,
     /// The new task runs before the old one stops.
     StartFirst,
-}
-
-/// How clients find a service, as asked for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EndpointSpec {
-    /// Virtual address or task addresses.
-    pub mode: EndpointMode,
-    /// Ports published outside the cluster.
-    pub ports: Vec<PortConfig>,
-}
-
-/// What a service's name stands for.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EndpointMode {
-    /// One virtual address.
-    #[default]
-    Vip,
-    /// The addresses of its tasks.
-    DnsRoundRobin,
-}
-
-/// A port published outside the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PortConfig {
-    /// A name given by the user; usually empty.
-    pub name: String,
-    /// Transport protocol.
-    pub protocol: Protocol,
-    /// Port inside the task.
-    pub target: u16,
-    /// Port on the hosts; `None` in a spec leaves the choice to the cluster.
-    pub published: Option<u16>,
-    /// On every host, or only where a task runs.
-    pub mode: PublishMode,
-}
-
-/// Where a published port answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum PublishMode {
-    /// On every host.
-    Ingress,
-    /// Only where a task runs.
-    Host,
 }
 
 /// How clients find a service, as allocated.

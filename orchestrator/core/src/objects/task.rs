@@ -14,9 +14,13 @@ pub use super::attachment::{INTERFACE_SYSCTLS, NetworkAttachment, NetworkAttachm
 pub use super::container::{
     AppArmor, ContainerSpec, DnsConfig, Healthcheck, Seccomp, SelinuxContext, Ulimit,
 };
-use super::service::EndpointMode;
+use super::options::Parsed;
+use super::options::constraint::Constraints;
+use super::ports::EndpointMode;
 pub use super::status::{ContainerStatus, TaskStatus};
-use super::{GenericAmounts, GenericResources, Labels, Meta, Reason, Replacement, Takeover};
+use super::{
+    GenericAmounts, GenericResources, Labels, Meta, Reason, Replacement, ServiceOptions, Takeover,
+};
 use crate::ids::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::net::Frontend;
 use crate::task_state::{DesiredState, TaskState};
@@ -96,7 +100,7 @@ pub struct RemovedService {
     pub mode: EndpointMode,
     /// Its labels of network policy, which hold until its last task has ended.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
-    pub policy: Labels,
+    pub policy: Parsed<ServiceOptions>,
 }
 
 impl Task {
@@ -267,7 +271,7 @@ pub enum TaskOwner {
         slot: SlotId,
         /// Its labels when the task was made, for templates.
         #[serde(default)]
-        labels: Labels,
+        labels: Parsed<ServiceOptions>,
     },
     /// A container that a user attached to a cluster network on a host's own engine
     /// (`docker run --network`). The engine runs it; the cluster only lends it an address.
@@ -300,6 +304,23 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// Whether the container uses IPv6 in a network that has it. Kernel parameters of the container
+    /// or of its interface can switch that off.
+    pub fn has_ipv6(&self, network: &NetworkId) -> bool {
+        let is_off = |scope: &str| {
+            let name = format!("net.ipv6.conf.{scope}.disable_ipv6");
+            self.container
+                .sysctls
+                .get(&name)
+                .is_some_and(|value| value == "1")
+        };
+        let configs = self.networks.iter().filter(|n| n.target == *network);
+        let mut of_interface = configs.flat_map(NetworkAttachmentConfig::sysctls);
+        !is_off("all")
+            && !is_off("default")
+            && !of_interface.any(|set| set == "net.ipv6.conf.IFNAME.disable_ipv6=1")
+    }
+
     /// Whether it shares its host's own network.
     pub fn is_on_host(&self) -> bool {
         self.networks.iter().any(|n| n.target == NetworkId::HOST)
@@ -369,7 +390,7 @@ pub enum RestartCondition {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// Expressions such as `node.labels.zone==a`; all must hold.
-    pub constraints: Vec<String>,
+    pub constraints: Parsed<Constraints>,
     /// Spread over the values of these labels first.
     pub preferences: Vec<String>,
     /// Tasks of one service per node at most; 0 is no limit.

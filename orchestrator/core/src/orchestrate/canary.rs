@@ -14,7 +14,6 @@ use super::{failover, restart, update};
 use crate::alarm::{Alarm, Clockwork};
 use crate::ids::ServiceId;
 use crate::objects::node::NodeState;
-use crate::objects::options::update::progress_deadline;
 use crate::objects::service::{UpdateState, UpdateStatus};
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
@@ -82,7 +81,7 @@ fn failure(tx: &Tx<'_>, service: &Service, canary: &Task, alarm: &mut Alarm) -> 
             "due to failure or early termination of canary task {id}"
         ));
     }
-    let deadline = progress_deadline(&service.spec.labels).ok().flatten()?;
+    let deadline = service.spec.options().progress_deadline?;
     let is_late = service.update_status.as_ref()?.is_in_progress()
         && canary.running_since.is_none()
         && alarm.has_elapsed(canary.meta.created_at, deadline, tx.now());
@@ -211,7 +210,7 @@ fn progress(
     let Some(start) = canary.running_since else {
         return (false, "starting the canary".to_owned());
     };
-    let percent = service.spec.canary_percent().unwrap_or_default();
+    let percent = service.spec.options().canary_percent.unwrap_or_default();
     let share = format!("the canary gets {percent}% of new connections");
     if let Some(end) = start.awaited(monitor(&config(service)), tx.now()) {
         alarm.set(end);

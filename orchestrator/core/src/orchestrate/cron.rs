@@ -10,7 +10,8 @@ use super::predicates::{is_drained, lost_node, node_of};
 use super::slots::{Slot, Slots};
 use super::{failover, jobs};
 use crate::alarm::{Alarm, Clockwork};
-use crate::objects::options::cron::{Overlap, Schedule, asks_for_runs};
+use crate::objects::options::cron::Overlap;
+use crate::objects::schedule::{Schedule, asks_for_runs};
 use crate::objects::service::ServiceMode;
 use crate::objects::timetable::Zone;
 use crate::objects::{Hindrance, JobRun, LeftOut, Level, Runs, Service, ServiceSpec, SlotId, Task};
@@ -29,19 +30,23 @@ const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 /// The schedule on which orchd runs a service. `None` also while the add-on does that.
 pub fn schedule_of(state: &State, spec: &ServiceSpec) -> Option<Schedule> {
     let schedule = Schedule::of(spec).ok()??;
-    let is_left = schedule.is_of_add_on && state.cron_add_on().is_some();
+    let is_left = schedule.timing.is_of_add_on && state.cron_add_on().is_some();
     (!is_left && state.level() >= LEVEL).then_some(schedule)
 }
 
 fn zone(state: &State) -> Zone {
     let options = state.cluster().map(|cluster| cluster.spec.options());
-    options.map(|options| options.cron_zone).unwrap_or_default()
+    options
+        .map(|options| options.cron_zone.clone())
+        .unwrap_or_default()
 }
 
 /// When a service runs next, if orchd runs it on a schedule.
 pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<Timestamp> {
     let handled = service.runs.as_ref()?.handled;
-    schedule_of(state, &service.spec)?.after(handled.max(now), &zone(state))
+    schedule_of(state, &service.spec)?
+        .timing
+        .after(handled.max(now), &zone(state))
 }
 
 /// Whether a task of the service works, or is about to. Tasks that wait for a host, or were given
@@ -150,14 +155,15 @@ fn keep_time(tx: &Tx<'_>, service: &mut Arc<Service>, schedule: &Schedule, alarm
     if ahead > CORRECTION || (planted::is(Fault::RepeatRun) && !ahead.is_zero()) {
         runs.handled = now;
     }
-    let due = |after| schedule.after(after, &zone).filter(|at| *at <= now);
+    let due = |after| schedule.timing.after(after, &zone).filter(|at| *at <= now);
     let mut begins = false;
     if let Some(first) = due(runs.handled) {
-        let window = u64::try_from(schedule.window.as_nanos()).unwrap_or(u64::MAX);
+        let window = u64::try_from(schedule.timing.window.as_nanos()).unwrap_or(u64::MAX);
         let earliest = Timestamp::from_nanos(now.as_nanos().saturating_sub(window));
         let in_time = due(runs.handled.max(earliest));
-        let overlapped =
-            in_time.is_some() && schedule.overlap == Overlap::Skip && still_works(tx, service);
+        let overlapped = in_time.is_some()
+            && schedule.timing.overlap == Overlap::Skip
+            && still_works(tx, service);
         begins = in_time.is_some() && !overlapped;
         let at = in_time.unwrap_or(first);
         let why = match overlapped {
@@ -167,7 +173,7 @@ fn keep_time(tx: &Tx<'_>, service: &mut Arc<Service>, schedule: &Schedule, alarm
         runs.left_out = Some(LeftOut { at, why });
         runs.handled = now;
     }
-    if let Some(next) = schedule.after(runs.handled.max(now), &zone) {
+    if let Some(next) = schedule.timing.after(runs.handled.max(now), &zone) {
         alarm.set(next);
     }
     if service.runs.as_ref() != Some(&runs) {

@@ -17,8 +17,7 @@ use crate::alarm::{Alarm, Clockwork};
 use crate::allocate;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::mount::MountSource;
-use crate::objects::options::cron::asks_for_runs;
-use crate::objects::options::rebalance::is_automatic;
+use crate::objects::schedule::asks_for_runs;
 use crate::objects::service::PublishMode;
 use crate::objects::task::RestartCondition;
 use crate::objects::{Balance, Move, Reason, Service, ServiceSpec, Task};
@@ -137,7 +136,7 @@ pub(super) fn watch_hosts(
     let Some(service) = tx.service(id).cloned() else {
         return;
     };
-    if is_automatic(&service.spec.labels) != Ok(true) || tx.level() < LEVEL {
+    if !service.spec.options().rebalances || tx.level() < LEVEL {
         change(tx, service, |of| (of.hosts, of.due) = (0, None));
     } else if clockwork == Clockwork::Runs {
         let (hosts, now, is_updating) = (open_hosts(tx), tx.now(), service.is_updating());
@@ -202,8 +201,7 @@ pub(crate) fn relieve(tx: &mut Tx<'_>, node: &NodeId) -> bool {
     let next = services
         .filter_map(|id| tx.service(id))
         .filter(|service| {
-            is_automatic(&service.spec.labels) == Ok(true)
-                || planted::is(Fault::RelieveWithoutLabel)
+            service.spec.options().rebalances || planted::is(Fault::RelieveWithoutLabel)
         })
         .filter_map(|service| candidate(tx, service, Some(node)))
         .filter(|found| found.gain == Gain::Relief)

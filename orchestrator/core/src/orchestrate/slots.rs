@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::ids::ServiceId;
-use crate::objects::options::placement;
 use crate::objects::task::{RestartCondition, RestartPolicy, TaskOwner};
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
@@ -221,7 +220,7 @@ fn always_fails_over(task: &Task) -> bool {
     let TaskOwner::Service { labels, .. } = &task.owner else {
         return false;
     };
-    !task.runs_once && placement::always_fails_over(labels) == Ok(true)
+    !task.runs_once && labels.options().always_fails_over
 }
 
 /// Restarts in the slot so far, of the same spec and within the policy's window: every task but the

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::objects::options::container::ATTACHED;
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Service, SlotId, Task};
 use crate::store::{self, Tx};
@@ -51,7 +50,7 @@ pub(super) fn new_task(
     slot: &SlotId,
     not_before: Option<Timestamp>,
 ) -> Task {
-    let is_attached = service.spec.task.container.has_option(ATTACHED);
+    let is_attached = service.spec.task.container.options().attached;
     let not_before = is_attached
         .then(|| tx.now() + ATTACH_TIMEOUT)
         .or(not_before);

@@ -11,7 +11,6 @@ use super::slots::{Slot, Slots};
 use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
 use crate::allocate;
-use crate::objects::options::update::progress_deadline;
 use crate::objects::service::{
     FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
@@ -70,7 +69,7 @@ fn failure(service: &Service, config: &UpdateConfig, slots: &Slots) -> Option<St
 /// service allows.
 fn standstill(tx: &Tx<'_>, service: &Service, slots: &Slots, alarm: &mut Alarm) -> Option<String> {
     let since = rolling_since(service)?;
-    let allowed = progress_deadline(&service.spec.labels).ok().flatten()?;
+    let allowed = service.spec.options().progress_deadline?;
     let tasks = || slots.0.values().flat_map(Slot::wanted);
     let made = tasks().filter(|task| is_made_by(since, service, task));
     let last = made

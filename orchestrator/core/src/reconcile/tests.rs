@@ -99,7 +99,7 @@ fn waiting_service_is_looked_at_only_after_changes_of_the_thing_that_it_lacks() 
 fn service_that_waits_for_a_constraint_is_not_looked_at_when_other_tasks_come_and_go() {
     let mut bench = Bench::with_nodes(1);
     let mut spec = service_spec("waiting", 3);
-    spec.task.placement.constraints = vec!["node.labels.none==here".to_owned()];
+    spec.task.placement.constraints = vec!["node.labels.none==here".to_owned()].into();
     let waiting = start(&mut bench, spec);
     assert!(is_waiting(&bench, &waiting));
     let spec = NEEDS[0](&bench, service_spec("other", 1));

@@ -1,90 +1,26 @@
-//! Placement constraints: `node.labels.zone==a`.
-
-use std::fmt;
-use std::net::IpAddr;
-
-use ipnet::IpNet;
+//! Compares a node with placement constraints.
 
 use crate::objects::Node;
 use crate::objects::node::Role;
+use crate::objects::options::Parsed;
+use crate::objects::options::constraint::{Constraint, Constraints, Subject};
 
-/// A placement constraint that is not valid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidConstraint {
-    /// It does not have exactly one operator.
-    #[error("constraint \"{0}\": expected one operator from ==, !=")]
-    NoOperator(String),
-    /// Its key is unknown.
-    #[error(
-        "constraint \"{0}\": unknown key; use node.id, node.hostname, node.ip, node.role, \
-         node.platform.os, node.platform.arch, node.labels.NAME or engine.labels.NAME"
-    )]
-    UnknownKey(String),
-    /// The key cannot have this value.
-    #[error("constraint \"{0}\": value \"{1}\" is invalid")]
-    InvalidValue(String, String),
-}
+impl Parsed<Constraints> {
+    /// The expressions that a node does not meet.
+    pub fn unmet_by<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a String> {
+        let all = self.iter().zip(&self.options().0);
+        all.filter(|(_, constraint)| !constraint.holds(node))
+            .map(|(expression, _)| expression)
+    }
 
-/// A condition on a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Constraint {
-    subject: Subject,
-    equal: bool,
-    value: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Subject {
-    Id,
-    Hostname,
-    Address(IpNet),
-    Role,
-    Os,
-    Architecture,
-    NodeLabel(String),
-    EngineLabel(String),
-    /// Only a newer orchd can read it.
-    Unreadable,
+    /// Whether a task may remain on a node. A constraint that cannot be read evicts none.
+    pub(crate) fn allow(&self, node: &Node) -> bool {
+        let mut all = self.options().0.iter();
+        all.all(|constraint| constraint.subject == Subject::Unreadable || constraint.holds(node))
+    }
 }
 
 impl Constraint {
-    /// Parses an expression as the user wrote it.
-    pub fn parse(expression: &str) -> Result<Self, InvalidConstraint> {
-        let (key, value, equal) = split(expression)
-            .ok_or_else(|| InvalidConstraint::NoOperator(expression.to_owned()))?;
-        let bad_value = || InvalidConstraint::InvalidValue(expression.to_owned(), value.to_owned());
-        if value.is_empty() || value.chars().any(char::is_control) {
-            return Err(bad_value());
-        }
-        let subject = match key.to_lowercase().as_str() {
-            "node.id" => Subject::Id,
-            "node.hostname" => Subject::Hostname,
-            "node.ip" => Subject::Address(parse_range(value).ok_or_else(bad_value)?),
-            "node.role" if matches!(value.to_lowercase().as_str(), "worker" | "manager") => {
-                Subject::Role
-            }
-            "node.role" => return Err(bad_value()),
-            "node.platform.os" => Subject::Os,
-            "node.platform.arch" => Subject::Architecture,
-            _ => label(key).ok_or_else(|| InvalidConstraint::UnknownKey(expression.to_owned()))?,
-        };
-        Ok(Self {
-            subject,
-            equal,
-            value: value.to_owned(),
-        })
-    }
-
-    /// The same for an expression in the store. If it cannot be read, no node meets it: a newer
-    /// orchd may have written it, and the task must not run on just any node.
-    pub fn from_store(expression: &str) -> Self {
-        Self::parse(expression).unwrap_or_else(|_| Self {
-            subject: Subject::Unreadable,
-            equal: true,
-            value: String::new(),
-        })
-    }
-
     /// Whether the node meets the condition. Values are compared without regard to case; a missing
     /// label is not equal to any value.
     pub fn holds(&self, node: &Node) -> bool {
@@ -110,39 +46,4 @@ impl Constraint {
         };
         matches == self.equal
     }
-}
-
-impl fmt::Display for Constraint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operator = if self.equal { "==" } else { "!=" };
-        write!(f, "{:?} {operator} {}", self.subject, self.value)
-    }
-}
-
-fn split(expression: &str) -> Option<(&str, &str, bool)> {
-    let with = |operator: &str| expression.split_once(operator);
-    let (key, value, equal) = match (with("=="), with("!=")) {
-        (Some((key, value)), None) => (key, value, true),
-        (None, Some((key, value))) => (key, value, false),
-        _ => return None,
-    };
-    Some((key.trim(), value.trim(), equal))
-}
-
-fn parse_range(value: &str) -> Option<IpNet> {
-    value
-        .parse()
-        .ok()
-        .or_else(|| value.parse::<IpAddr>().ok().map(IpNet::from))
-}
-
-fn label(key: &str) -> Option<Subject> {
-    let named = |prefix: &str| {
-        let head = key.get(..prefix.len())?;
-        let name = key.get(prefix.len()..)?;
-        (head.eq_ignore_ascii_case(prefix) && !name.is_empty()).then(|| name.to_owned())
-    };
-    named("node.labels.")
-        .map(Subject::NodeLabel)
-        .or_else(|| named("engine.labels.").map(Subject::EngineLabel))
 }

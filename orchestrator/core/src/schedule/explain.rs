@@ -95,12 +95,8 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
         }
         Obstacle::Privileges => "its orchd was not started with --allow-privileges".to_owned(),
         Obstacle::Constraints => {
-            let constraints = request.constraints.iter();
-            let broken = constraints.filter(|(_, constraint)| !constraint.holds(&info.node));
-            format!(
-                "constraint not met: {}",
-                joined(broken.map(|(text, _)| text.clone()))
-            )
+            let unmet = request.constraints.unmet_by(&info.node);
+            format!("constraint not met: {}", joined(unmet.cloned()))
         }
         Obstacle::Platform => {
             let platforms = request.platforms.iter();

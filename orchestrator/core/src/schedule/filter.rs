@@ -66,7 +66,7 @@ impl Obstacle {
                     .is_some_and(|d| d.allows_privileges);
                 request.privileges && !allows
             }
-            Self::Constraints => !request.constraints.iter().all(|(_, c)| c.holds(node)),
+            Self::Constraints => request.constraints.unmet_by(node).next().is_some(),
             Self::Platform => !fits_platform(request, info),
             Self::Group => request
                 .group_node

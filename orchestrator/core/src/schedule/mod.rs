@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) use balance::{Gain, better_place};
-pub use constraint::{Constraint, InvalidConstraint};
 pub use explain::{Suitability, explain};
 pub(crate) use filter::canonical_architecture;
 pub use group::Wait;
@@ -50,11 +49,7 @@ use request::Request;
 /// Whether a node meets the constraints of a placement. Ignores expressions that cannot be read, so
 /// that running tasks stay on their nodes.
 pub(crate) fn may_run_on(placement: &Placement, node: &Node) -> bool {
-    let mut constraints = placement
-        .constraints
-        .iter()
-        .flat_map(|c| Constraint::parse(c));
-    constraints.all(|constraint| constraint.holds(node))
+    placement.constraints.allow(node)
 }
 
 /// Returns a function for many tasks of a service, because it needs all nodes: whether a waiting

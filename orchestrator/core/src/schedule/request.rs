@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use super::Preference;
 use super::affinity::group_node;
-use super::{Constraint, Preference};
 use crate::ids::ServiceId;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::net::Protocol;
-use crate::objects::options::placement;
+use crate::objects::options::Parsed;
+use crate::objects::options::constraint::Constraints;
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerSpec, LogDriver, ResourceAmounts, TaskSpec};
 use crate::objects::{ContainerOptions, GenericAmounts, Node, Service, SlotId, Task};
@@ -29,7 +30,7 @@ pub(super) struct Request {
     pub generic: GenericAmounts,
     pub preferences: Vec<Preference>,
     pub ports: Vec<HostPort>,
-    pub constraints: Vec<(String, Constraint)>,
+    pub constraints: Parsed<Constraints>,
     pub platforms: Vec<(String, String)>,
     /// Whether its container needs privileges of the host.
     pub privileges: bool,
@@ -90,13 +91,12 @@ impl Request {
         everywhere: bool,
     ) -> Self {
         let placement = &spec.placement;
-        let constraints = placement.constraints.iter();
         let preferences = placement.preferences.iter();
         let networks = state.networks_of(&service.spec).into_iter();
         let mut networks = networks.filter_map(|(id, _)| state.network(id));
         let volumes = spec.container.mounts.iter().filter_map(Mount::local_volume);
         let volumes = volumes.filter(|name| !name.contains("{{"));
-        let is_grouped = !everywhere && placement::group(&service.spec.labels).is_some();
+        let is_grouped = !everywhere && service.spec.options().group.is_some();
         Self {
             is_encrypted: networks.any(|network| network.spec.is_encrypted()),
             service: service.id.clone(),
@@ -106,12 +106,13 @@ impl Request {
             generic: spec.resources.generic.clone(),
             preferences: preferences.flat_map(|p| Preference::parse(p)).collect(),
             ports: service.host_ports().into_iter().collect(),
-            constraints: constraints
-                .map(|text| (text.clone(), Constraint::from_store(text)))
-                .collect(),
+            constraints: placement.constraints.clone(),
             platforms: platforms(state, spec),
-            privileges: ContainerOptions::from_labels(&spec.container.labels)
-                .map_or(true, |options| options.need_permission()),
+            privileges: spec
+                .container
+                .labels
+                .check()
+                .map_or(true, ContainerOptions::need_permission),
             plugins: plugins(&spec.container, log_driver),
             max_replicas: match everywhere {
                 true => 0,

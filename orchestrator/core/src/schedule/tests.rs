@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Constraint, explain};
+use super::explain;
 use crate::control;
 use crate::fixture::encryption::{faulty, tested};
 use crate::fixture::{Bench, on_network, service_spec};
@@ -10,6 +10,8 @@ use crate::ids::ServiceId;
 use crate::network::Protocol;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::node::{Availability, NodeDescription, NodeState};
+use crate::objects::options::Parsed;
+use crate::objects::options::constraint::{Constraint, Constraints};
 use crate::objects::service::{PortConfig, PublishMode};
 use crate::objects::task::LogDriver;
 use crate::objects::{Cluster, HostVolumes, Node, ServiceSpec, Task};
@@ -197,7 +199,7 @@ fn reservations_of_stopping_tasks_still_count() {
 fn constraints_match_the_labels_and_properties_of_nodes() {
     let mut bench = Bench::with_nodes(2);
     bench.update_node(1, |spec| {
-        spec.labels = BTreeMap::from([("zone".to_owned(), "A".to_owned())]);
+        spec.labels = Parsed::from([("zone".to_owned(), "A".to_owned())]);
     });
     let node_id = format!("node.id=={}", bench.node(1));
     for (expression, expected) in [
@@ -226,10 +228,13 @@ fn constraint_of_a_newer_orchd_matches_no_node() {
     let bench = Bench::with_nodes(1);
     let node = bench.state.node(&bench.node(0)).unwrap();
     for expression in ["node.rack==7", "node.role!=witness", "node.memory > 8g"] {
-        let constraint = Constraint::from_store(expression);
+        let constraint = Parsed::<Constraints>::from(vec![expression.to_owned()])
+            .options()
+            .0[0]
+            .clone();
         assert!(!constraint.holds(node), "{expression}");
     }
-    assert!(Constraint::from_store("node.role==manager").holds(node));
+    assert!(Constraint::parse("node.role==manager").unwrap().holds(node));
 }
 
 #[test]

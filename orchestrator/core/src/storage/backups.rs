@@ -10,7 +10,7 @@ use crate::alarm::Alarm;
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
-use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY, VolumeOptions};
+use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY};
 use crate::objects::timetable::Timetable;
 use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
@@ -49,8 +49,8 @@ fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a A
 
 /// The method of the first user with a repository, or else of the first one with other options.
 fn method(state: &State, volume: &Volume) -> BackupMethod {
-    let options = users(state, volume).map(|of| VolumeOptions::from_store(&of.spec.labels));
-    let methods = options.map(|options| options.method);
+    let options = users(state, volume).map(|of| &of.spec.options().volumes);
+    let methods = options.map(|options| options.method.clone());
     let rank = |of: &BackupMethod| (of.repository.is_empty(), *of == BackupMethod::default());
     methods.min_by_key(rank).unwrap_or_default()
 }
@@ -176,7 +176,7 @@ fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, Str
     let volumes = names.iter().filter_map(|name| state.volume(name));
     let mut hooks = BTreeMap::new();
     for service in volumes.flat_map(|volume| users(state, volume)) {
-        if let Some(command) = VolumeOptions::from_store(&service.spec.labels).hook {
+        if let Some(command) = service.spec.options().volumes.hook.clone() {
             let mut tasks = state.tasks_of(Some(&service.id));
             let task = tasks.find(|of| of.is_serving() && !of.local_volumes().is_disjoint(names));
             let name = &service.spec.name;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::change;
 use crate::ids::{FileId, NodeId};
 use crate::objects::operation::Work;
-use crate::objects::options::volumes::VolumeOptions;
 use crate::objects::repository::Location;
 use crate::objects::{FileKind, Operation, Repository, StoredFile, Volume};
 use crate::store::{State, Tx};
@@ -74,10 +73,12 @@ pub(super) fn report_retention(tx: &mut Tx<'_>, node: &NodeId, name: &str, error
 pub fn default_repository(state: &State, volume: &Volume) -> Option<String> {
     let services = volume.users.iter();
     let services = services.filter_map(|user| state.service(&user.service));
-    let options = services.map(|service| VolumeOptions::from_store(&service.spec.labels));
-    let mut labeled = options.filter(VolumeOptions::has_backups);
-    (labeled.next().map(|options| options.method.repository))
-        .or_else(|| Some(volume.backups.last.as_ref()?.repository.clone()))
+    let options = services.map(|service| &service.spec.options().volumes);
+    let mut labeled = options.filter(|options| options.has_backups());
+    (labeled
+        .next()
+        .map(|options| options.method.repository.clone()))
+    .or_else(|| Some(volume.backups.last.as_ref()?.repository.clone()))
 }
 
 /// The secrets that labels or records name as repositories of a volume, or of any volume, with the
@@ -96,9 +97,9 @@ pub fn named_repositories(state: &State, name: Option<&str>) -> BTreeMap<String,
     // A volume has no record before its service has a task, or after its removal.
     if name.is_none_or(|name| state.volume_by_name(name).is_none()) {
         for service in state.services() {
-            let options = VolumeOptions::from_store(&service.spec.labels);
+            let options = &service.spec.options().volumes;
             if options.has_backups() {
-                named.entry(options.method.repository).or_default();
+                named.entry(options.method.repository.clone()).or_default();
             }
         }
         if name.is_some() {

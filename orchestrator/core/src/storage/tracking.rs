@@ -11,8 +11,7 @@ use crate::objects::disk::DiskState;
 use crate::objects::lineage::Origin;
 use crate::objects::mount::Mount;
 use crate::objects::options::files::FilesMode;
-use crate::objects::options::placement;
-use crate::objects::options::volumes::{Policy, VolumeOptions};
+use crate::objects::options::volumes::Policy;
 use crate::objects::service::{ServiceMode, UpdateOrder};
 use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind, VolumeUser};
 use crate::objects::{Level, Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
@@ -79,7 +78,7 @@ pub(crate) fn obstacle(spec: &ServiceSpec) -> Option<&'static str> {
 
 /// A service's policy, and whether its own labels ask for that.
 fn policy(state: &State, service: &Service) -> (Policy, bool) {
-    let options = VolumeOptions::from_store(&service.spec.labels);
+    let options = &service.spec.options().volumes;
     let default = state.cluster().map(|of| of.spec.options().volumes);
     let default = default.filter(|of| *of != Policy::Prefer && obstacle(&service.spec).is_none());
     match options.policy {
@@ -139,9 +138,8 @@ fn wants_record(
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global | ServiceMode::GlobalJob => return false,
     };
-    let is_one_copy = at_once <= 1
-        || service.is_per_slot(mount)
-        || placement::group(&service.spec.labels).is_some();
+    let is_one_copy =
+        at_once <= 1 || service.is_per_slot(mount) || service.spec.options().group.is_some();
     let mut nodes = state.nodes();
     let has_data = || match mount.files().map(|files| files.mode) {
         None => is_explicit || is_one_copy,

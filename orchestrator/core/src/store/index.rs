@@ -8,7 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
-use crate::objects::options::{balancing, cron, placement};
+use crate::objects::schedule::is_add_on;
 use crate::objects::{Artifact, FileKind, Network, Service, StoredFile, Task, Volume};
 use crate::planted::{self, Fault};
 
@@ -165,7 +165,7 @@ impl Index {
             retired.map(|r| ((r.network.clone(), r.address), service.id.clone()))
         });
         follow(&mut self.cron_add_ons, change, |service| {
-            cron::is_add_on(&service.spec).then(|| service.id.clone())
+            is_add_on(&service.spec).then(|| service.id.clone())
         });
         follow(&mut self.rebalancing, change, |service| {
             let balance = service.balance.as_ref().filter(|of| of.is_active());
@@ -173,15 +173,12 @@ impl Index {
         });
         follow(&mut self.locality_labels, change, |service| {
             Some((
-                balancing::locality_label(&service.spec.labels)?,
+                service.spec.options().locality_label()?.clone(),
                 service.id.clone(),
             ))
         });
         follow(&mut self.groups, change, |service| {
-            Some((
-                placement::group(&service.spec.labels)?.clone(),
-                service.id.clone(),
-            ))
+            Some((service.spec.options().group.clone()?, service.id.clone()))
         });
         let ports = |service: Option<&Service>| service.map_or(0, |s| s.spec.endpoint.ports.len());
         if let Some(service) = new.or(old).filter(|_| ports(old) != ports(new)) {

@@ -11,7 +11,6 @@ use super::kinds::State;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
-use crate::objects::options::placement;
 use crate::objects::token::{Scope, stack_of};
 use crate::objects::{
     Artifact, ClaimKey, FileKind, ImageRef, Network, Service, ServiceSpec, StoredFile, Task,
@@ -67,7 +66,7 @@ impl State {
 
     /// The services in the placement group of a service, itself included; none without a group.
     pub(crate) fn group_of(&self, service: &Service) -> impl Iterator<Item = &Arc<Service>> {
-        let group = placement::group(&service.spec.labels).cloned().into_iter();
+        let group = service.spec.options().group.clone().into_iter();
         let ids = group.flat_map(|group| index::of(&self.index.groups, group, ServiceId::LOWEST));
         ids.filter_map(|id| self.service(id))
     }

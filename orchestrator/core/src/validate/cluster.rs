@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use super::network::reserved;
 use super::{Verdict, invalid};
 use crate::objects::net;
-use crate::objects::{Cluster, ClusterOptions, ClusterSpec, NodeOptions, NodeSpec};
+use crate::objects::{Cluster, ClusterSpec, NodeSpec};
 
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 const MIN_CERT_EXPIRY: Duration = Duration::from_secs(3600);
@@ -19,7 +19,7 @@ pub fn cluster_spec(spec: &ClusterSpec) -> Verdict {
     if spec.name != "default" {
         return invalid("swarm spec must be named \"default\"");
     }
-    if let Err(error) = ClusterOptions::from_labels(&spec.labels) {
+    if let Err(error) = spec.labels.check() {
         return invalid(error.to_string());
     }
     if spec.heartbeat_period < MIN_HEARTBEAT {
@@ -89,7 +89,7 @@ pub fn node_spec(spec: &NodeSpec) -> Verdict {
     if spec.labels.keys().any(String::is_empty) {
         return invalid("a node label needs a key");
     }
-    if let Err(error) = NodeOptions::from_labels(&spec.labels) {
+    if let Err(error) = spec.labels.check() {
         return invalid(error.to_string());
     }
     Ok(())

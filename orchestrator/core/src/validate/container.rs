@@ -6,7 +6,6 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use super::{Verdict, invalid};
-use crate::objects::ContainerOptions;
 use crate::objects::mount::{Mount, MountSource, Submounts};
 use crate::objects::options::files::{FILES, FilesMode, VolumeFiles};
 use crate::objects::task::{ContainerSpec, Healthcheck};
@@ -35,7 +34,7 @@ pub(super) fn container_spec(spec: &ContainerSpec) -> Verdict {
             spec.oom_score_adj
         ));
     }
-    if let Err(error) = ContainerOptions::from_labels(&spec.labels) {
+    if let Err(error) = spec.labels.check() {
         return invalid(error.to_string());
     }
     spec.hosts.iter().try_for_each(|line| host(line))?;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::{Verdict, container, invalid, unimplemented};
 use crate::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
-use crate::objects::options::cron::{self, Schedule};
+use crate::objects::options::cron::{self};
 use crate::objects::options::policy;
 use crate::objects::options::update::CANARY;
+use crate::objects::schedule::Schedule;
 use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
-use crate::objects::{EndpointOptions, ServiceSpec, TaskSpec};
-use crate::schedule::Constraint;
+use crate::objects::{ServiceSpec, TaskSpec};
 
 /// Length of a DNS label.
 const MAX_NAME_LEN: usize = 63;
@@ -48,7 +48,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
 
 fn without_network(spec: &ServiceSpec) -> Verdict {
     let needs_network = !spec.networks().is_empty() || !spec.endpoint.ports.is_empty();
-    match needs_network && spec.task.container.has_option(NO_NETWORK) {
+    match needs_network && spec.task.container.options().no_network {
         true => invalid(format!(
             "a service with {NO_NETWORK} cannot have networks or ports"
         )),
@@ -189,10 +189,8 @@ fn resources(amounts: &ResourceAmounts) -> Verdict {
 }
 
 fn placement(placement: &Placement) -> Verdict {
-    for expression in &placement.constraints {
-        if let Err(error) = Constraint::parse(expression) {
-            return invalid(error.to_string());
-        }
+    if let Err(error) = placement.constraints.check() {
+        return invalid(error.to_string());
     }
     Ok(())
 }
@@ -264,7 +262,7 @@ fn endpoint(spec: &ServiceSpec) -> Verdict {
             "network policy does not apply to the host network: use an overlay network",
         );
     }
-    let options = EndpointOptions::from_labels(&spec.labels);
+    let options = spec.labels.check().map(|options| &options.endpoint);
     let options = options.or_else(|error| invalid(error.to_string()))?;
     if let Err(error) = options.check_ports(&spec.endpoint) {
         return invalid(error.to_string());
@@ -286,7 +284,7 @@ fn endpoint(spec: &ServiceSpec) -> Verdict {
         let before = spec.endpoint.ports.iter().take(index);
         if before
             .into_iter()
-            .any(|other| options.clash(other, &options, port))
+            .any(|other| options.clash(other, options, port))
         {
             return invalid("EndpointSpec: duplicate published ports provided");
         }

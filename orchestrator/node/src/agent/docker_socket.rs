@@ -6,7 +6,6 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use orch_core::objects::ContainerOptions;
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::token::Role;
@@ -40,7 +39,7 @@ impl DockerSocket {
     /// Gives a container orchd's API where it mounts the engine's socket, unless its options say
     /// that it wants the engine.
     pub fn provide(&self, container: &mut ContainerSpec) {
-        let options = ContainerOptions::from_labels(&container.labels).unwrap_or_default();
+        let options = container.options();
         if options.engine_socket {
             return;
         }

@@ -9,8 +9,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use orch_core::objects::Task;
 use orch_core::objects::task::ContainerSpec;
-use orch_core::objects::{ContainerOptions, Task};
 use orch_dataplane::Namespace;
 
 use crate::engine::{Engine, makes_packet_rules};
@@ -26,7 +26,7 @@ pub fn are_in(task: &Task) -> bool {
 
 /// Whether a container has no packet rules but the engine's: its processes cannot make any.
 fn are_alone_in(container: &ContainerSpec) -> bool {
-    let options = ContainerOptions::from_labels(&container.labels);
+    let options = container.labels.check();
     let mut added = container.capability_add.iter();
     !added.any(|name| makes_packet_rules(name)) && options.is_ok_and(|options| !options.privileged)
 }

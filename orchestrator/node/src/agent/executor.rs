@@ -11,7 +11,7 @@ use orch_core::ids::{NetworkId, NodeId, TaskId};
 use orch_core::network::Protocol;
 use orch_core::objects::Problem;
 use orch_core::objects::node::NodeDescription;
-use orch_core::objects::{ContainerOptions, Network, StoredFile, Task};
+use orch_core::objects::{Network, StoredFile, Task};
 use tokio::sync::mpsc;
 
 use super::docker_socket::DockerSocket;
@@ -95,7 +95,7 @@ impl Executor {
         {
             refuse_taken(ports).await?;
         }
-        let options = ContainerOptions::from_labels(&task.spec.container.labels);
+        let options = task.spec.container.labels.check();
         // The managers check this too, but it is this host that must be safe.
         if !self.allows_privileges && options.is_ok_and(|options| options.need_permission()) {
             return Err(SpecError::Privileges.into());

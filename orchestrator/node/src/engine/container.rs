@@ -17,7 +17,6 @@ use bollard::query_parameters::{
 use ipnet::IpNet;
 use orch_core::agent::container_name;
 use orch_core::ids::{NetworkId, NodeId};
-use orch_core::objects::ContainerOptions;
 use orch_core::objects::task::{
     ContainerSpec, Healthcheck, INTERFACE_SYSCTLS, NetworkAttachment, TaskOwner,
 };
@@ -239,7 +238,11 @@ fn container_config(task: &Task, name: &str, node: &NodeId) -> ContainerCreateBo
         user: user.clone(),
         tty: Some(*tty),
         open_stdin: Some(*open_stdin),
-        stdin_once: ContainerOptions::from_labels(&task.spec.container.labels)
+        stdin_once: task
+            .spec
+            .container
+            .labels
+            .check()
             .ok()
             .and_then(|options| options.attached.then_some(true)),
         env: filled(&variables(task)),

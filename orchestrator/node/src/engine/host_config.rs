@@ -89,7 +89,9 @@ pub(super) fn host_config(
 
 /// Adds what a container's labels say, because Docker's API for services has no fields for it.
 fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, SpecError> {
-    let options = ContainerOptions::from_labels(&spec.labels)
+    let options = spec
+        .labels
+        .check()
         .map_err(|error| SpecError::Options(error.to_string()))?;
     let ContainerOptions {
         privileged,
@@ -112,13 +114,13 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         cgroup_permissions: Some(device.permissions.clone()),
     });
     // An empty list means no paths, and a missing one means the engine's defaults.
-    let no_paths = has_all_system_paths(&options).then(Vec::new);
+    let no_paths = has_all_system_paths(options).then(Vec::new);
     Ok(HostConfig {
         privileged: privileged.then_some(true),
         devices: filled(&devices.collect::<Vec<_>>()),
         device_requests: gpus.as_ref().map(|gpus| vec![device_request(gpus)]),
         shm_size: shm_size.map(saturated),
-        security_opt: filled(&security_options(spec, &options)),
+        security_opt: filled(&security_options(spec, options)),
         masked_paths: no_paths.clone(),
         readonly_paths: no_paths,
         ..config

@@ -58,8 +58,8 @@ mod tests {
     #[test]
     fn security_options_come_from_fields_and_labels() {
         let said = |spec: &ContainerSpec| {
-            let options = ContainerOptions::from_labels(&spec.labels).unwrap();
-            security_options(spec, &options).join(" ")
+            let options = spec.labels.check().unwrap();
+            security_options(spec, options).join(" ")
         };
         let label = (
             "orch.security-opt".to_owned(),

@@ -146,7 +146,12 @@ impl NetPlane {
             action: "start the data plane's thread".to_owned(),
             source,
         })?;
-        tokio::spawn(stop.clone().run_until_cancelled_owned(upkeep));
+        let stopping = stop.clone();
+        tokio::spawn(async move {
+            // The owner ends with it, so that the agent opens the data plane again.
+            stopping.run_until_cancelled(upkeep).await;
+            stopping.cancel();
+        });
         Ok(Self {
             stop,
             commands,

@@ -298,8 +298,8 @@ mod tests {
     use orch_core::network::{Subnet, Vni};
     use orch_core::objects::network::NetworkSpec;
     use orch_core::objects::task::{NetworkAttachment, TaskOwner, TaskSpec, TaskStatus};
-    use orch_core::objects::{GenericResources, Labels, Meta, SlotId};
-    use orch_core::task_state::{DesiredState, TaskState};
+    use orch_core::objects::{Meta, SlotId};
+    use orch_core::task_state::TaskState;
     use orch_core::time::Timestamp;
 
     use super::super::ledger::Endpoint;
@@ -338,7 +338,7 @@ mod tests {
 
     fn task() -> Arc<Task> {
         let owner = TaskOwner::Service {
-            labels: Labels::new(),
+            labels: Default::default(),
             id: ServiceId::from_random(1),
             name: "web".to_owned(),
             slot: SlotId::Number(1),

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow};
 use orch_api_types::Labels;
 use orch_api_types::orch::NodeVolume;
+use orch_common::labels::files::FILES;
+use orch_common::labels::files::FILES_MODE as MODE;
+use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
-
-const FILES: &str = "orch.files";
-const MODE: &str = "orch.files.mode";
-const SYNC: &str = "orch.files.sync";
 
 /// A directory or file that services mount by a relative path.
 #[derive(Debug, Clone)]

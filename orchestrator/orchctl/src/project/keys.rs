@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use orch_common::labels::container::GPUS;
+use orch_common::labels::placement::FAILOVER;
 use serde_json::{Value, json};
 
 use super::{Service, items, literal, push, take, text};
@@ -224,7 +226,7 @@ impl Service {
         if !request["options"].is_null() {
             return self.refuse("gpus.options", "configure the driver on the nodes");
         }
-        self.keys["labels"]["orch.gpus"] = json!(gpu_label(request));
+        self.keys["labels"][GPUS] = json!(gpu_label(request));
         let resource = json!({"discrete_resource_spec": {"kind": GPU_RESOURCE, "value": 0}});
         push(
             &mut self.keys["deploy"]["resources"]["reservations"]["generic_resources"],
@@ -268,8 +270,8 @@ impl Service {
         if self.keys["restart"].is_null() && self.keys["deploy"]["restart_policy"].is_null() {
             self.keys["restart"] = json!("no");
         }
-        if self.keys["deploy"]["labels"]["orch.failover"].is_null() {
-            self.keys["deploy"]["labels"]["orch.failover"] = json!("always");
+        if self.keys["deploy"]["labels"][FAILOVER].is_null() {
+            self.keys["deploy"]["labels"][FAILOVER] = json!("always");
         }
         let device = |device: &Value| match device.as_str() {
             Some(short) => short.to_owned(),

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail, ensure};
+pub use orch_common::labels::container::NO_NETWORK;
 use orch_compose::{Document, Node, Options, Source};
 use serde_json::{Map, Value, json};
 
@@ -38,8 +39,6 @@ pub const IMAGE_ID: &str = "com.docker.compose.image";
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// Label of a service whose name in the project differs from its [`stack_key`]: that name.
 pub const SERVICE: &str = "com.docker.compose.service";
-/// Container label of a service without networks.
-pub const NO_NETWORK: &str = "orch.no-network";
 
 /// A project, as Docker Compose has loaded it.
 #[derive(Debug, Clone)]

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use orch_common::labels::placement::GROUP;
+use orch_common::labels::volumes::POLICY;
 use orch_content::pack::SINGLE_FILE;
 use serde_json::{Value, json};
 
@@ -11,7 +13,6 @@ use super::directory::{Mode, shown};
 use super::mounts::{Mount, Source, creates_source};
 use super::{Plan, Project, items, push, text};
 
-const POLICY: &str = "orch.volumes";
 /// Label of a volume that stands for a directory of the project: its relative path.
 const DIRECTORY: &str = "orch.compose.directory";
 /// Label of a volume that stands for an anonymous one: `image` or `file`, whichever declares it.
@@ -30,7 +31,7 @@ impl Placement {
             push(&mut deploy["placement"]["constraints"], constraint.as_str());
         }
         if let Some(group) = &self.group {
-            deploy["labels"]["orch.placement.group"] = json!(group);
+            deploy["labels"][GROUP] = json!(group);
         }
     }
 }

@@ -2,14 +2,13 @@
 //! docs/guide/service-options.md lists them; the daemon judges their values.
 
 use orch_api_types::Labels;
+pub use orch_common::labels::endpoint::OPTION_PREFIX as PREFIX;
+use orch_common::labels::update::CANARY;
 
 use super::SpecError;
 use super::schedule::put_one;
 use crate::args::SharedFlags;
 use crate::flags::PublishedPort;
-
-/// What the labels of all options begin with.
-pub const PREFIX: &str = "orch.endpoint.";
 
 /// The label of an option.
 pub(super) fn label(key: &str) -> String {
@@ -18,7 +17,7 @@ pub(super) fn label(key: &str) -> String {
 
 /// Adds what `--endpoint-opt` and `--update-canary` say.
 pub(super) fn put(labels: &mut Labels, flags: &SharedFlags) {
-    put_one(labels, "orch.update.canary", flags.update_canary.as_deref());
+    put_one(labels, CANARY, flags.update_canary.as_deref());
     labels.extend(
         flags
             .endpoint_opt

@@ -3,6 +3,10 @@
 //! (docs/guide/service-options.md). The daemon judges the values.
 
 use orch_api_types::Labels;
+use orch_common::labels::container::DEVICES;
+use orch_common::labels::container::PRIVILEGED;
+use orch_common::labels::container::SECURITY_OPT;
+use orch_common::labels::container::SHM_SIZE;
 
 use crate::args::HostFlags;
 
@@ -13,10 +17,10 @@ pub(crate) fn put(labels: &mut Labels, flags: &HostFlags) {
     let shm_size = flags.shm_size.as_ref();
     let shm_size = shm_size.map(|size| (size.0 > 0).then(|| size.0.to_string()));
     let values = [
-        ("orch.privileged", privileged),
-        ("orch.shm-size", shm_size),
-        ("orch.devices", list(&flags.device)),
-        ("orch.security-opt", list(&flags.security_opt)),
+        (PRIVILEGED, privileged),
+        (SHM_SIZE, shm_size),
+        (DEVICES, list(&flags.device)),
+        (SECURITY_OPT, list(&flags.security_opt)),
     ];
     for (label, value) in values {
         match value {

@@ -1,15 +1,13 @@
 //! `node update`, `promote`, `demote`: flags applied to a node's spec.
 
 use orch_api_types::{NodeSpec, edit};
+use orch_common::labels::node::DRAIN_MAX_UNAVAILABLE;
+use orch_common::labels::node::DRAIN_ORDER;
 use serde_json::Value;
 
 use super::{SpecError, labels};
 use crate::args::{NodeUpdate, TokenRole};
 use crate::container_options::set;
-
-/// Docker's API has no fields for them, so they are labels of the node.
-const DRAIN_ORDER: &str = "orch.drain.order";
-const DRAIN_MAX_UNAVAILABLE: &str = "orch.drain.max-unavailable";
 
 /// Applies the typed flags; a label to remove must be there.
 pub fn update(mut spec: Value, args: &NodeUpdate) -> Result<Value, SpecError> {

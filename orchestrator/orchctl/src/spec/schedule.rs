@@ -2,13 +2,13 @@
 //! docs/guide/scheduled-jobs.md lists them; the daemon judges their values.
 
 use orch_api_types::Labels;
+use orch_common::labels::cron::CRON;
+use orch_common::labels::cron::OVERLAP;
+use orch_common::labels::cron::WINDOW;
+use orch_common::labels::cron::ZONE;
 
 use crate::args::ScheduleFlags;
 
-const CRON: &str = "orch.cron";
-const ZONE: &str = "orch.cron.zone";
-const OVERLAP: &str = "orch.cron.overlap";
-const WINDOW: &str = "orch.cron.window";
 /// The label with which a service asks the add-on swarm-cronjob to run it.
 pub const ADD_ON_ENABLE: &str = "swarm.cronjob.enable";
 const ADD_ON_SCHEDULE: &str = "swarm.cronjob.schedule";

@@ -1,21 +1,16 @@
 //! `swarm init` and `swarm update`: flags to the swarm's spec and the init request.
 
 use orch_api_types::{ClusterSpec, TaskDefaults, edit};
+use orch_common::labels::cluster::CRON_ZONE;
+use orch_common::labels::cluster::ENCRYPT_NETWORKS;
+use orch_common::labels::cluster::HOST_LOSS_DELAY;
+use orch_common::labels::volumes::POLICY as VOLUMES;
 use serde_json::{Value, json};
 
 use super::{SpecError, schedule};
 use crate::args::{SwarmCa, SwarmInit, SwarmSettings};
 use crate::container_options::set;
 use crate::flags::nanos;
-
-/// Docker's API has no field for it.
-const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
-/// Whether new networks are encrypted by default. Docker's API has no field for it either.
-const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
-/// The time zone of scheduled jobs that name none.
-const CRON_ZONE: &str = "orch.cron-zone";
-/// The volume policy of services that name none.
-const VOLUMES: &str = "orch.volumes";
 
 /// The body of `POST /swarm/init`. What was not typed is left to the daemon's defaults.
 pub fn init(args: &SwarmInit) -> Result<Value, SpecError> {

@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use orch_api_types::{
     ContainerSpec, FileReference, FileTarget, Labels, LogDriver, NetworkAttachment, ServiceSpec,
 };
+use orch_common::labels::container::DEVICES;
+use orch_common::labels::container::PRIVILEGED;
+use orch_common::labels::container::SECURITY_OPT;
 use orch_compose::{Diagnostic, Fields, Node, Place};
 
 use super::declared::{Declared, StoredFile};
@@ -365,9 +368,9 @@ impl Reader<'_, '_> {
 /// A warning about the first option that a host has to allow, if there is one.
 fn privileges(spec: &ContainerSpec, fields: &Fields<'_>) -> Option<Diagnostic> {
     let keys = [
-        ("orch.privileged", "privileged"),
-        ("orch.devices", "devices"),
-        ("orch.security-opt", "security_opt"),
+        (PRIVILEGED, "privileged"),
+        (DEVICES, "devices"),
+        (SECURITY_OPT, "security_opt"),
     ];
     let (_, key) = keys
         .iter()

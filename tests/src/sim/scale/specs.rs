@@ -34,7 +34,7 @@ pub(super) fn network() -> NetworkSpec {
 pub(super) fn service(number: u64, replicas: u64, network: NetworkId) -> ServiceSpec {
     ServiceSpec {
         name: format!("service{number}"),
-        labels: BTreeMap::new(),
+        labels: Default::default(),
         task: TaskSpec {
             container: ContainerSpec {
                 image: "image:1".to_owned(),

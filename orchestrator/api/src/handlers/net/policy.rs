@@ -11,9 +11,7 @@ use http::{Method, StatusCode};
 use orch_api_types::orch;
 use orch_api_types::text::short_list;
 use orch_core::control::{Command, find_network, only_warnings};
-use orch_core::network::policy::{
-    Domain, Finding, Identity, ONE_OFF, Policy, Server, Traffic, resolve,
-};
+use orch_core::network::policy::{Domain, Finding, Identity, ONE_OFF, Server, Traffic, resolve};
 use orch_core::network::suggest::{Observation, Observations, suggest};
 use orch_core::network::{self, DesiredNetwork, Vni};
 use orch_core::objects::Service;
@@ -305,8 +303,13 @@ fn audited<'a>(state: &'a Store, stack: &str) -> Result<(Named<'a>, Vec<String>)
         let in_project = service.spec.labels.get(COMPOSE_SERVICE);
         Some((in_project.map_or(short, String::as_str), service))
     });
-    let (audited, others): (Named<'_>, Named<'_>) = named
-        .partition(|(_, it)| Policy::from_store(&it.spec.labels).is_some_and(|it| it.is_audit));
+    let (audited, others): (Named<'_>, Named<'_>) = named.partition(|(_, it)| {
+        it.spec
+            .options()
+            .policy
+            .clone()
+            .is_some_and(|it| it.is_audit)
+    });
     if audited.is_empty() {
         return Err(ApiError::new(
             StatusCode::NOT_FOUND,

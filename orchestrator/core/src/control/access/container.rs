@@ -7,13 +7,14 @@ use super::stack::Stack;
 use super::{Verdict, needs_grant, needs_operator, refuse_if};
 use crate::control::ControlError;
 use crate::objects::mount::{Mount, MountSource};
+use crate::objects::options::Parsed;
 use crate::objects::options::RESERVED;
 use crate::objects::options::container::{
     API_ROLE, DEVICES, ENGINE_SOCKET, GPUS, PRIVILEGED, SECURITY_OPT,
 };
 use crate::objects::options::files::{FILES, FILES_MODE, FILES_SYNC};
 use crate::objects::task::{AppArmor, ContainerSpec, Seccomp, SelinuxContext, Ulimit};
-use crate::objects::{ContainerOptions, FileKind, FileMount, ImageRef, Labels};
+use crate::objects::{ContainerOptions, FileKind, FileMount, ImageRef};
 
 /// The capabilities that the engine gives every container. Adding one only undoes a `cap_drop`.
 const DEFAULT_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
@@ -232,8 +233,8 @@ fn check_capability(name: &str) -> Verdict {
     )
 }
 
-fn check_options(labels: &Labels) -> Verdict {
-    let parsed = ContainerOptions::from_labels(labels);
+fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
+    let parsed = labels.check();
     let ContainerOptions {
         privileged,
         devices,
@@ -252,7 +253,7 @@ fn check_options(labels: &Labels) -> Verdict {
         )
     };
     let mut refused = [
-        (privileged, PRIVILEGED, "a privileged container"),
+        (*privileged, PRIVILEGED, "a privileged container"),
         (!devices.is_empty(), DEVICES, "a device of the host"),
         (gpus.is_some(), GPUS, "a device of the host"),
         (
@@ -260,7 +261,7 @@ fn check_options(labels: &Labels) -> Verdict {
             SECURITY_OPT,
             "this security option",
         ),
-        (engine_socket, ENGINE_SOCKET, "the engine's socket"),
+        (*engine_socket, ENGINE_SOCKET, "the engine's socket"),
         (api_role.is_some(), API_ROLE, "a socket of the API"),
     ]
     .into_iter();

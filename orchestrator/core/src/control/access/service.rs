@@ -8,15 +8,17 @@ use super::stack::Stack;
 use super::{Verdict, needs_grant, needs_operator, refuse_if};
 use crate::allocate::AUTOMATIC_PORTS;
 use crate::ids::NetworkId;
+use crate::objects::ServiceOptions;
 use crate::objects::network::INGRESS;
-use crate::objects::options::cron::is_add_on;
+use crate::objects::options::Parsed;
 use crate::objects::options::endpoint::PortOptions;
 use crate::objects::options::service::ServiceLabel;
 use crate::objects::options::volumes::{BackupMethod, REPOSITORY, VolumeOptions};
+use crate::objects::schedule::is_add_on;
 use crate::objects::service::{EndpointSpec, PortConfig};
 use crate::objects::task::{LogDriver, NetworkAttachmentConfig, Placement, Resources};
 use crate::objects::token::{Rights, Role, stack_of};
-use crate::objects::{EndpointOptions, Labels, Service, ServiceSpec, TaskSpec};
+use crate::objects::{EndpointOptions, Service, ServiceSpec, TaskSpec};
 use crate::store::State;
 
 /// Log drivers that write only to the container's own log. The others open sockets and files of
@@ -90,7 +92,7 @@ impl Stack<'_> {
         self.check_container(service, container)
     }
 
-    fn check_option(&self, key: &str, labels: &Labels) -> Verdict {
+    fn check_option(&self, key: &str, labels: &Parsed<ServiceOptions>) -> Verdict {
         match ServiceLabel::of(key) {
             // The members of a group follow each other to one node.
             Some(ServiceLabel::Group) => self.check_name(&format!("Labels.{key}"), &labels[key]),
@@ -104,7 +106,7 @@ impl Stack<'_> {
                     drain: _,
                     retired: _,
                     ports,
-                } = EndpointOptions::from_store(labels);
+                } = &labels.options().endpoint;
                 // These only narrow a port, which needs a grant itself.
                 for PortOptions {
                     address: _,
@@ -129,7 +131,7 @@ impl Stack<'_> {
     }
 
     /// Nodes run restic as root with the settings in the repository's secret.
-    fn check_backups(&self, labels: &Labels) -> Verdict {
+    fn check_backups(&self, labels: &Parsed<ServiceOptions>) -> Verdict {
         let VolumeOptions {
             method:
                 BackupMethod {
@@ -142,18 +144,18 @@ impl Stack<'_> {
             hook: _,
             policy: _,
             schedule: _,
-        } = VolumeOptions::from_store(labels);
+        } = &labels.options().volumes;
         let field = format!("Labels.{REPOSITORY}");
         if repository.is_empty() {
             return Ok(());
         }
-        let is_writable = self.check_name("", &repository).is_ok();
+        let is_writable = self.check_name("", repository).is_ok();
         refuse_if(
             is_writable,
             &field,
             "a backup repository in a secret of the stack",
         )?;
-        match self.deployer.grants.secrets.contains(&repository) {
+        match self.deployer.grants.secrets.contains(repository) {
             true => Ok(()),
             false => Err(needs_grant(
                 field,

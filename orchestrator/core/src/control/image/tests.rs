@@ -84,7 +84,7 @@ fn bare_tag(spec: &mut ServiceSpec) {
 fn update_that_replaces_tasks_follows_the_tag_and_a_rollback_returns() {
     let env = |spec: &mut ServiceSpec| spec.task.container.env.push("A=1".to_owned());
     let moves = |spec: &mut ServiceSpec| {
-        spec.task.placement.constraints = vec!["node.labels.a==b".to_owned()];
+        spec.task.placement.constraints = vec!["node.labels.a==b".to_owned()].into();
     };
     for change in [force, env, moves] {
         let mut web = Deployed::new("app:1");
@@ -105,7 +105,7 @@ fn update_that_keeps_tasks_keeps_the_digest_and_warns_about_a_moved_tag() {
     assert_eq!(web.update(None, |_| ()), "");
     assert!(web.update(Some("d2"), |_| ()).contains("--force web"));
     web.update(Some("d2"), |spec| {
-        spec.task.placement.constraints = vec!["node.labels.a!=b".to_owned()];
+        spec.task.placement.constraints = vec!["node.labels.a!=b".to_owned()].into();
     });
     web.update(Some("d2"), |spec| {
         spec.mode = ServiceMode::Replicated { replicas: 2 };

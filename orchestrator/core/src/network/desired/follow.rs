@@ -258,8 +258,8 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
         );
         let names = view.names_of_service(service).into_iter();
         keys.extend(names.map(|(vni, name)| Key::Name(vni, name)));
-        let options = service.spec.endpoint_options();
-        let ports = view.published(service, &options, super::PublishMode::Ingress);
+        let options = &service.spec.options().endpoint;
+        let ports = view.published(service, options, super::PublishMode::Ingress);
         keys.extend(ports.into_iter().map(|port| Key::Port(port.frontend)));
     }
     for task in tasks {

@@ -27,7 +27,7 @@ impl View<'_> {
                     .is_some_and(|id| self.state.service(id).is_none())
             {
                 let last = task.removed_service.as_ref().map(|it| &it.policy);
-                let policy = Policy::from_store(last.unwrap_or(labels));
+                let policy = last.unwrap_or(labels).options().policy.clone();
                 let policy = policy.map(|it| compile(self.state, labels, it, name_servers(task)));
                 let owner = Owner::Service(name.to_owned());
                 if let Some(policy) = policy
@@ -39,7 +39,7 @@ impl View<'_> {
         }
         for spec in self.services.iter().map(|service| &service.spec) {
             let name = name_in_rules(&spec.name, &spec.labels);
-            if let Some(policy) = Policy::from_store(&spec.labels)
+            if let Some(policy) = spec.options().policy.clone()
                 && (name == spec.name || self.state.service_by_name(name).is_none())
             {
                 let servers = &spec.task.container.dns.nameservers;

@@ -17,7 +17,7 @@ pub(super) fn pool(
     serving: &[&Arc<Task>],
     backend: impl Fn(&Task) -> Option<Backend>,
 ) -> Pool {
-    let canary = service.spec.canary_percent().map(|percent| {
+    let canary = service.spec.options().canary_percent.map(|percent| {
         let canaries = serving.iter().filter(|task| task.is_canary);
         let backends = canaries.filter_map(|task| backend(task)).collect();
         Canary { percent, backends }

@@ -1,13 +1,7 @@
 //! Load balancing options of a service.
 
+pub use orch_common::labels::balancing::{BALANCE, PREFER};
 use serde::{Deserialize, Serialize};
-
-use super::Labels;
-
-/// The load balancing [`Algorithm`].
-pub const BALANCE: &str = "orch.endpoint.balance";
-/// Which tasks the clients of a virtual IP prefer: see [`Locality`].
-pub const PREFER: &str = "orch.endpoint.prefer";
 
 /// How a node chooses the backend of a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,13 +41,5 @@ impl Locality {
             None if value == "node" => Ok(Self::Node),
             _ => Err("\"node\" or a node label such as \"node.labels.zone\""),
         }
-    }
-}
-
-/// The node label that a service's [`PREFER`] names, if any.
-pub(crate) fn locality_label(labels: &Labels) -> Option<String> {
-    match Locality::parse(labels.get(PREFER)?).ok()? {
-        Locality::Label(name) => Some(name),
-        Locality::Node => None,
     }
 }

@@ -2,19 +2,14 @@
 
 use std::time::Duration;
 
+pub use orch_common::labels::cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
+
 use super::volumes::{POLICY, Policy};
-use super::{Labels, OptionError, options_of, parse_option_time};
+use super::{Errors, Labels, OptionError, Parse, options_of, parse_option_time};
 use crate::objects::timetable::Zone;
 
-/// How long to wait before the tasks of an unreachable host are replaced.
-pub const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
-/// Whether new networks are encrypted unless their option `encrypted` says otherwise.
-pub const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
-/// The time zone of scheduled jobs that name none.
-pub const CRON_ZONE: &str = "orch.cron-zone";
-
 /// The delay in a service's labels, which overrides the swarm's for that service's tasks.
-pub fn host_loss_delay(labels: &Labels) -> Result<Option<Duration>, OptionError> {
+pub(super) fn host_loss_delay(labels: &Labels) -> Result<Option<Duration>, OptionError> {
     let parse = |value: &String| {
         parse_option_time(value)
             .map_err(|expected| OptionError::value(HOST_LOSS_DELAY, value, expected))
@@ -48,26 +43,20 @@ impl Default for ClusterOptions {
     }
 }
 
-impl ClusterOptions {
-    /// The options in a swarm's labels. Ignores labels that do not belong to orchd.
-    pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
-        let mut options = Self::default();
-        for (label, value) in options_of(labels) {
-            options.set(label, value)?;
-        }
-        Ok(options)
-    }
+impl Parse for ClusterOptions {
+    type Source = Labels;
 
-    /// The same for labels in the store. Ignores options that cannot be read.
-    pub fn from_store(labels: &Labels) -> Self {
+    /// An option that must not be ignored needs a feature level, so this orchd knows it.
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
-            // An option that must not be ignored needs a level, so this orchd knows it.
-            _ = options.set(label, value);
+            errors.note(options.set(label, value));
         }
         options
     }
+}
 
+impl ClusterOptions {
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refuse = |expected| OptionError::value(label, value, expected);
         match label {
@@ -90,10 +79,14 @@ impl ClusterOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::options::Parsed;
 
     fn parsed(label: &str, value: &str) -> Result<ClusterOptions, String> {
         let labels = Labels::from([(label.to_owned(), value.to_owned())]);
-        ClusterOptions::from_labels(&labels).map_err(|error| error.to_string())
+        Parsed::<ClusterOptions>::from(labels)
+            .check()
+            .cloned()
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -108,7 +101,7 @@ mod tests {
     fn unreadable_swarm_option_does_not_affect_the_others() {
         let labels = [(HOST_LOSS_DELAY, "1m"), ("orch.newer", "x")];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let options = ClusterOptions::from_store(&labels.into());
+        let options = ClusterOptions::parse(&labels.into(), &mut Errors::default());
         assert_eq!(options.host_loss_delay, Duration::from_secs(60));
     }
 

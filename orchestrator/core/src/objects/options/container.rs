@@ -3,31 +3,13 @@
 //! Options that give a container more access to its host than Swarm gives to every service need
 //! that host's permission (`orchd --allow-privileges`).
 
-use super::{Labels, OptionError, options_of};
-use crate::objects::task::ContainerSpec;
-use crate::objects::token::Role;
+pub use orch_common::labels::container::{
+    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT,
+    SHM_SIZE,
+};
 
-/// Whether containers may do everything that the host's root may.
-pub const PRIVILEGED: &str = "orch.privileged";
-/// Devices of the host: `HOST[:CONTAINER[:PERMISSIONS]]`, separated by commas.
-pub const DEVICES: &str = "orch.devices";
-/// Size of `/dev/shm`, with a unit or in bytes.
-pub const SHM_SIZE: &str = "orch.shm-size";
-/// The engine's security options, separated by commas.
-pub const SECURITY_OPT: &str = "orch.security-opt";
-/// Whether a container that mounts the engine's socket gets the engine's own, instead of the
-/// swarm's.
-pub const ENGINE_SOCKET: &str = "orch.engine-socket";
-/// The GPUs that the engine gives to the container: `all`, a number, or `device=ID[,ID...]`,
-/// optionally followed by `;driver=NAME` and `;capabilities=NAME[,NAME...]`.
-pub const GPUS: &str = "orch.gpus";
-/// Whether the container waits until a client has attached to it and starts it. Its standard input
-/// ends with that client's.
-pub const ATTACHED: &str = "orch.attached";
-/// Whether the container has only a loopback interface.
-pub const NO_NETWORK: &str = "orch.no-network";
-/// The role of the socket that a container gets where it mounts the engine's.
-pub const API_ROLE: &str = "orch.api-role";
+use super::{Errors, Labels, OptionError, Parse, options_of};
+use crate::objects::role::Role;
 
 /// The options of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,9 +58,17 @@ pub struct Device {
     pub permissions: String,
 }
 
+impl Parse for ContainerOptions {
+    type Source = Labels;
+
+    /// A container with a label that cannot be read gets no options, and its node refuses it.
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
+        errors.note(Self::read(labels)).unwrap_or_default()
+    }
+}
+
 impl ContainerOptions {
-    /// The options in a container's labels. Ignores labels that do not belong to orchd.
-    pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
+    fn read(labels: &Labels) -> Result<Self, OptionError> {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
             let refuse = |expected| OptionError::value(label, value, expected);
@@ -137,13 +127,6 @@ impl ContainerOptions {
     }
 }
 
-impl ContainerSpec {
-    /// Whether one of the options that are switches is on.
-    pub fn has_option(&self, label: &str) -> bool {
-        self.labels.get(label).is_some_and(|value| value == "true")
-    }
-}
-
 /// Whether Docker's API lets every service have a security option (`ContainerSpec.Privileges`).
 fn is_for_all(option: &str) -> bool {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
@@ -187,10 +170,14 @@ fn parse_device(text: &str) -> Option<Device> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::options::Parsed;
 
     fn parsed(label: &str, value: &str) -> Result<ContainerOptions, String> {
         let labels = Labels::from([(label.to_owned(), value.to_owned())]);
-        ContainerOptions::from_labels(&labels).map_err(|error| error.to_string())
+        Parsed::<ContainerOptions>::from(labels)
+            .check()
+            .cloned()
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
+pub use orch_common::labels::cron::{CRON, OVERLAP, WINDOW, ZONE};
+
 use super::{Labels, OptionError};
-use crate::objects::ServiceSpec;
-use crate::objects::service::ServiceMode;
-use crate::objects::task::RestartCondition;
 use crate::objects::timetable::{Timetable, Zone};
 use crate::time::Timestamp;
 
-/// The schedule. The other labels begin with it.
-pub const CRON: &str = "orch.cron";
-const ZONE: &str = "orch.cron.zone";
-const OVERLAP: &str = "orch.cron.overlap";
-pub(super) const WINDOW: &str = "orch.cron.window";
 pub(super) const LABELS: [&str; 4] = [CRON, ZONE, OVERLAP, WINDOW];
 
 const ADD_ON_ENABLE: &str = "swarm.cronjob.enable";
@@ -21,8 +15,6 @@ pub(crate) const ADD_ON_SCHEDULE: &str = "swarm.cronjob.schedule";
 const ADD_ON_SKIP: &str = "swarm.cronjob.skip-running";
 const ADD_ON_REPLICAS: &str = "swarm.cronjob.replicas";
 const ADD_ON_LOGIN: &str = "swarm.cronjob.registry-auth";
-/// The last part of the name of the add-on's image.
-const ADD_ON_IMAGE: &str = "swarm-cronjob";
 
 /// By default a run may begin this much later than its time, which covers any change of the leader.
 const DEFAULT_WINDOW: Duration = Duration::from_secs(60);
@@ -38,9 +30,9 @@ pub enum Overlap {
     Replace,
 }
 
-/// When and how a job runs.
+/// When a job runs.
 #[derive(Debug, Clone)]
-pub struct Schedule {
+pub struct Timing {
     /// The times.
     pub timetable: Timetable,
     /// Their zone; `None` for that of the swarm.
@@ -49,28 +41,21 @@ pub struct Schedule {
     pub overlap: Overlap,
     /// How much later than its time a run may still begin.
     pub window: Duration,
-    /// The mode of a run. The add-on's services are no jobs, but run like ones.
-    pub mode: ServiceMode,
     /// Whether the add-on's labels ask for it.
     pub is_of_add_on: bool,
+    /// The add-on's number of tasks in a run. Only replicated services have one.
+    pub(in crate::objects) replicas: Result<u64, OptionError>,
 }
 
-impl Schedule {
-    /// The schedule in a service's labels, if it has one.
-    pub fn of(spec: &ServiceSpec) -> Result<Option<Self>, OptionError> {
-        let labels = &spec.labels;
+impl Timing {
+    /// The timing in a service's labels, if they have one.
+    pub(super) fn parse(labels: &Labels) -> Result<Option<Self>, OptionError> {
         let is_of_add_on = !labels.contains_key(CRON);
-        let (label, overlap, mode) = if !is_of_add_on {
-            (CRON, Overlap::Skip, spec.mode.clone())
-        } else if asks_for_runs(spec) {
-            let overlap = if is_true(labels, ADD_ON_SKIP) {
-                Overlap::Skip
-            } else {
-                Overlap::Replace
-            };
-            (ADD_ON_SCHEDULE, overlap, add_on_mode(spec)?)
-        } else {
-            return Ok(None);
+        let (label, overlap) = match is_of_add_on {
+            false => (CRON, Overlap::Skip),
+            true if !is_for_add_on(labels) => return Ok(None),
+            true if is_true(labels, ADD_ON_SKIP) => (ADD_ON_SCHEDULE, Overlap::Skip),
+            true => (ADD_ON_SCHEDULE, Overlap::Replace),
         };
         let text = labels.get(label).map_or("", String::as_str);
         let timetable = Timetable::parse(text).map_err(|e| OptionError::value(label, text, e))?;
@@ -79,8 +64,8 @@ impl Schedule {
             zone: read(labels, ZONE, Zone::parse)?,
             overlap: read(labels, OVERLAP, parse_overlap)?.unwrap_or(overlap),
             window: read(labels, WINDOW, parse_window)?.unwrap_or(DEFAULT_WINDOW),
-            mode,
             is_of_add_on,
+            replicas: read(labels, ADD_ON_REPLICAS, parse_replicas).map(|count| count.unwrap_or(1)),
         }))
     }
 
@@ -123,52 +108,6 @@ fn is_true(labels: &Labels, label: &str) -> bool {
     read(labels, label, go_bool) == Ok(Some(true))
 }
 
-/// Whether the add-on's labels make a job of a service. They do not if its tasks run all the time:
-/// the add-on only restarts those.
-pub fn asks_for_runs(spec: &ServiceSpec) -> bool {
-    let restart = spec.task.restart.as_ref().map(|policy| policy.condition);
-    let restarts_always = restart.is_none_or(|condition| condition == RestartCondition::Any);
-    let is_lasting = !spec.mode.is_job() && spec.replicas() != Some(0) && restarts_always;
-    is_for_add_on(&spec.labels) && !is_lasting
-}
-
-/// Whether a service runs the add-on itself.
-pub fn is_add_on(spec: &ServiceSpec) -> bool {
-    let image = spec
-        .task
-        .container
-        .image
-        .split('@')
-        .next()
-        .unwrap_or_default();
-    let name = image
-        .rsplit('/')
-        .next()
-        .and_then(|last| last.split(':').next());
-    name == Some(ADD_ON_IMAGE) && spec.replicas() != Some(0)
-}
-
-fn add_on_mode(spec: &ServiceSpec) -> Result<ServiceMode, OptionError> {
-    let count = |text: &str| {
-        let count = text
-            .parse()
-            .ok()
-            .filter(|count| (1..=10_000).contains(count));
-        count.ok_or("a number from 1 to 10000")
-    };
-    Ok(match &spec.mode {
-        ServiceMode::Replicated { .. } => {
-            let tasks = read(&spec.labels, ADD_ON_REPLICAS, count)?.unwrap_or(1);
-            ServiceMode::ReplicatedJob {
-                max_concurrent: tasks,
-                total_completions: tasks,
-            }
-        }
-        ServiceMode::Global | ServiceMode::GlobalJob => ServiceMode::GlobalJob,
-        job @ ServiceMode::ReplicatedJob { .. } => job.clone(),
-    })
-}
-
 fn read<T>(
     labels: &Labels,
     label: &str,
@@ -198,4 +137,10 @@ fn parse_overlap(text: &str) -> Result<Overlap, &'static str> {
 fn parse_window(text: &str) -> Result<Duration, &'static str> {
     let window = orch_units::parse_duration(text).filter(|span| WINDOWS.contains(span));
     window.ok_or("a duration from 10s to 744h, such as 10m")
+}
+
+fn parse_replicas(text: &str) -> Result<u64, &'static str> {
+    let count = text.parse().ok();
+    let count = count.filter(|count| (1..=10_000).contains(count));
+    count.ok_or("a number from 1 to 10000")
 }

@@ -6,24 +6,13 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::balancing::{Algorithm, Locality};
-use super::cluster::host_loss_delay;
-use super::placement;
-use super::policy::Policy;
-use super::rebalance::is_automatic;
-use super::service::{ENDPOINT_PREFIX, ServiceLabel};
-use super::update::{canary_percent, progress_deadline};
-use super::volumes;
-use super::{Labels, OptionError, options_of, parse_option_time};
-use crate::objects::net::{Protocol, Rate, Sources};
-use crate::objects::service::{EndpointMode, EndpointSpec, PortConfig};
+pub use orch_common::labels::endpoint::{DRAIN, OPTION_PREFIX, RETIRED};
 
-/// What the key of every option begins with.
-pub const OPTION_PREFIX: &str = ENDPOINT_PREFIX;
-/// How long a stopping task keeps its connections.
-pub(super) const DRAIN: &str = "orch.endpoint.drain";
-/// For how long the address of an ended task leads to another task.
-pub const RETIRED: &str = "orch.endpoint.retired";
+use super::balancing::{Algorithm, Locality};
+use super::{Errors, Labels, OptionError, Parse, parse_option_time};
+use crate::objects::net::{Protocol, Rate, Sources};
+use crate::objects::ports::{EndpointMode, EndpointSpec, PortConfig};
+
 /// That time with DNS round robin: clients keep an address for longer than DNS allows.
 pub const REST: Duration = Duration::from_secs(300);
 /// That time for services behind Traefik, which asks for tasks every 15 s and applies an answer
@@ -79,28 +68,35 @@ impl Default for EndpointOptions {
     }
 }
 
-impl EndpointOptions {
-    /// The options in a service's labels. Ignores labels that do not belong to orchd.
-    pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
+impl Parse for EndpointOptions {
+    type Source = Labels;
+
+    /// A port with an option that cannot be read accepts no clients, because the option may be a
+    /// restriction.
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
         let mut options = Self::default();
-        for (label, value) in options_of(labels) {
-            let unknown = || OptionError::UnknownOfService {
-                label: label.clone(),
-            };
-            match ServiceLabel::of(label).ok_or_else(unknown)? {
-                ServiceLabel::ProgressDeadline => progress_deadline(labels).map(drop)?,
-                ServiceLabel::Canary => canary_percent(labels).map(drop)?,
-                ServiceLabel::HostLossDelay => host_loss_delay(labels).map(drop)?,
-                ServiceLabel::Rebalance => is_automatic(labels).map(drop)?,
-                ServiceLabel::Failover => placement::always_fails_over(labels).map(drop)?,
-                ServiceLabel::Volumes => volumes::VolumeOptions::from_labels(labels).map(drop)?,
-                // A schedule depends on the service's mode too, so it is checked with the spec.
-                ServiceLabel::Group | ServiceLabel::Schedule => {}
-                ServiceLabel::Policy => Policy::from_labels(labels).map(drop)?,
-                ServiceLabel::Endpoint => options.set(label, value)?,
+        let mut closed = BTreeSet::new();
+        for (label, value) in labels {
+            if let Some(key) = label.strip_prefix(OPTION_PREFIX)
+                && errors.note(options.set(label, value)).is_none()
+            {
+                closed.extend(parse_port_key(key).map(|(port, _)| port));
             }
         }
-        for ((target, protocol), port) in &options.ports {
+        errors.note(options.check_sources());
+        for port in closed {
+            options.ports.entry(port).or_default().sources = Sources {
+                deny: [Ipv4Net::default().into(), Ipv6Net::default().into()].into(),
+                ..Sources::default()
+            };
+        }
+        options
+    }
+}
+
+impl EndpointOptions {
+    fn check_sources(&self) -> Result<(), OptionError> {
+        for ((target, protocol), port) in &self.ports {
             let Sources { allow, deny, .. } = &port.sources;
             if let Some(range) = allow.intersection(deny).next() {
                 return Err(OptionError::Contradiction {
@@ -109,27 +105,7 @@ impl EndpointOptions {
                 });
             }
         }
-        Ok(options)
-    }
-
-    /// The same for labels in the store. A port with an option that cannot be read accepts no
-    /// clients, because the option may be a restriction.
-    pub fn from_store(labels: &Labels) -> Self {
-        let mut options = Self::default();
-        let mut closed = BTreeSet::new();
-        for (label, value) in options_of(labels) {
-            if options.set(label, value).is_err() {
-                let key = label.strip_prefix(OPTION_PREFIX);
-                closed.extend(key.and_then(parse_port_key).map(|(port, _)| port));
-            }
-        }
-        for port in closed {
-            options.ports.entry(port).or_default().sources = Sources {
-                deny: [Ipv4Net::default().into(), Ipv6Net::default().into()].into(),
-                ..Sources::default()
-            };
-        }
-        options
+        Ok(())
     }
 
     /// Fails if there are options for a port that is not published.
@@ -198,9 +174,13 @@ impl EndpointOptions {
 
 /// For how long the address of an ended task leads to other tasks of a service with these labels.
 /// `None` if it does not, because clients use the virtual address.
-pub fn rest_of_addresses(labels: &Labels, mode: EndpointMode) -> Option<Duration> {
+pub(in crate::objects) fn rest_of_addresses(
+    labels: &Labels,
+    options: &EndpointOptions,
+    mode: EndpointMode,
+) -> Option<Duration> {
     let rest = if labels.contains_key(RETIRED) {
-        EndpointOptions::from_store(labels).retired
+        options.retired
     } else if mode == EndpointMode::DnsRoundRobin {
         Some(REST)
     } else {
@@ -290,12 +270,17 @@ fn parse_ranges(value: &str) -> Result<BTreeSet<IpNet>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::ServiceOptions;
+    use crate::objects::options::Parsed;
 
     fn parse(labels: &[(&str, &str)]) -> Result<EndpointOptions, OptionError> {
         let labels = labels
             .iter()
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        EndpointOptions::from_labels(&labels.collect())
+        labels
+            .collect::<Parsed<ServiceOptions>>()
+            .check()
+            .map(|all| all.endpoint.clone())
     }
 
     #[test]
@@ -364,7 +349,7 @@ mod tests {
             (&port(82, "deny"), "eu-west"),
         ];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let options = EndpointOptions::from_store(&labels.into());
+        let options = EndpointOptions::parse(&labels.into(), &mut Errors::default());
         assert_eq!(options.drain, Duration::from_secs(30));
         let sources = |number| &options.ports[&(number, Protocol::Tcp)].sources;
         let lan: BTreeSet<IpNet> = ["10.0.0.0/8".parse().unwrap()].into();

@@ -1,16 +1,9 @@
 //! Options of volume mounts: files that travel with a service, and fill the volume on each node.
 
+pub use orch_common::labels::files::{FILES, FILES_MODE, FILES_SYNC};
 use orch_units::Digest;
 
 use super::{Labels, OptionError};
-use crate::objects::mount::{Mount, MountSource};
-
-/// The digest of the archive with the files.
-pub const FILES: &str = "orch.files";
-/// What happens when the archive changes.
-pub const FILES_MODE: &str = "orch.files.mode";
-/// A number whose increase copies the files into the volume once, whatever its mode.
-pub const FILES_SYNC: &str = "orch.files.sync";
 
 /// The files of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,15 +53,5 @@ impl VolumeFiles {
                 .parse()
                 .map_err(|_| refuse(FILES_SYNC, "a number"))?,
         }))
-    }
-}
-
-impl Mount {
-    /// The files that fill this volume, if any.
-    pub fn files(&self) -> Option<VolumeFiles> {
-        match &self.source {
-            MountSource::Volume { labels, .. } => VolumeFiles::from_labels(labels).ok()?,
-            MountSource::Bind { .. } | MountSource::Tmpfs { .. } => None,
-        }
     }
 }

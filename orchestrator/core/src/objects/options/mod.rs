@@ -3,17 +3,17 @@
 //! All labels below `orch.` belong to orchd. Unknown ones are refused: a misspelled option must not
 //! be ignored silently. docs/guide/service-options.md describes the options for users.
 //!
-//! `from_store` reads labels that are in the store already. A newer orchd may have written them, so
-//! one that cannot be read does not affect the others. If it may be a restriction, the strictest
-//! one applies.
+//! A spec has its labels as [`Parsed`], which reads them once.
 
 pub mod balancing;
 pub mod cluster;
+pub mod constraint;
 pub mod container;
 pub mod cron;
 pub mod endpoint;
 pub mod files;
 pub mod node;
+mod parsed;
 pub mod placement;
 pub mod policy;
 pub mod rebalance;
@@ -28,11 +28,14 @@ use ipnet::IpNet;
 use super::Labels;
 use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
+use constraint::InvalidConstraint;
 use container::{
     API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT,
     SHM_SIZE,
 };
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
+pub use parsed::Parsed;
+use parsed::{Errors, Parse};
 
 /// Labels below this belong to orchd.
 pub(crate) const RESERVED: &str = "orch.";
@@ -123,6 +126,9 @@ pub enum OptionError {
         /// The label's key.
         label: String,
     },
+    /// A placement constraint is invalid.
+    #[error(transparent)]
+    Constraint(#[from] InvalidConstraint),
     /// A range is both allowed and denied.
     #[error("clients in {range} are both allowed and denied at port {port}")]
     Contradiction {

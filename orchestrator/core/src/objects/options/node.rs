@@ -1,11 +1,8 @@
 //! Options of a node.
 
-use super::{Labels, OptionError, options_of};
+pub use orch_common::labels::node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
-/// Whether a task that has to leave a drained node stops first, or its replacement starts first.
-pub const DRAIN_ORDER: &str = "orch.drain.order";
-/// How many tasks of a service may be missing at once because of drained nodes.
-pub const DRAIN_MAX_UNAVAILABLE: &str = "orch.drain.max-unavailable";
+use super::{Errors, Labels, OptionError, Parse, options_of};
 
 /// The options of a node. The default is the same as in Swarm: everything stops at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,27 +24,21 @@ pub enum DrainOrder {
     StartFirst,
 }
 
-impl NodeOptions {
-    /// The options in a node's labels. Ignores labels that do not belong to orchd.
-    pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
-        let mut options = Self::default();
-        for (label, value) in options_of(labels) {
-            options.set(label, value)?;
-        }
-        Ok(options)
-    }
+impl Parse for NodeOptions {
+    type Source = Labels;
 
-    /// The same for labels in the store. A limit that cannot be read counts as the strictest one.
-    pub fn from_store(labels: &Labels) -> Self {
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
-            if options.set(label, value).is_err() && label == DRAIN_MAX_UNAVAILABLE {
+            if errors.note(options.set(label, value)).is_none() && label == DRAIN_MAX_UNAVAILABLE {
                 options.max_unavailable = Some(1);
             }
         }
         options
     }
+}
 
+impl NodeOptions {
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refuse = |expected| OptionError::value(label, value, expected);
         match label {
@@ -76,10 +67,14 @@ impl NodeOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::options::Parsed;
 
     fn parsed(label: &str, value: &str) -> Result<NodeOptions, String> {
         let labels = Labels::from([(label.to_owned(), value.to_owned())]);
-        NodeOptions::from_labels(&labels).map_err(|error| error.to_string())
+        Parsed::<NodeOptions>::from(labels)
+            .check()
+            .copied()
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -104,7 +99,10 @@ mod tests {
             drain_order: DrainOrder::StartFirst,
             max_unavailable: Some(1),
         };
-        assert_eq!(NodeOptions::from_store(&labels.into()), expected);
+        assert_eq!(
+            NodeOptions::parse(&labels.into(), &mut Errors::default()),
+            expected
+        );
     }
 
     #[test]

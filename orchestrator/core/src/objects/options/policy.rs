@@ -4,22 +4,15 @@ use std::fmt;
 use std::str::FromStr;
 
 use ipnet::IpNet;
+pub use orch_common::labels::policy::{FROM, MODE, ONLY, TO};
 use orch_units::{parse_range, show_range};
 use serde::{Deserialize, Serialize};
 
-use super::{Labels, OptionError};
+use super::{Errors, Labels, OptionError};
 use crate::objects::net::Protocol;
 
-/// Who may connect to a service.
-pub const FROM: &str = "orch.policy.from";
-/// What a service may connect to.
-pub const TO: &str = "orch.policy.to";
-/// Whether a service's rules are enforced, or only audited.
-pub const MODE: &str = "orch.policy.mode";
 /// The labels of a service.
 pub const LABELS: [&str; 3] = [FROM, TO, MODE];
-/// The label of a network: one end of each connection must be listed.
-pub const ONLY: &str = "orch.only";
 
 /// The most rules in a label. Each port or port range counts as one.
 pub const MAX_RULES: usize = 256;
@@ -80,22 +73,13 @@ pub enum Ports {
 }
 
 impl Policy {
-    /// The policy in a service's labels, if they have one.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, OptionError> {
+    /// The policy in a service's labels, if they have one. A label that cannot be read allows
+    /// nothing.
+    pub(super) fn parse(labels: &Labels, errors: &mut Errors) -> Option<Self> {
         let policy = Self {
-            from: rules(labels, FROM)?,
-            to: rules(labels, TO)?,
-            is_audit: is_audit(labels)?,
-        };
-        Ok(Some(policy).filter(|policy| *policy != Self::default()))
-    }
-
-    /// The same for labels in the store. A label that cannot be read allows nothing.
-    pub fn from_store(labels: &Labels) -> Option<Self> {
-        let policy = Self {
-            from: rules(labels, FROM).unwrap_or(Some(Vec::new())),
-            to: rules(labels, TO).unwrap_or(Some(Vec::new())),
-            is_audit: is_audit(labels).unwrap_or_default(),
+            from: errors.note(rules(labels, FROM)).unwrap_or(Some(Vec::new())),
+            to: errors.note(rules(labels, TO)).unwrap_or(Some(Vec::new())),
+            is_audit: errors.note(is_audit(labels)).unwrap_or_default(),
         };
         Some(policy).filter(|policy| *policy != Self::default())
     }

@@ -1,12 +1,11 @@
 //! The option that lets a service be rebalanced by itself.
 
+pub use orch_common::labels::rebalance::REBALANCE;
+
 use super::{Labels, OptionError};
 
-/// Whether tasks are spread again after hosts have come or returned.
-pub const REBALANCE: &str = "orch.rebalance";
-
 /// The option in a service's labels.
-pub fn is_automatic(labels: &Labels) -> Result<bool, OptionError> {
+pub(super) fn is_automatic(labels: &Labels) -> Result<bool, OptionError> {
     let parse = |value: &String| {
         let refused = |_| OptionError::value(REBALANCE, value, "\"true\" or \"false\"");
         value.to_ascii_lowercase().parse().map_err(refused)

@@ -1,12 +1,78 @@
-//! The kinds of labels that a service can have below `orch.`.
+//! All options of a service.
 
-use super::cluster::HOST_LOSS_DELAY;
-use super::rebalance::REBALANCE;
-use super::update::{CANARY, PROGRESS_DEADLINE};
-use super::{cron, placement, policy, volumes};
+use std::time::Duration;
 
-/// What the key of every option of the endpoint begins with.
-pub const ENDPOINT_PREFIX: &str = "orch.endpoint.";
+use super::balancing::Locality;
+use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
+use super::cron::Timing;
+use super::endpoint::{EndpointOptions, OPTION_PREFIX};
+use super::policy::Policy;
+use super::rebalance::{REBALANCE, is_automatic};
+use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
+use super::volumes::VolumeOptions;
+use super::{Errors, Labels, OptionError, Parse, cron, options_of, placement, policy, volumes};
+
+/// The options in a service's labels.
+#[derive(Debug)]
+pub struct ServiceOptions {
+    /// Those of its virtual IP and its published ports.
+    pub endpoint: EndpointOptions,
+    /// Its network policy.
+    pub policy: Option<Policy>,
+    /// Those of its volumes and their backups.
+    pub volumes: VolumeOptions,
+    /// When it runs. Whether an error counts depends on the rest of the spec.
+    pub timing: Result<Option<Timing>, OptionError>,
+    /// How long an update may continue without another new task that runs.
+    pub progress_deadline: Option<Duration>,
+    /// The canary's share of new connections; `None` if updates have no canary.
+    pub canary_percent: Option<u8>,
+    /// Overrides the swarm's delay for its tasks.
+    pub host_loss_delay: Option<Duration>,
+    /// Whether its tasks are spread again without a user's request.
+    pub rebalances: bool,
+    /// Whether tasks are replaced after a drain or a node failure, whatever their restart policy.
+    pub always_fails_over: bool,
+    /// Its placement group.
+    pub group: Option<String>,
+}
+
+impl Parse for ServiceOptions {
+    type Source = Labels;
+
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
+        for (label, _) in options_of(labels) {
+            let unknown = || OptionError::UnknownOfService {
+                label: label.clone(),
+            };
+            errors.note(ServiceLabel::of(label).ok_or_else(unknown));
+        }
+        Self {
+            endpoint: EndpointOptions::parse(labels, errors),
+            policy: Policy::parse(labels, errors),
+            volumes: VolumeOptions::parse(labels, errors),
+            timing: Timing::parse(labels),
+            progress_deadline: errors.note(progress_deadline(labels)).flatten(),
+            canary_percent: errors.note(canary_percent(labels)).flatten(),
+            host_loss_delay: errors.note(host_loss_delay(labels)).flatten(),
+            rebalances: errors.note(is_automatic(labels)).unwrap_or(false),
+            always_fails_over: errors
+                .note(placement::always_fails_over(labels))
+                .unwrap_or(false),
+            group: placement::group(labels).cloned(),
+        }
+    }
+}
+
+impl ServiceOptions {
+    /// The node label by which its clients prefer near tasks, if any.
+    pub(crate) fn locality_label(&self) -> Option<&String> {
+        match self.endpoint.prefer.as_ref()? {
+            Locality::Label(name) => Some(name),
+            Locality::Node => None,
+        }
+    }
+}
 
 /// A service's label is valid only if it has a kind. Validation and access control both match on
 /// the kind, so the compiler asks who may set a new one.
@@ -37,7 +103,7 @@ impl ServiceLabel {
             _ if volumes::LABELS.contains(&key) => Self::Volumes,
             _ if cron::LABELS.contains(&key) => Self::Schedule,
             _ if policy::LABELS.contains(&key) => Self::Policy,
-            _ if key.starts_with(ENDPOINT_PREFIX) => Self::Endpoint,
+            _ if key.starts_with(OPTION_PREFIX) => Self::Endpoint,
             _ => return None,
         })
     }

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+pub use orch_common::labels::update::{CANARY, PROGRESS_DEADLINE};
+
 use super::{Labels, OptionError, parse_option_time};
 
-/// How long an update may continue without another new task that runs.
-pub const PROGRESS_DEADLINE: &str = "orch.update.progress-deadline";
-
 /// The deadline in a service's labels; `None` for no limit.
-pub fn progress_deadline(labels: &Labels) -> Result<Option<Duration>, OptionError> {
+pub(super) fn progress_deadline(labels: &Labels) -> Result<Option<Duration>, OptionError> {
     let Some(value) = labels.get(PROGRESS_DEADLINE) else {
         return Ok(None);
     };
@@ -17,11 +16,8 @@ pub fn progress_deadline(labels: &Labels) -> Result<Option<Duration>, OptionErro
     Ok(Some(deadline).filter(|deadline| !deadline.is_zero()))
 }
 
-/// Makes updates start with one extra task, which gets this share of new connections.
-pub const CANARY: &str = "orch.update.canary";
-
 /// The canary's share in a service's labels, in percent; `None` if updates have no canary.
-pub fn canary_percent(labels: &Labels) -> Result<Option<u8>, OptionError> {
+pub(super) fn canary_percent(labels: &Labels) -> Result<Option<u8>, OptionError> {
     let parse = |value: &String| {
         let percent = value
             .strip_suffix('%')

@@ -3,21 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use orch_common::labels::volumes::{
+    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, REPOSITORY,
+};
 use serde::{Deserialize, Serialize};
 
-use super::{Labels, OptionError, parse_option_time};
+use super::{Errors, Labels, OptionError, Parse, parse_option_time};
 use crate::objects::timetable::Timetable;
 
-/// The [`Policy`] of a service, and the default of a swarm. The other labels begin with it.
-pub const POLICY: &str = "orch.volumes";
-/// The schedule of backups.
-pub const BACKUP: &str = "orch.volumes.backup";
-/// The name of the secret that describes the repository.
-pub const REPOSITORY: &str = "orch.volumes.backup.to";
-const KEEP: &str = "orch.volumes.backup.keep";
-const HOOK: &str = "orch.volumes.backup.hook";
-const MAX_PAUSE: &str = "orch.volumes.backup.max-pause";
-const CONSISTENCY: &str = "orch.volumes.consistency";
 pub(super) const LABELS: [&str; 7] = [
     POLICY,
     BACKUP,
@@ -124,25 +117,29 @@ pub struct VolumeOptions {
     pub hook: Option<String>,
 }
 
-impl VolumeOptions {
-    /// The options in a service's labels.
-    pub fn from_labels(labels: &Labels) -> Result<Self, OptionError> {
+impl Parse for VolumeOptions {
+    type Source = Labels;
+
+    /// If one of them cannot be read, tasks wait for their data.
+    fn parse(labels: &Labels, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         for (label, value) in labels.iter().filter(|(label, _)| label.starts_with(POLICY)) {
-            let set = options.set(label, value);
-            set.map_err(|expected| OptionError::value(label, value, expected))?;
+            let refuse = |expected| OptionError::value(label, value, expected);
+            if errors
+                .note(options.set(label, value).map_err(refuse))
+                .is_none()
+            {
+                return Self {
+                    policy: Some(Policy::Wait),
+                    ..Self::default()
+                };
+            }
         }
-        Ok(options)
+        options
     }
+}
 
-    /// The same for labels in the store. If they cannot be read, tasks wait for their data.
-    pub fn from_store(labels: &Labels) -> Self {
-        Self::from_labels(labels).unwrap_or_else(|_| Self {
-            policy: Some(Policy::Wait),
-            ..Self::default()
-        })
-    }
-
+impl VolumeOptions {
     /// Whether they name a repository.
     pub fn has_backups(&self) -> bool {
         !self.method.repository.is_empty()

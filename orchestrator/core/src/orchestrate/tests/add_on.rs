@@ -3,7 +3,6 @@
 use super::cron::{MINUTE, finish, scheduled, wait, working};
 use super::*;
 use crate::fixture::with_labels;
-use crate::objects::Labels;
 
 fn labelled(mode: ServiceMode, more: &[(&str, &str)]) -> ServiceSpec {
     let labels = [
@@ -124,7 +123,8 @@ fn service_that_loses_the_labels_after_a_run_gets_its_replicas() {
     let (mut bench, id) = scheduled(1, spec);
     wait(&mut bench, MINUTE);
     assert_eq!(finish(&mut bench, &id, TaskState::Complete), 1);
-    let change = |spec: &mut ServiceSpec| (spec.labels, spec.mode) = (Labels::new(), replicas(1));
+    let change =
+        |spec: &mut ServiceSpec| (spec.labels, spec.mode) = (Default::default(), replicas(1));
     bench.update(&id, change).unwrap();
     wait(&mut bench, SECOND);
     assert_eq!(working(&bench, &id).len(), 1);

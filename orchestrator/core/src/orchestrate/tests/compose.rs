@@ -46,7 +46,9 @@ fn group_moves_together_after_a_drain_a_loss_or_a_new_constraint_and_returns_tog
             for id in ids {
                 let constraints = vec!["node.hostname!=n1".to_owned()];
                 bench
-                    .update(id, |spec| spec.task.placement.constraints = constraints)
+                    .update(id, |spec| {
+                        spec.task.placement.constraints = constraints.into()
+                    })
                     .unwrap();
             }
         },

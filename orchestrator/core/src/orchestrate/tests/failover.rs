@@ -20,7 +20,7 @@ fn db() -> ServiceSpec {
 }
 
 fn pinned(mut spec: ServiceSpec) -> ServiceSpec {
-    spec.task.placement.constraints = vec!["node.hostname==n1".to_owned()];
+    spec.task.placement.constraints = vec!["node.hostname==n1".to_owned()].into();
     spec
 }
 

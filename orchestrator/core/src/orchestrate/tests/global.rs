@@ -136,7 +136,7 @@ fn failure_on_a_node_that_missed_an_update_rolls_nothing_back() {
 #[test]
 fn constraints_evict_tasks_from_a_paused_node_only_when_it_is_active_again() {
     for mut spec in [everywhere(), service_spec("s", 1)] {
-        spec.task.placement.constraints = vec!["node.labels.disk!=hdd".to_owned()];
+        spec.task.placement.constraints = vec!["node.labels.disk!=hdd".to_owned()].into();
         let (mut bench, id) = running(1, spec);
         bench.update_node(0, |spec| {
             spec.availability = Availability::Pause;

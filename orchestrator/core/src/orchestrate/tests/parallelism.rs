@@ -32,7 +32,7 @@ fn force(spec: &mut ServiceSpec) {
 }
 
 fn no_node(spec: &mut ServiceSpec) {
-    spec.task.placement.constraints = vec!["node.id==x".to_owned()];
+    spec.task.placement.constraints = vec!["node.id==x".to_owned()].into();
 }
 
 /// Brings the tasks of the first two slots through an update, while those of the last two have just
@@ -100,7 +100,7 @@ fn update_of_a_global_service_goes_on_although_a_node_has_no_room_for_its_task()
     let mut bench = Bench::with_nodes(3);
     let mut big = service_spec("big", 1);
     big.task.resources.reservations.memory_bytes = 3 * GIB;
-    big.task.placement.constraints = vec![format!("node.id=={}", bench.node(0))];
+    big.task.placement.constraints = vec![format!("node.id=={}", bench.node(0))].into();
     bench.create(big);
     let mut spec = parallel(0, 1);
     spec.mode = ServiceMode::Global;

@@ -139,7 +139,7 @@ fn rebalancing_spreads_over_preferences_and_then_within_them() {
 #[test]
 fn tasks_move_only_to_hosts_that_the_scheduler_allows() {
     let mut spec = service_spec("s", 4);
-    spec.task.placement.constraints = vec!["node.hostname!=n2".to_owned()];
+    spec.task.placement.constraints = vec!["node.hostname!=n2".to_owned()].into();
     let (mut bench, ids) = crowded(4, [spec]);
     bench.update_node(2, |spec| spec.availability = Availability::Pause);
     rebalance_all(&mut bench);

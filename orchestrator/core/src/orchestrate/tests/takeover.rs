@@ -26,7 +26,7 @@ fn update_stops_a_task_only_when_its_replacement_has_its_image() {
     ];
     for need in needs {
         let mut spec = service_spec("s", 1);
-        spec.task.placement.constraints = vec!["node.hostname==n1".to_owned()];
+        spec.task.placement.constraints = vec!["node.hostname==n1".to_owned()].into();
         need(&mut spec);
         let (mut bench, id) = Bench::running(spec);
         let old = bench.serving(&id);
@@ -50,7 +50,7 @@ fn update_stops_a_task_only_when_its_replacement_has_its_image() {
 #[test]
 fn rejected_task_is_tried_next_on_a_node_that_has_its_image() {
     let mut keep = service_spec("keep", 1);
-    keep.task.placement.constraints = vec!["node.hostname==n3".to_owned()];
+    keep.task.placement.constraints = vec!["node.hostname==n3".to_owned()].into();
     let (mut bench, _) = Bench::running(keep);
     let id = bench.create(service_spec("app", 1));
     for node in [0, 2, 1] {

@@ -261,7 +261,7 @@ fn update_without_progress_is_paused_after_its_deadline() {
     for (deadline, state) in [("1m", UpdateState::Paused), ("0s", UpdateState::Updating)] {
         let (mut bench, id) = running(2, spec(deadline));
         let stuck = |spec: &mut ServiceSpec| {
-            spec.task.placement.constraints = vec!["node.id==x".to_owned()]
+            spec.task.placement.constraints = vec!["node.id==x".to_owned()].into()
         };
         bench.update(&id, stuck).unwrap();
         bench.advance(59 * SECOND);
@@ -289,7 +289,7 @@ fn tasks_are_kept_where_they_fit_a_new_placement() {
 
     bench
         .update(&id, |spec| {
-            spec.task.placement.constraints = only(&stays.node);
+            spec.task.placement.constraints = only(&stays.node).into();
         })
         .unwrap();
     bench.simulate_nodes();

@@ -14,7 +14,7 @@ fn db(replicas: u64) -> ServiceSpec {
 /// Makes the first node the last choice for new tasks.
 fn crowd(bench: &mut Bench) {
     let mut pad = service_spec("pad", 3);
-    pad.task.placement.constraints = vec!["node.hostname==n1".to_owned()];
+    pad.task.placement.constraints = vec!["node.hostname==n1".to_owned()].into();
     bench.create(pad);
     bench.run_for(1);
 }
@@ -222,7 +222,7 @@ fn volumes_of_other_services_and_of_global_tasks_are_not_copies() {
     report(&mut bench, 0, HostVolumes::of(["data".to_owned()].into()));
     let [mut other, mut global] =
         ["other", "global"].map(|name| with_volume(service_spec(name, 1), "data"));
-    other.task.placement.constraints = vec!["node.hostname==n2".to_owned()];
+    other.task.placement.constraints = vec!["node.hostname==n2".to_owned()].into();
     global.mode = ServiceMode::Global;
     for spec in [other, global] {
         let id = bench.create(spec);

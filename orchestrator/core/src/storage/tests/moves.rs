@@ -144,7 +144,7 @@ fn changed_constraint_or_node_label_moves_the_data_while_the_task_runs() {
         drop(spec.labels.insert("db".to_owned(), "1".to_owned()))
     });
     let constrain = |spec: &mut ServiceSpec| {
-        spec.task.placement.constraints = vec!["node.labels.db==1".to_owned()];
+        spec.task.placement.constraints = vec!["node.labels.db==1".to_owned()].into();
     };
     bench.update(&id, constrain).unwrap();
     bench.run_for(30);

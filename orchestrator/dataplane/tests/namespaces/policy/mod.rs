@@ -9,6 +9,8 @@ use std::net::IpAddr;
 
 use orch_core::network::policy::{Identity, Owner, Policy};
 use orch_core::objects::Labels;
+use orch_core::objects::ServiceOptions;
+use orch_core::objects::options::Parsed;
 use orch_dataplane::DropReason;
 
 use crate::cluster::Cluster;
@@ -31,7 +33,8 @@ impl Cluster<'_> {
     fn label(&mut self, service: &str, labels: &[(&str, &str)]) -> &mut Self {
         let label =
             |(key, value): &(&str, &str)| (format!("orch.policy.{key}"), (*value).to_owned());
-        let policy = Policy::from_labels(&Labels::from_iter(labels.iter().map(label))).unwrap();
+        let labels = Parsed::<ServiceOptions>::from_iter(labels.iter().map(label));
+        let policy = labels.check().unwrap().policy.clone();
         self.set_policy(Owner::Service(service.to_owned()), policy)
     }
 

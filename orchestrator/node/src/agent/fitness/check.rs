@@ -45,6 +45,7 @@ impl Status {
 }
 
 /// The history of one probe.
+#[derive(Clone)]
 pub(super) struct Check {
     timeout: Duration,
     /// Time since the start of the first probe that did not succeed.

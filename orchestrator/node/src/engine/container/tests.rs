@@ -8,8 +8,8 @@ use orch_core::objects::task::{
     DnsConfig, LogDriver, NetworkAttachmentConfig, ResourceAmounts, Resources, TaskSpec,
     TaskStatus, Ulimit,
 };
-use orch_core::objects::{GenericAmounts, GenericResources, Labels, Meta, SlotId};
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::objects::{GenericAmounts, Meta, SlotId};
+use orch_core::task_state::TaskState;
 use orch_core::time::Timestamp;
 
 use super::*;
@@ -53,7 +53,7 @@ fn attachment(network: u128, address: &str) -> NetworkAttachment {
 
 fn task(spec: TaskSpec) -> Task {
     let owner = TaskOwner::Service {
-        labels: Labels::new(),
+        labels: Default::default(),
         id: ServiceId::from_random(1),
         name: "web".to_owned(),
         slot: SlotId::Number(3),
@@ -116,7 +116,7 @@ fn task_on_the_host_network_gets_no_other_network() {
 fn container_gets_the_name_labels_and_networks_of_its_task() {
     let labels = pairs(&[("tier", "web"), (labels::TASK_ID, "forged")]);
     let new = of_container(ContainerSpec {
-        labels,
+        labels: labels.into(),
         ..ContainerSpec::default()
     })
     .unwrap();
@@ -335,7 +335,7 @@ fn health_check_dns_and_kernel_settings_are_passed_to_the_engine() {
 fn option_systempaths_unconfined_leaves_proc_and_sys_open() {
     let open = |said: &str| {
         let spec = ContainerSpec {
-            labels: pairs(&[("orch.security-opt", said)]),
+            labels: pairs(&[("orch.security-opt", said)]).into(),
             ..ContainerSpec::default()
         };
         let host = of_container(spec).unwrap().body.host_config.unwrap();

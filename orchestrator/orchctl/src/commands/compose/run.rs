@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use orch_api_types::{EndpointSpec, Healthcheck, Job, Mode, RestartPolicy, ServiceSpec};
+use orch_common::labels::container::ATTACHED;
 use serde_json::json;
 
 use super::up::{self, Prepared};
@@ -116,7 +117,7 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     let (container, process) = (&mut task.container_spec, &args.process);
     container
         .labels
-        .insert("orch.attached".to_owned(), "true".to_owned());
+        .insert(ATTACHED.to_owned(), "true".to_owned());
     container.healthcheck = Some(Healthcheck {
         test: vec!["NONE".to_owned()],
         ..Healthcheck::default()

@@ -8,6 +8,7 @@ mod snapshots;
 use anyhow::Result;
 use jiff::Timestamp;
 use orch_api_types::orch::{StackVolumes, Volumes};
+use orch_common::labels::volumes::REPOSITORY as LABEL;
 use serde_json::json;
 
 use super::inspect::inspect;
@@ -87,7 +88,6 @@ pub(super) async fn warn_of_left_data(client: &Client, node: &str, is_removal: b
 
 /// Says which services have lost the secret of their backups.
 pub(super) async fn warn_of_removed_repository(client: &Client, secret: &str) {
-    const LABEL: &str = "orch.volumes.backup.to";
     let filters = json!({ "label": [format!("{LABEL}={secret}")] });
     let call = client
         .get("/services")

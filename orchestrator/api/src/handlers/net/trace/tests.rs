@@ -2,7 +2,7 @@
 
 use orch_core::ids::NodeId;
 use orch_core::objects::node::{Availability, NodeSpec, NodeState, NodeStatus, Role};
-use orch_core::objects::{Labels, Meta, Node};
+use orch_core::objects::{Meta, Node};
 use orch_core::store::Change;
 
 use super::*;
@@ -120,7 +120,7 @@ fn hosts_in_a_trace_share_one_copy_of_the_desired_state() {
         meta: Meta::default(),
         spec: NodeSpec {
             name: None,
-            labels: Labels::new(),
+            labels: Default::default(),
             role: Role::Worker,
             availability: Availability::Active,
         },

@@ -1,0 +1,136 @@
+//! The keys of orchd's labels. The guide describes them in service-options.md.
+
+/// Labels of the swarm.
+pub mod cluster {
+    /// How long to wait before the tasks of an unreachable host are replaced.
+    pub const HOST_LOSS_DELAY: &str = "orch.host-loss-delay";
+    /// Whether new networks are encrypted unless their option `encrypted` says otherwise.
+    pub const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
+    /// The time zone of scheduled jobs that name none.
+    pub const CRON_ZONE: &str = "orch.cron-zone";
+}
+
+/// Labels of a node.
+pub mod node {
+    /// Whether a task that has to leave a drained node stops first, or its replacement starts first.
+    pub const DRAIN_ORDER: &str = "orch.drain.order";
+    /// How many tasks of a service may be missing at once because of drained nodes.
+    pub const DRAIN_MAX_UNAVAILABLE: &str = "orch.drain.max-unavailable";
+}
+
+/// Labels of a service's virtual IP and published ports.
+pub mod endpoint {
+    /// What the key of every option begins with.
+    pub const OPTION_PREFIX: &str = "orch.endpoint.";
+    /// How long a stopping task keeps its connections.
+    pub const DRAIN: &str = "orch.endpoint.drain";
+    /// For how long the address of an ended task leads to another task.
+    pub const RETIRED: &str = "orch.endpoint.retired";
+}
+
+/// Labels of a service's load balancing.
+pub mod balancing {
+    /// The load balancing `Algorithm`.
+    pub const BALANCE: &str = "orch.endpoint.balance";
+    /// Which tasks the clients of a virtual IP prefer: see `Locality`.
+    pub const PREFER: &str = "orch.endpoint.prefer";
+}
+
+/// Labels of a service's updates.
+pub mod update {
+    /// How long an update may continue without another new task that runs.
+    pub const PROGRESS_DEADLINE: &str = "orch.update.progress-deadline";
+    /// Makes updates start with one extra task, which gets this share of new connections.
+    pub const CANARY: &str = "orch.update.canary";
+}
+
+/// Labels of a service's rebalancing.
+pub mod rebalance {
+    /// Whether tasks are spread again after hosts have come or returned.
+    pub const REBALANCE: &str = "orch.rebalance";
+}
+
+/// Labels of a service's placement.
+pub mod placement {
+    /// The name of a group of services whose tasks all run on one node.
+    pub const GROUP: &str = "orch.placement.group";
+    /// With `always`, the restart policy applies only when a task's process exits by itself.
+    pub const FAILOVER: &str = "orch.failover";
+}
+
+/// Labels of a job's schedule.
+pub mod cron {
+    /// The schedule. The other labels begin with it.
+    pub const CRON: &str = "orch.cron";
+    /// The time zone of the schedule.
+    pub const ZONE: &str = "orch.cron.zone";
+    /// What happens to a run while the one before still works.
+    pub const OVERLAP: &str = "orch.cron.overlap";
+    /// How much later than its time a run may still begin.
+    pub const WINDOW: &str = "orch.cron.window";
+}
+
+/// Labels of network policy.
+pub mod policy {
+    /// Who may connect to a service.
+    pub const FROM: &str = "orch.policy.from";
+    /// What a service may connect to.
+    pub const TO: &str = "orch.policy.to";
+    /// Whether a service's rules are enforced, or only audited.
+    pub const MODE: &str = "orch.policy.mode";
+    /// The label of a network: one end of each connection must be listed.
+    pub const ONLY: &str = "orch.only";
+}
+
+/// Labels of a service's volumes.
+pub mod volumes {
+    /// The `Policy` of a service, and the default of a swarm. The other labels begin with it.
+    pub const POLICY: &str = "orch.volumes";
+    /// The schedule of backups.
+    pub const BACKUP: &str = "orch.volumes.backup";
+    /// The name of the secret that describes the repository.
+    pub const REPOSITORY: &str = "orch.volumes.backup.to";
+    /// Which snapshots retention keeps.
+    pub const KEEP: &str = "orch.volumes.backup.keep";
+    /// The command that runs in the task before a backup.
+    pub const HOOK: &str = "orch.volumes.backup.hook";
+    /// How long a backup may pause or stop the tasks.
+    pub const MAX_PAUSE: &str = "orch.volumes.backup.max-pause";
+    /// How a backup gets a consistent copy.
+    pub const CONSISTENCY: &str = "orch.volumes.consistency";
+}
+
+/// Labels of a container.
+pub mod container {
+    /// Whether containers may do everything that the host's root may.
+    pub const PRIVILEGED: &str = "orch.privileged";
+    /// Devices of the host: `HOST[:CONTAINER[:PERMISSIONS]]`, separated by commas.
+    pub const DEVICES: &str = "orch.devices";
+    /// Size of `/dev/shm`, with a unit or in bytes.
+    pub const SHM_SIZE: &str = "orch.shm-size";
+    /// The engine's security options, separated by commas.
+    pub const SECURITY_OPT: &str = "orch.security-opt";
+    /// Whether a container that mounts the engine's socket gets the engine's own, instead of the
+    /// swarm's.
+    pub const ENGINE_SOCKET: &str = "orch.engine-socket";
+    /// The GPUs that the engine gives to the container: `all`, a number, or `device=ID[,ID...]`,
+    /// optionally followed by `;driver=NAME` and `;capabilities=NAME[,NAME...]`.
+    pub const GPUS: &str = "orch.gpus";
+    /// Whether the container waits until a client has attached to it and starts it. Its standard input
+    /// ends with that client's.
+    pub const ATTACHED: &str = "orch.attached";
+    /// Whether the container has only a loopback interface.
+    pub const NO_NETWORK: &str = "orch.no-network";
+    /// The role of the socket that a container gets where it mounts the engine's.
+    pub const API_ROLE: &str = "orch.api-role";
+}
+
+/// Labels of a volume mount.
+pub mod files {
+    /// The digest of the archive with the files.
+    pub const FILES: &str = "orch.files";
+    /// What happens when the archive changes.
+    pub const FILES_MODE: &str = "orch.files.mode";
+    /// A number whose increase copies the files into the volume once, whatever its mode.
+    pub const FILES_SYNC: &str = "orch.files.sync";
+}
