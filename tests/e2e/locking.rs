@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{self, Daemon, Host};
+use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use serde_json::Value;
 use xtask_base::cmd::Output;
@@ -19,6 +20,8 @@ use crate::harness::{in_lab, on_hosts};
 const PRIVATE_KEYS: [&[u8]; 2] = [b"PRIVATE KEY", &[0x30, 0x6b, 2, 1, 1, 4, 0x20]];
 /// A password that a service gets as an environment variable. No disk may have it in plain text.
 const PASSWORD: &str = "never-on-any-disk";
+/// Prints the largest core file that orchd may write.
+const CORE_LIMIT: &str = "awk '/core file/ { print $6 }' /proc/$(pidof -s orchd)/limits";
 
 fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
@@ -227,6 +230,58 @@ fn restarted_managers_of_a_locked_swarm_wait_for_its_unlock_key() -> Result<()> 
             .all(|task| before.iter().any(|b| b.id == task.id));
         ensure!(kept, "tasks were moved: {after:?}");
         Ok(())
+    })
+}
+
+#[test]
+fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_tasks() -> Result<()> {
+    in_lab(three_managers(), |stage| {
+        lab::expect_error("ORCHD_BROKEN_LOOP names this loop")?;
+        let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
+        let [n1, ..] = all;
+        let web = "service create --detach --name web --replicas 3 busybox:1.35 sleep 1000000";
+        stage.orchctl(n1, web)?;
+        let before = stage.running("web", 3)?;
+        stage.orchctl(n1, "swarm update --autolock")?;
+        let key = stage.orchctl(n1, "swarm unlock-key -q")?;
+        await_keys(stage, &all, true)?;
+        let restart_with = |host: Host, variables: &[String]| {
+            host.kill(Daemon::Orchd)?;
+            lab::start_with_variables(host, variables, &[])?;
+            await_state(stage, host, "locked")?;
+            ensure!(unlock(host, "docker", &key)?.success(), "it stays locked");
+            await_state(stage, host, "active")
+        };
+        let await_unfit = |count: usize| {
+            stage.orchctl_until(n1, "node ls", "the nodes show the error", |nodes| {
+                let is_shown = nodes.matches("internal error").count() == count;
+                ensure!(is_shown && nodes.contains("Leader"), "{nodes}");
+                Ok(())
+            })
+        };
+
+        for host in all {
+            restart_with(host, &["ORCHD_BROKEN_LOOP=DNS".to_owned()])?;
+        }
+        await_unfit(3)?;
+        let doctor = stage.refused(n1, "doctor")?;
+        stage.says("doctor names it", &doctor, &["keep failing: DNS"])?;
+        for host in all {
+            stage.orchctl(
+                host,
+                &format!("node update --label-add a=b {}", host.name()),
+            )?;
+            ensure!(
+                lab::shell(host, CORE_LIMIT).ok()?.trim() == "0",
+                "core files"
+            );
+        }
+        let after = stage.running("web", 3)?;
+        let is_kept = |task: &Task| before.iter().any(|old| old.id == task.id);
+        ensure!(after.iter().all(is_kept), "tasks were replaced: {after:?}");
+
+        restart_with(n1, &[])?;
+        await_unfit(2).map(drop)
     })
 }
 

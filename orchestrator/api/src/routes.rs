@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post, put};
 use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
@@ -34,7 +34,20 @@ pub fn router(api: Api) -> Router {
         .layer(from_fn_with_state(api.clone(), remote::divert))
         .layer(from_fn_with_state(api.execs.clone(), execs::track))
         .layer(from_fn_with_state(api.clone(), version::announce))
+        .layer(from_fn(contain_panic))
         .layer(from_fn_with_state(api.requests, metrics::count))
+}
+
+/// A panic fails its request with a response, and leaves the connection to the next one.
+async fn contain_panic(request: axum::extract::Request, next: Next) -> Response {
+    let response = orchd_node::panics::contain(next.run(request)).await;
+    response.unwrap_or_else(|panicked| {
+        ApiError::new(
+            http::StatusCode::INTERNAL_SERVER_ERROR,
+            panicked.to_string(),
+        )
+        .into_response()
+    })
 }
 
 /// Refuses HEAD except for pings, as Docker does. axum would answer it for every GET route.

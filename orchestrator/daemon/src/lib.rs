@@ -36,6 +36,7 @@ use orchd_cluster::manager::WriteError;
 use orchd_cluster::rpc::control::Control;
 use orchd_link::call_back::CallBack;
 use orchd_link::{ClockOffset, RpcError};
+use orchd_node::loops::Statuses;
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::{Driver, Port};
@@ -293,6 +294,7 @@ pub struct Daemon {
     networks: watch::Receiver<Arc<Vec<Arc<Network>>>>,
     plane: watch::Receiver<Option<NetPlane>>,
     volumes: watch::Receiver<Option<Volumes>>,
+    loops: watch::Receiver<Statuses>,
     driver: Driver,
     call_backs: broadcast::Sender<CallBack>,
 }
@@ -308,6 +310,7 @@ impl Daemon {
             networks: watch::channel(Arc::default()).1,
             plane: watch::channel(None).1,
             volumes: watch::channel(None).1,
+            loops: watch::channel(Statuses::new()).1,
             driver: Driver::default(),
             call_backs: broadcast::Sender::new(1),
         }
@@ -329,6 +332,7 @@ impl Daemon {
         let (networks_tx, networks) = watch::channel(Arc::default());
         let (plane_tx, plane) = watch::channel(None);
         let (volumes_tx, volumes) = watch::channel(None);
+        let (loops_tx, loops) = watch::channel(Statuses::new());
         let (failures, failed) = mpsc::channel(8);
         let call_backs = broadcast::Sender::new(CALL_BACKS);
         let host = ThisHost {
@@ -341,6 +345,7 @@ impl Daemon {
             driver: driver.clone(),
             plane: plane_tx,
             volumes: volumes_tx,
+            loops: loops_tx,
             call_backs: call_backs.clone(),
             failures,
         };
@@ -354,6 +359,7 @@ impl Daemon {
                 networks,
                 plane,
                 volumes,
+                loops,
                 driver,
                 call_backs,
             },
@@ -390,6 +396,11 @@ impl Daemon {
     /// This host's tracked volumes, while it is a member whose agent runs.
     pub fn volumes(&self) -> Option<Volumes> {
         self.volumes.borrow().clone()
+    }
+
+    /// The statuses of the agent's loops; none while no agent runs.
+    pub fn loops(&self) -> Statuses {
+        self.loops.borrow().clone()
     }
 
     /// This host's data plane, while it is a member whose agent runs.

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use orchd_node::panics;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -76,7 +77,8 @@ pub(super) fn supervise(
 ) {
     let stop = stop.clone();
     tasks.spawn(async move {
-        let outcome = task.await;
+        let outcome = panics::contain(task).await;
+        let outcome = outcome.unwrap_or_else(|panicked| Err(panicked.into()));
         if !stop.is_cancelled() {
             let reason = match outcome {
                 Ok(()) => format!("{name} ended"),

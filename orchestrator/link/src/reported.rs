@@ -29,6 +29,23 @@ impl<T: PartialEq> Reported<T> {
         self.last.as_ref() != Some(current)
     }
 
+    /// Sends a report if the managers may lack it. After a failure, the next call sends it again.
+    pub async fn send<Error: std::fmt::Display>(
+        &mut self,
+        what: &str,
+        current: T,
+        send: impl AsyncFnOnce(&T) -> Result<(), Error>,
+    ) {
+        if self.lacks(&current) {
+            // The leader may store a report whose response is lost.
+            self.last = None;
+            match send(&current).await {
+                Ok(()) => self.note(current),
+                Err(error) => tracing::debug!(%error, "cannot report {what} yet"),
+            }
+        }
+    }
+
     /// Notes a report that a manager has taken.
     pub fn note(&mut self, report: T) {
         self.last = Some(report);

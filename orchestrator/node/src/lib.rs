@@ -13,6 +13,7 @@
 //! | [`netplane`] | the owner of the data plane |
 //! | [`dns`] | DNS questions that the data plane does not answer |
 //! | [`doctor`] | whether tasks reach what they need |
+//! | [`loops`], [`panics`] | the driver of the background loops, and what a panic fails |
 //! | [`options`] | the daemon's command line |
 
 pub mod agent;
@@ -24,8 +25,10 @@ pub mod engine;
 pub mod host;
 mod listeners;
 mod locks;
+pub mod loops;
 pub mod netplane;
 pub mod options;
+pub mod panics;
 pub mod plugin;
 pub mod sockets;
 pub mod templates;

@@ -60,7 +60,9 @@ fn refuse(reason: &str) {
 
 fn start(options: Options) -> anyhow::Result<()> {
     log::start(&options.log_level, options.log_format)?;
+    orchd_node::panics::report();
     allow_many_files()?;
+    forbid_core_files()?;
     let sockets = Sockets::from_systemd().context("cannot use the sockets that systemd passes")?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -88,6 +90,12 @@ fn allow_many_files() -> anyhow::Result<()> {
     getrlimit(files)
         .and_then(|(_, most)| setrlimit(files, most, most))
         .context("cannot raise the limit of open files")
+}
+
+/// A core file would hold the keys that autolock keeps off the disk.
+fn forbid_core_files() -> anyhow::Result<()> {
+    use nix::sys::resource::{Resource, setrlimit};
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot switch off core files")
 }
 
 async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {

@@ -15,6 +15,8 @@ use orch_dataplane::{Check, VXLAN_PORT};
 use orchd_daemon::preflight::{self, Role};
 use orchd_daemon::{Member, Membership};
 use orchd_link::{ClockOffset, PORT};
+use orchd_node::loops::Statuses;
+use orchd_node::panics;
 use orchd_node::volumes::check_programs;
 use orchd_node::{agent, doctor};
 use orchd_trust::seal::SealError;
@@ -126,6 +128,7 @@ pub async fn doctor(
     let port = role.data_path_port;
     let mut checks = preflight::checks(api.daemon.options(), role).await?;
     checks.extend(preflight::membership(&api.daemon.membership()));
+    checks.push(internal_errors(&api.daemon.loops()));
     let state = api.manager().ok().map(|manager| manager.state());
     let volumes = api.daemon.volumes();
     checks.extend(check_programs(api.daemon.options(), volumes.as_ref(), state.as_ref()).await);
@@ -150,6 +153,28 @@ pub async fn doctor(
         }));
     }
     Ok(render_checks(checks))
+}
+
+/// A loop that keeps panicking is a failure, and any other panic a warning.
+fn internal_errors(loops: &Statuses) -> Check {
+    let (panics, now) = (panics::so_far(), tokio::time::Instant::now());
+    let failing = loops
+        .iter()
+        .filter(|(_, status)| status.failing_for(now).is_some());
+    let failing = Vec::from_iter(failing.map(|(name, _)| *name)).join(", ");
+    let summary = format!(
+        "{} since orchd started, the last at {}",
+        panics.count, panics.last
+    );
+    let fix = "report the lines with \"panicked at\" in `journalctl -u orchd`";
+    let check = |found| Check::new("internal errors", found, fix);
+    match (panics.count, failing.is_empty()) {
+        (_, false) => check(Err(format!(
+            "{summary}; these loops keep failing: {failing}"
+        ))),
+        (0, true) => check(Ok(format!("none; {} loops run", loops.len()))),
+        (_, true) => check(Err(summary)).at_most_warning(),
+    }
 }
 
 /// The services whose tasks are root on their node, and on a manager control the cluster.

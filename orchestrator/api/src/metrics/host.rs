@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use orch_core::objects::Level;
 use orch_dataplane::{DataPlane, ServiceCounters};
 use orchd_daemon::{Member, Membership};
+use orchd_node::loops::Statuses;
 use orchd_node::netplane::NetPlane;
+use orchd_node::panics;
 
 use super::sheet::{Sheet, label};
 use crate::Api;
@@ -21,6 +23,7 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     ];
     sheet.gauge("orchd_build_info", "The version of orchd.", [(build, 1)]);
     membership(&api.daemon.membership(), sheet);
+    loops(&api.daemon.loops(), sheet);
     let help = "Open connections to the API.";
     sheet.value("orchd_api_connections", help, api.places.count());
     let help = "Open exec and attach streams to other nodes.";
@@ -42,6 +45,26 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     let (ping, ()) = tokio::join!(ping, plane);
     let help = "Whether the container engine responds.";
     sheet.value("orchd_engine_up", help, matches!(ping, Ok(Ok(_))));
+}
+
+fn loops(statuses: &Statuses, sheet: &mut Sheet) {
+    let help = "Internal errors of this process.";
+    sheet.counter("orchd_panics", help, [(Vec::new(), panics::so_far().count)]);
+    let now = tokio::time::Instant::now();
+    let each = || {
+        statuses
+            .iter()
+            .map(|(name, status)| (label("loop", *name), status))
+    };
+    let restarts = each().map(|(name, status)| (name, status.restarts));
+    let help = "Times that a loop of the agent was started again after a panic.";
+    sheet.counter("orchd_loop_restarts", help, restarts);
+    let failing = each().map(|(name, status)| (name, u64::from(status.failing_for(now).is_some())));
+    sheet.gauge(
+        "orchd_loop_failing",
+        "Whether a loop of the agent keeps panicking.",
+        failing,
+    );
 }
 
 fn membership(membership: &Membership, sheet: &mut Sheet) {

@@ -4,6 +4,7 @@
 //! [`Lead`] decides what else a leader does. Only an established leader decides; other managers
 //! refuse writes.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,8 @@ const FAILED_PAUSE: Duration = Duration::from_millis(100);
 type Decide = Box<dyn FnOnce(Result<&mut Tx<'_>, WriteError>) -> Option<Completion> + Send>;
 type Completion = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
+const PANICKED: &str = "internal error in the leader: nothing was changed; see its log";
+
 /// A queued write.
 pub(super) struct Write(Decide);
 
@@ -43,7 +46,12 @@ impl Write {
         reply: oneshot::Sender<Result<T, WriteError>>,
     ) -> Self {
         Self(Box::new(move |tx| {
-            match tx.and_then(|tx| Ok(decide(tx)?)) {
+            // A transaction is a copy, so a panic leaves nothing half changed.
+            let contained = |tx| match catch_unwind(AssertUnwindSafe(|| decide(tx))) {
+                Ok(decided) => Ok(decided?),
+                Err(_) => Err(WriteError::Unavailable(PANICKED.to_owned())),
+            };
+            match tx.and_then(contained) {
                 Ok(value) => Some(Box::new(move |committed: Result<(), WriteError>| {
                     answer(reply, committed.map(|()| value));
                 })),

@@ -23,12 +23,7 @@ pub async fn watch(
             continue;
         };
         let description = super::describe_host(&options, node_address, latest).await;
-        if !reported.lacks(&description) {
-            continue;
-        }
-        match client.report_host(&description).await {
-            Ok(()) => reported.note(description),
-            Err(error) => tracing::debug!(%error, "a change of this host is not reported yet"),
-        }
+        let send = async |description: &_| client.report_host(description).await;
+        reported.send("this host", description, send).await;
     }
 }

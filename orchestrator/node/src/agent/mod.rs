@@ -9,6 +9,7 @@
 
 mod acknowledge;
 mod changes;
+mod cleanup;
 mod desired;
 mod docker_socket;
 mod encryption;
@@ -34,7 +35,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use orch_core::dispatch::Assignment;
 use orch_core::fitness::complete_description;
 use orch_core::ids::NodeId;
@@ -42,7 +43,7 @@ use orch_core::level::Level;
 use orch_core::objects::HostVolumes;
 use orch_core::objects::node::NodeDescription;
 use orch_dataplane::wireguard::OwnKeys;
-use orch_dataplane::{Config, DataPlane, EncryptionConfig};
+use orch_dataplane::{Config, EncryptionConfig};
 use orchd_link::ManagerClient;
 use orchd_link::call_back::CallBack;
 use orchd_link::session::NodeLink;
@@ -50,7 +51,6 @@ use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::seal::Seal;
 use orchd_trust::{disk, durable};
 use tokio::sync::{broadcast, mpsc, watch};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::desired::Desired;
@@ -61,12 +61,14 @@ use self::fitness::{EngineInfo, Status};
 use self::saved::SavedAssignment;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError};
+use crate::loops::{self, Loops};
 use crate::netplane::NetPlane;
 use crate::options::Options;
 use crate::plugin::{self, Ledger};
 use crate::volumes::{self, Volumes};
 use crate::{dns, host, usage};
 
+pub use cleanup::cleanup;
 pub use fitness::probe_timeout;
 
 /// What the agent needs to run.
@@ -91,6 +93,8 @@ pub struct AgentContext {
     pub volumes: watch::Sender<Option<Volumes>>,
     /// Gets the managers' requests for connections to this node.
     pub call_backs: broadcast::Sender<CallBack>,
+    /// Gets the statuses of the loops while the agent runs.
+    pub loops: watch::Sender<loops::Statuses>,
     /// Seals the saved assignment and the keys for encrypted networks.
     pub seal: Seal,
     /// The node's current certificate. These keys change with it.
@@ -106,11 +110,12 @@ fn folder(options: &Options) -> PathBuf {
 ///
 /// # Errors
 ///
-/// When the data plane cannot be brought up or the agent's files cannot be used.
+/// When the data plane cannot be brought up or the agent's files cannot be used, and when an
+/// essential loop ends.
 pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::Result<()> {
     let folder = create_folder(&context.options)?;
-    let mut background = JoinSet::new();
-    let plane = open_data_plane(&context, &mut background).await?;
+    let mut loops = Loops::new(context.loops.clone());
+    let plane = open_data_plane(&context, &mut loops).await?;
     let (node_id, node_address) = (context.node_id, context.node_address);
     let (link, client, options) = (context.link, context.client, context.options);
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
@@ -129,27 +134,40 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         ledger.clone(),
     ));
     context.driver.plug(Arc::clone(&node));
-    let serving = logs::serve(engine.clone(), client.clone(), context.call_backs);
-    background.spawn(serving);
-    background.spawn(acknowledge::acknowledge(plane.clone(), client.clone()));
-    background.spawn(ports::watch(assigned.clone(), client.clone()));
-    let this = (&options, node_address);
-    let host = report_host(&mut background, this, &plane, &client, &assigned);
-    let users = (plane.clone(), client.clone(), link.assignments.clone());
-    background.spawn(floating::keep(users, node_address, Arc::clone(&options)));
-    background.spawn(intake::take_in(link.assignments, kept, desired, assignment));
-    node.watch_engine(&mut background);
-    background.spawn(dns::serve(plane.clone(), ledger.clone(), shutdown.clone()));
+    let intake = intake::take_in(link.assignments.clone(), kept, desired, assignment);
+    loops.essential("assignments", intake);
+    let handles = (engine.clone(), client.clone(), context.call_backs);
+    loops.keep("logs", handles, |(engine, client, call_backs)| {
+        logs::serve(engine, client, call_backs)
+    });
+    let host = report_host(
+        &mut loops,
+        (&options, node_address),
+        &plane,
+        &client,
+        &assigned,
+    );
+    let handles = (
+        (plane.clone(), client.clone(), link.assignments),
+        Arc::clone(&options),
+    );
+    loops.keep("floating IPs", handles, move |(users, options)| {
+        floating::keep(users, node_address, options)
+    });
+    node.watch_engine(&mut loops);
+    loops.keep("DNS", (plane.clone(), ledger.clone()), |(plane, ledger)| {
+        dns::serve(plane, ledger)
+    });
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
-    background.spawn(keeper);
+    loops.start("engine networks", keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
-    background.spawn(observing);
+    loops.start("engine events", observing);
     let (progress, progressed) = mpsc::channel(64);
     let volumes = Volumes::new(node_id.clone(), &options, client.clone(), assigned.clone());
-    background.spawn(volumes.clone().run());
+    volumes.start(&mut loops);
     context.volumes.send_replace(Some(volumes.clone()));
     let artifacts = Artifacts::new(&options, client, assigned.clone());
-    background.spawn(artifacts.clone().keep());
+    loops.keep("artifacts", artifacts.clone(), Artifacts::keep);
     let executor = executor::Executor {
         engine,
         artifacts,
@@ -161,16 +179,20 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         allows_privileges: options.allow_privileges,
         progress,
     };
-    background.spawn(swarm::Connector::new(&executor, node, assigned.clone()).run());
-    let tasks = tasks::Tasks::new(executor, observer, progressed, assigned, link.reports);
-    shutdown.run_until_cancelled(tasks.run(host)).await;
+    loops.start(
+        "Swarm containers",
+        swarm::Connector::new(&executor, node, assigned.clone()),
+    );
+    let tasks = tasks::Tasks::new(executor, observer, progressed, assigned, link.reports, host);
+    loops.start("tasks", tasks);
+    let ended = shutdown.run_until_cancelled(loops.failure()).await;
     context.driver.unplug();
     context.plane.send_replace(None);
     context.volumes.send_replace(None);
-    background.shutdown().await;
+    loops.shutdown().await;
     swarm::part(&plane, &ledger).await;
     plane.close().await;
-    Ok(())
+    ended.map_or(Ok(()), |name| Err(anyhow!("its loop \"{name}\" has ended")))
 }
 
 fn create_folder(options: &Options) -> anyhow::Result<PathBuf> {
@@ -180,10 +202,7 @@ fn create_folder(options: &Options) -> anyhow::Result<PathBuf> {
 }
 
 /// Opens the data plane, and starts the owners of its keys and its barriers.
-async fn open_data_plane(
-    context: &AgentContext,
-    background: &mut JoinSet<()>,
-) -> anyhow::Result<NetPlane> {
+async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::Result<NetPlane> {
     let (options, credentials) = (&context.options, context.credentials.clone());
     let file = KeyFile::new(&folder(options), context.seal.clone());
     let keys = file.load();
@@ -201,8 +220,24 @@ async fn open_data_plane(
         (plane.clone(), context.client.clone()),
         (context.node_address, options.encryption_port),
     );
-    background.spawn(Keeper::new(users, credentials, at, (file, keys)).run());
-    background.spawn(BarrierFile::new(&folder(options)).follow(plane.barriers()));
+    loops.start(
+        "encryption keys",
+        Keeper::new(users, credentials, at, (file, keys)),
+    );
+    let handles = (BarrierFile::new(&folder(options)), plane.barriers());
+    loops.keep("barriers", handles, |(file, barriers)| {
+        file.follow(barriers)
+    });
+    loops.keep(
+        "acknowledgements",
+        (plane.clone(), context.client.clone()),
+        |(plane, client)| acknowledge::acknowledge(plane, client),
+    );
+    let mut applied = plane.applied();
+    // The owner has a thread of its own, and closes this channel when it ends.
+    loops.essential("data plane", async move {
+        while applied.changed().await.is_ok() {}
+    });
     Ok(plane)
 }
 
@@ -237,19 +272,28 @@ fn last_assignment(kept: &mut SavedAssignment) -> Option<Assignment> {
 /// Begins to report to the managers what changes of this host. Returns the status of its engine and
 /// disks.
 fn report_host(
-    background: &mut JoinSet<()>,
+    loops: &mut Loops,
     (options, node_address): (&Arc<Options>, IpAddr),
     plane: &NetPlane,
     client: &ManagerClient,
     assigned: &watch::Receiver<Option<Arc<Assignment>>>,
 ) -> watch::Receiver<Status> {
-    let fitness = fitness::monitor(background, options, node_address, plane, client);
-    background.spawn(ranges::watch(client.clone()));
-    let info = fitness.info.clone();
-    let data_root = move || info.borrow().as_ref()?.1.first().cloned();
-    background.spawn(usage::report(assigned.clone(), data_root, client.clone()));
-    let (options, client) = (Arc::clone(options), client.clone());
-    background.spawn(changes::watch(options, node_address, client, fitness.info));
+    let fitness = fitness::monitor(loops, options, node_address, plane, client);
+    loops.repeat("host addresses", ranges::Ranges::new(client.clone()));
+    loops.repeat(
+        "host ports",
+        ports::Ports::new(assigned.clone(), client.clone()),
+    );
+    let handles = (assigned.clone(), fitness.info.clone(), client.clone());
+    loops.keep("usage", handles, |(assigned, info, client)| {
+        usage::report(assigned, move || fitness::data_root(&info), client)
+    });
+    let handles = (Arc::clone(options), client.clone(), fitness.info);
+    loops.keep(
+        "host description",
+        handles,
+        move |(options, client, info)| changes::watch(options, node_address, client, info),
+    );
     fitness.host
 }
 
@@ -355,62 +399,4 @@ async fn shortage(options: &Options, mut folders: Vec<PathBuf>) -> Option<String
 /// When the file cannot be read, or the kernel refuses a route.
 pub async fn add_barriers(options: &Options) -> anyhow::Result<()> {
     BarrierFile::new(&folder(options)).restore().await
-}
-
-/// Removes everything of the cluster from this host: containers of tasks, networks of the engine,
-/// the data plane and the agent's files. Call it when the agent has ended. Without `node`, because
-/// the membership cannot be read, the saved assignment shows which node the containers belong to.
-///
-/// # Errors
-///
-/// When something cannot be removed. Another call continues from there.
-pub async fn cleanup(options: &Options, node: Option<&NodeId>) -> anyhow::Result<()> {
-    let folder = folder(options);
-    let engine = Engine::new(&options.engine_socket);
-    let node = match node {
-        Some(node) => Some(node.clone()),
-        None => SavedAssignment::owner(&folder)?,
-    };
-    let containers = match node {
-        Some(node) => remove_containers(&engine, &node).await,
-        None => Ok(()),
-    };
-    let networks = remove_networks(&engine).await;
-    let data_plane = DataPlane::sweep(&options.bpf_dir).await;
-    let files = Files::below(&options.run_dir).remove();
-    // Everything was tried before the first error is returned.
-    data_plane.context("cannot remove the data plane")?;
-    containers.context("cannot remove the containers of this node's tasks")?;
-    networks.context("cannot remove the cluster's networks from the engine")?;
-    files.context("cannot remove the secrets and configs of tasks")?;
-    durable::remove(&folder).with_context(|| format!("cannot remove {}", folder.display()))
-}
-
-/// Stops and removes this node's task containers, all at once.
-async fn remove_containers(engine: &Engine, node: &NodeId) -> Result<(), EngineError> {
-    let mut removals = JoinSet::new();
-    for container in engine.task_containers(node).await?.into_values() {
-        let engine = engine.clone();
-        removals.spawn(async move {
-            if let Err(error) = engine.stop_container(&container, None).await {
-                tracing::warn!(container, %error, "cannot stop a container; killing it");
-            }
-            engine.remove_container(&container).await
-        });
-    }
-    removals.join_all().await.into_iter().collect()
-}
-
-/// Removes the engine's copies of cluster networks, after disconnecting all containers from them.
-async fn remove_networks(engine: &Engine) -> Result<(), EngineError> {
-    let mut result = Ok(());
-    for network in engine.cluster_networks().await? {
-        let removed = match engine.disconnect_all(&network.id).await {
-            Ok(()) => engine.remove_network(&network.id).await,
-            Err(error) => Err(error),
-        };
-        // If one cannot be removed, the others still are.
-        result = result.and(removed);
-    }
-    result
 }

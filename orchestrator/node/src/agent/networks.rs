@@ -4,7 +4,6 @@
 //! the assignment exists once, and old ones are removed as soon as no container uses them.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use orch_core::objects::Network;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::engine::{Engine, EngineError, EngineNetwork};
+use crate::loops::Loop;
 use crate::plugin::Ledger;
 
 /// Pause before another attempt, when the engine did not answer or a network was in use.
@@ -48,12 +48,12 @@ impl Networks {
     }
 }
 
-/// Returns the handle, and the networks' owner, which the caller must spawn.
+/// Returns the handle, and the networks' owner, which the caller must start.
 pub fn keeper(
     engine: Engine,
     ledger: Ledger,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
-) -> (Networks, impl Future<Output = ()>) {
+) -> (Networks, impl Loop) {
     let (requests, queue) = mpsc::channel(QUEUE);
     (
         Networks { requests },
@@ -63,8 +63,7 @@ pub fn keeper(
             assigned,
             queue,
             missing: BTreeSet::new(),
-        }
-        .run(),
+        },
     )
 }
 
@@ -77,8 +76,8 @@ struct Keeper {
     missing: BTreeSet<NetworkId>,
 }
 
-impl Keeper {
-    async fn run(mut self) {
+impl Loop for Keeper {
+    async fn run(&mut self) {
         self.assigned.mark_changed();
         let mut in_step = true;
         loop {
@@ -97,7 +96,9 @@ impl Keeper {
             }
         }
     }
+}
 
+impl Keeper {
     /// The engine's networks. The engine describes each to the driver only once, so the driver is
     /// told about those that have outlived orchd's state directory.
     async fn existing(&self) -> Result<Vec<EngineNetwork>, EngineError> {
@@ -317,8 +318,8 @@ mod tests {
         };
         let (_assign, assigned) = watch::channel(Some(Arc::new(assignment)));
         let ledger = Ledger::open(&folder.path().join("ledger")).unwrap();
-        let (_networks, run) = keeper(engine, ledger, assigned);
-        let _keeper = tokio::spawn(run);
+        let (_networks, mut run) = keeper(engine, ledger, assigned);
+        let _keeper = tokio::spawn(async move { run.run().await });
         for _ in 0..2 {
             let made = async {
                 while networks.lock().unwrap().is_empty() {
@@ -342,8 +343,8 @@ mod tests {
         engine.create_network(&wanted(1)).await.unwrap();
         let ledger = Ledger::open(&folder.path().join("ledger")).unwrap();
         let (_assign, assigned) = watch::channel(None);
-        let (networks, run) = keeper(engine, ledger.clone(), assigned);
-        let _keeper = tokio::spawn(run);
+        let (networks, mut run) = keeper(engine, ledger.clone(), assigned);
+        let _keeper = tokio::spawn(async move { run.run().await });
         networks.ensure(&wanted(1)).await.unwrap();
         assert!(ledger.records().networks.values().eq([&wanted(1).id]));
     }

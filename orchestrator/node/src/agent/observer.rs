@@ -7,7 +7,6 @@
 //! keeps its last observation.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
@@ -17,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::engine::{ContainerEvent, Engine, EngineError, Inspections, TaskContainer};
+use crate::loops::Loop;
 
 /// Pause before an engine that is away is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -60,8 +60,8 @@ pub struct Observer {
     pub looks: mpsc::Sender<Look>,
 }
 
-/// Returns the channels, and the observer, which the caller must spawn.
-pub fn observe(engine: Engine, node: NodeId) -> (Observer, impl Future<Output = ()>) {
+/// Returns the channels, and the observer, which the caller must start.
+pub fn observe(engine: Engine, node: NodeId) -> (Observer, impl Loop) {
     let (found, seen) = mpsc::channel(QUEUE);
     let (looks, requests) = mpsc::channel(QUEUE);
     (
@@ -72,8 +72,7 @@ pub fn observe(engine: Engine, node: NodeId) -> (Observer, impl Future<Output = 
             look_again: LOOK_AGAIN,
             found,
             requests,
-        }
-        .run(),
+        },
     )
 }
 
@@ -102,8 +101,8 @@ struct Watcher {
     requests: mpsc::Receiver<Look>,
 }
 
-impl Watcher {
-    async fn run(mut self) {
+impl Loop for Watcher {
+    async fn run(&mut self) {
         let mut away = false;
         loop {
             match self.watch(&mut away).await {
@@ -117,7 +116,9 @@ impl Watcher {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
 
+impl Watcher {
     async fn watch(&mut self, away: &mut bool) -> Stop {
         match self.follow(away).await {
             Ok(()) => Stop::NoListeners,
@@ -266,14 +267,14 @@ mod tests {
         let serving = tokio::spawn(async move { axum::serve(listener, engine).await });
         let (found, mut seen) = mpsc::channel(QUEUE);
         let (_looks, requests) = mpsc::channel(QUEUE);
-        let watcher = Watcher {
+        let mut watcher = Watcher {
             engine: Engine::new(&socket),
             node: NodeId::from_random(1),
             look_again: Duration::from_millis(1),
             found,
             requests,
         };
-        let watching = tokio::spawn(watcher.run());
+        let watching = tokio::spawn(async move { watcher.run().await });
         let mut lists = Vec::new();
         let (task, container) = loop {
             match seen.recv().await.unwrap() {

@@ -11,36 +11,58 @@ use orchd_link::ManagerClient;
 use tokio::sync::watch;
 
 use crate::listeners::{self, WantedPort};
-
-/// A process that begins to listen is noticed within this time.
-const PERIOD: Duration = Duration::from_secs(10);
+use crate::loops::Periodic;
 
 /// Pause between two checks. The kernel walks through all connections of a host to list the sockets
 /// that listen, which must not cost more when many ports are published one after the other.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Checks soon after the published ports change, and regularly. Ends with the assignments.
-pub async fn watch(
-    mut assignment: watch::Receiver<Option<Arc<Assignment>>>,
+/// The loop that checks soon after the published ports change, and regularly.
+pub struct Ports {
+    assignment: watch::Receiver<Option<Arc<Assignment>>>,
     client: ManagerClient,
-) {
-    // The reports of an earlier run of orchd are not known, so the first one is always sent.
-    let mut last_sent: Option<BTreeSet<TakenPort>> = None;
-    loop {
-        let wanted = published(assignment.borrow_and_update().as_deref());
-        if let Some(taken) = look(wanted.clone()).await
-            && last_sent.as_ref() != Some(&taken)
+    /// The ports of the last check.
+    checked: Option<BTreeSet<WantedPort>>,
+    /// The reports of an earlier run of orchd are not known, so the first one is always sent.
+    last_sent: Option<BTreeSet<TakenPort>>,
+}
+
+impl Ports {
+    pub fn new(
+        assignment: watch::Receiver<Option<Arc<Assignment>>>,
+        client: ManagerClient,
+    ) -> Self {
+        Self {
+            assignment,
+            client,
+            checked: None,
+            last_sent: None,
+        }
+    }
+}
+
+impl Periodic for Ports {
+    /// A process that begins to listen is noticed within this time.
+    const PERIOD: Duration = Duration::from_secs(10);
+
+    async fn round(&mut self) {
+        let wanted = published(self.assignment.borrow_and_update().as_deref());
+        self.checked = Some(wanted.clone());
+        if let Some(taken) = look(wanted).await
+            && self.last_sent.as_ref() != Some(&taken)
         {
-            match client.report_ports(&taken).await {
-                Ok(()) => last_sent = Some(taken),
+            match self.client.report_ports(&taken).await {
+                Ok(()) => self.last_sent = Some(taken),
                 Err(error) => tracing::debug!(%error, "taken ports are not reported yet"),
             }
         }
         tokio::time::sleep(PAUSE).await;
-        let others = |assignment: &Option<Arc<_>>| published(assignment.as_deref()) != wanted;
-        tokio::select! {
-            changed = assignment.wait_for(others) => if changed.is_err() { return },
-            () = tokio::time::sleep(PERIOD) => {}
+    }
+
+    async fn woken(&mut self) {
+        let differs = |next: &Option<Arc<_>>| Some(published(next.as_deref())) != self.checked;
+        if self.assignment.wait_for(differs).await.is_err() {
+            std::future::pending().await
         }
     }
 }

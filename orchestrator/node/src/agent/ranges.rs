@@ -5,28 +5,37 @@ use std::time::Duration;
 
 use orch_core::objects::HostRanges;
 use orchd_link::ManagerClient;
+use orchd_link::reported::Reported;
 
-/// Time between two checks. It also limits the reports of a host whose routes change all the time.
-const PERIOD: Duration = Duration::from_secs(60);
+use crate::loops::Periodic;
 
-/// Checks regularly, and reports changes. Never ends by itself.
-pub async fn watch(client: ManagerClient) {
-    let mut reported = client.reported();
-    loop {
-        tokio::time::sleep(PERIOD).await;
-        let ranges = match orch_dataplane::host_ranges().await {
-            Ok(ranges) => HostRanges::from(ranges),
-            Err(error) => {
-                tracing::warn!(%error, "cannot tell which addresses this host uses");
-                continue;
+/// The loop that reports them.
+pub struct Ranges {
+    reported: Reported<HostRanges>,
+    client: ManagerClient,
+}
+
+impl Ranges {
+    pub fn new(client: ManagerClient) -> Self {
+        let reported = client.reported();
+        Self { reported, client }
+    }
+}
+
+impl Periodic for Ranges {
+    /// It also limits the reports of a host whose routes change all the time.
+    const PERIOD: Duration = Duration::from_secs(60);
+
+    async fn round(&mut self) {
+        let Self { reported, client } = self;
+        match orch_dataplane::host_ranges().await {
+            Ok(ranges) => {
+                let send = async |ranges: &HostRanges| client.report_ranges(ranges).await;
+                reported
+                    .send("this host's addresses", ranges.into(), send)
+                    .await;
             }
-        };
-        if !reported.lacks(&ranges) {
-            continue;
-        }
-        match client.report_ranges(&ranges).await {
-            Ok(()) => reported.note(ranges),
-            Err(error) => tracing::debug!(%error, "this host's addresses are not reported yet"),
+            Err(error) => tracing::warn!(%error, "cannot tell which addresses this host uses"),
         }
     }
 }

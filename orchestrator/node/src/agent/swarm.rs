@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::executor::Executor;
 use super::networks::Networks;
 use crate::engine::{Engine, EngineError, SwarmContainer};
+use crate::loops::Loop;
 use crate::netplane::NetPlane;
 use crate::plugin::{self, Ledger};
 
@@ -58,6 +59,20 @@ struct Connection<'a> {
     names: Option<Vec<String>>,
 }
 
+impl Loop for Connector {
+    /// Connects containers whenever one appears. Never ends by itself.
+    async fn run(&mut self) {
+        // Each refusal is logged once.
+        let mut refused = BTreeSet::new();
+        loop {
+            if let Err(error) = self.follow(&mut refused).await {
+                tracing::debug!(%error, "cannot look for containers of a Swarm; will retry");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
 impl Connector {
     /// Uses the same engine as `executor`.
     pub fn new(
@@ -71,18 +86,6 @@ impl Connector {
             networks: executor.networks.clone(),
             driver,
             assigned,
-        }
-    }
-
-    /// Connects containers whenever one appears. Never ends by itself.
-    pub async fn run(mut self) {
-        // Each refusal is logged once.
-        let mut refused = BTreeSet::new();
-        loop {
-            if let Err(error) = self.follow(&mut refused).await {
-                tracing::debug!(%error, "cannot look for containers of a Swarm; will retry");
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
         }
     }
 

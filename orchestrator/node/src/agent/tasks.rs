@@ -27,9 +27,13 @@ use super::job::{Job, Work, unknown};
 use super::observer::{Look, Observation, Observer};
 use super::process;
 use crate::engine::EngineError;
+use crate::loops::Loop;
+use crate::panics;
 
 /// Pause before an action that did not succeed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The same after the decision about a task has panicked.
+const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(30);
 
 /// A worker's result.
 struct Finished {
@@ -46,6 +50,8 @@ pub struct Tasks {
     progress: mpsc::Receiver<(TaskId, Problem)>,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
     reports: mpsc::Sender<TaskReport>,
+    /// The status of engine and disks.
+    host: watch::Receiver<Status>,
     jobs: BTreeMap<TaskId, Job>,
     workers: JoinSet<Finished>,
     /// The current assignment; nothing is done before the first one.
@@ -58,33 +64,10 @@ pub struct Tasks {
     looks: BTreeSet<TaskId>,
 }
 
-impl Tasks {
-    /// Plugs the owner's parts together.
-    pub fn new(
-        executor: Executor,
-        observer: Observer,
-        progress: mpsc::Receiver<(TaskId, Problem)>,
-        mut assigned: watch::Receiver<Option<Arc<Assignment>>>,
-        reports: mpsc::Sender<TaskReport>,
-    ) -> Self {
-        assigned.mark_changed();
-        Self {
-            executor,
-            observer,
-            progress,
-            assigned,
-            reports,
-            jobs: BTreeMap::new(),
-            workers: JoinSet::new(),
-            assignment: None,
-            listed: false,
-            outbox: BTreeMap::new(),
-            looks: BTreeSet::new(),
-        }
-    }
-
-    /// Runs until the assignments or observations end. `host` is the status of engine and disks.
-    pub async fn run(mut self, mut host: watch::Receiver<Status>) {
+impl Loop for Tasks {
+    /// Runs until the assignments or observations end.
+    async fn run(&mut self) {
+        self.assigned.mark_changed();
         let (reports, looks) = (self.reports.clone(), self.observer.looks.clone());
         loop {
             let retry_at = self.next_retry();
@@ -115,12 +98,39 @@ impl Tasks {
                         permit.send(look);
                     }
                 }
-                Ok(()) = host.changed() => {
-                    let status = host.borrow_and_update().clone();
+                Ok(()) = self.host.changed() => {
+                    let status = self.host.borrow_and_update().clone();
                     self.check_processes(&status);
                 }
                 () = wake, if retry_at.is_some() => self.retry(),
             }
+        }
+    }
+}
+
+impl Tasks {
+    /// Plugs the owner's parts together.
+    pub fn new(
+        executor: Executor,
+        observer: Observer,
+        progress: mpsc::Receiver<(TaskId, Problem)>,
+        assigned: watch::Receiver<Option<Arc<Assignment>>>,
+        reports: mpsc::Sender<TaskReport>,
+        host: watch::Receiver<Status>,
+    ) -> Self {
+        Self {
+            executor,
+            observer,
+            progress,
+            assigned,
+            reports,
+            host,
+            jobs: BTreeMap::new(),
+            workers: JoinSet::new(),
+            assignment: None,
+            listed: false,
+            outbox: BTreeMap::new(),
+            looks: BTreeSet::new(),
         }
     }
 
@@ -378,7 +388,12 @@ impl Tasks {
             return;
         }
         while matches!(job.work, Work::Idle) {
-            match agent::next(job.task.as_ref(), &job.status, job.container.as_ref()) {
+            let next = || agent::next(job.task.as_ref(), &job.status, job.container.as_ref());
+            let Ok(step) = panics::contain_now(next) else {
+                job.work = Work::Paused(Instant::now() + PAUSE_AFTER_PANIC);
+                return;
+            };
+            match step {
                 Step::Report(status) => job.report(id, status, &mut self.outbox),
                 Step::Wait => return,
                 Step::Forget => {
@@ -391,7 +406,9 @@ impl Tasks {
                     let executor = self.executor.clone();
                     let (task, assignment) = (id.clone(), Arc::clone(&assignment));
                     let worker = self.workers.spawn(async move {
-                        let result = executor.carry_out(action, &subject, &assignment).await;
+                        let acting = executor.carry_out(action, &subject, &assignment);
+                        let result = panics::contain(acting).await;
+                        let result = result.unwrap_or_else(|panicked| Err(panicked.into()));
                         Finished {
                             task,
                             action,

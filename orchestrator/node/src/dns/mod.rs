@@ -29,13 +29,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use forward::Resolvers;
 use message::{NoQuestion, Question, Transport};
 use places::{Limits, Places};
 
 use crate::netplane::{Asked, Asker, NetPlane, NetPlaneError};
+use crate::panics;
 use crate::plugin::Ledger;
 
 const PORT: u16 = 53;
@@ -68,16 +68,13 @@ enum ServeError {
     Listen(SocketAddr, io::Error),
 }
 
-/// Serves until `shutdown` is cancelled.
-pub async fn serve(plane: NetPlane, ledger: Ledger, shutdown: CancellationToken) {
-    let serving = async {
-        loop {
-            let Err(error) = try_serve(&plane, &ledger).await;
-            tracing::warn!(%error, "cannot serve DNS for containers; will retry");
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    };
-    shutdown.run_until_cancelled(serving).await;
+/// Never ends by itself.
+pub async fn serve(plane: NetPlane, ledger: Ledger) {
+    loop {
+        let Err(error) = try_serve(&plane, &ledger).await;
+        tracing::warn!(%error, "cannot serve DNS for containers; will retry");
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 async fn try_serve(plane: &NetPlane, ledger: &Ledger) -> Result<Infallible, ServeError> {
@@ -206,7 +203,8 @@ async fn serve_udp(socket: Arc<UdpSocket>, names: Names, questions: Places<Conta
                 continue;
             }
         };
-        let question = match Question::parse(&buffer[..length]) {
+        let parsed = panics::contain_now(|| Question::parse(&buffer[..length]));
+        let question = match parsed.unwrap_or(Err(NoQuestion::Ignored)) {
             Ok(question) => question,
             Err(NoQuestion::Refused(refusal)) => {
                 reply_at_once(&socket, &refusal, client);

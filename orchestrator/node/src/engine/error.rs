@@ -40,6 +40,9 @@ pub enum EngineError {
         /// The exit code that the engine gave to the container.
         exit_code: i64,
     },
+    /// orchd has failed, and not the engine.
+    #[error(transparent)]
+    Panicked(#[from] crate::panics::Panicked),
     /// This version of orchd does not understand the engine's answer.
     #[error("the container engine sent an unexpected response: {0}")]
     Answer(String),
@@ -69,6 +72,7 @@ impl EngineError {
             | Self::Conflict(_)
             | Self::Refused(_)
             | Self::Answer(_)
+            | Self::Panicked(_)
             | Self::PortTaken(_)
             | Self::Spec(_) => None,
         }

@@ -11,13 +11,13 @@ use super::every;
 /// Time between two calls, as [`FlowShares::keep`] wants it.
 const SHARES_PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
+/// Runs until it is dropped, or one of its parts has panicked.
 pub(super) async fn run(mut shares: FlowShares, mut targets: Targets) {
     let (share, correct) = (move || shares.keep(), move || targets.correct(Targets::now));
-    tokio::join!(
-        repeat("update the connection table's quotas", SHARES_PERIOD, share),
-        repeat("correct the connection counts", Targets::PERIOD, correct),
-    );
+    tokio::select! {
+        () = repeat("update the connection table's quotas", SHARES_PERIOD, share) => {}
+        () = repeat("correct the connection counts", Targets::PERIOD, correct) => {}
+    }
 }
 
 /// Calls the blocking `work` once in each period, and logs each error once.
@@ -30,7 +30,7 @@ async fn repeat(
     let mut logged = None;
     loop {
         let Ok((result, back)) = spawn_blocking(move || (work(), work)).await else {
-            tracing::error!("cannot {action} any more; restart orchd");
+            tracing::error!("cannot {action} any more");
             return;
         };
         work = back;

@@ -29,7 +29,6 @@ use orch_core::objects::Network;
 use orchd_link::ManagerClient;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use error::PluginError;
@@ -38,6 +37,7 @@ pub use ports::{Port, Published};
 pub use server::serve;
 
 use crate::engine::Engine;
+use crate::loops::Loops;
 use crate::netplane::NetPlane;
 use protocol::Call;
 
@@ -198,12 +198,20 @@ impl Node {
     }
 
     /// Starts what follows the engine's containers, because the engine does not report everything.
-    pub fn watch_engine(self: &Arc<Self>, background: &mut JoinSet<()>) {
-        let (node, engine) = (|| Arc::clone(self), || self.engine.clone());
-        background.spawn(loans::keep_loans(node(), engine()));
-        background.spawn(names::keep_names(node(), engine()));
-        background.spawn(leftovers::remove_leftovers(node(), engine()));
-        background.spawn(fallen::restart_fallen(node(), engine()));
+    pub(crate) fn watch_engine(self: &Arc<Self>, loops: &mut Loops) {
+        let handles = || (Arc::clone(self), self.engine.clone());
+        loops.keep("address leases", handles(), |(node, engine)| {
+            loans::keep_loans(node, engine)
+        });
+        loops.keep("container names", handles(), |(node, engine)| {
+            names::keep_names(node, engine)
+        });
+        loops.keep("leftover endpoints", handles(), |(node, engine)| {
+            leftovers::remove_leftovers(node, engine)
+        });
+        loops.keep("container restarts", handles(), |(node, engine)| {
+            fallen::restart_fallen(node, engine)
+        });
     }
 
     async fn carry_out(&self, call: Call) -> Result<Value, PluginError> {

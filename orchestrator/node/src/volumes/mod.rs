@@ -60,6 +60,7 @@ pub use scan::disk_usage;
 
 use crate::engine::Engine;
 use crate::locks::Locks;
+use crate::loops::Loops;
 use crate::options::Options;
 
 /// Backups and restores that a node runs at a time. restic needs much memory and CPU.
@@ -117,20 +118,24 @@ impl Volumes {
         }
     }
 
-    /// Never ends by itself.
-    pub(crate) async fn run(self) {
-        let working = async {
-            self.thaw_leftovers().await;
-            tokio::join!(self.run_operations(), self.apply_retention());
-        };
-        let reporting = self.report_disks();
-        tokio::join!(
-            self.keep(),
-            self.sweep(),
-            self.measure(),
-            reporting,
-            working
-        );
+    /// Starts the loops that look after the volumes.
+    pub(crate) fn start(&self, loops: &mut Loops) {
+        loops.keep("volume operations", self.clone(), async |volumes| {
+            volumes.thaw_leftovers().await;
+            tokio::join!(volumes.run_operations(), volumes.apply_retention());
+        });
+        loops.keep("volume checks", self.clone(), async |volumes| {
+            volumes.keep().await
+        });
+        loops.keep("old copies", self.clone(), async |volumes| {
+            volumes.sweep().await
+        });
+        loops.keep("volume sizes", self.clone(), async |volumes| {
+            volumes.measure().await
+        });
+        loops.keep("volume report", self.clone(), async |volumes| {
+            volumes.report_disks().await
+        });
     }
 
     /// Whether this node has, or is getting, a copy of a tracked volume.

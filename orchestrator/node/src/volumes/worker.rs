@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::copier::Copier;
 use super::layout::sync_file_system;
 use super::{Layout, Volumes, on_disk};
+use crate::panics;
 
 /// Bytes that a copy never takes, so that the Raft log and the engine on the same disk continue.
 const RESERVE: u64 = 256 << 20;
@@ -49,11 +50,9 @@ impl Volumes {
         loop {
             let assignment = self.assignment();
             let operations = &assignment.operations;
-            running.retain(|id, worker| {
-                (!operations.contains_key(id))
-                    .then(|| worker.abort())
-                    .is_none()
-            });
+            for (_, worker) in running.extract_if(.., |id, _| !operations.contains_key(id)) {
+                worker.abort();
+            }
             while workers.try_join_next().is_some() {}
             (self
                 .baselines
@@ -83,11 +82,15 @@ impl Worker {
     async fn run(self) {
         let (kind, volumes) = (self.operation.kind().as_str(), &self.operation.volumes);
         tracing::info!(operation = %self.operation.id, kind, ?volumes, "an operation begins");
-        let result = match &self.operation.work {
-            Work::Move { .. } => self.receive_move().await,
-            Work::Backup(backup) => self.back_up(backup).await,
-            Work::Restore(restore) => self.restore(restore).await,
+        let working = async {
+            match &self.operation.work {
+                Work::Move { .. } => self.receive_move().await,
+                Work::Backup(backup) => self.back_up(backup).await,
+                Work::Restore(restore) => self.restore(restore).await,
+            }
         };
+        let result = panics::contain(working).await;
+        let result = result.unwrap_or_else(|panicked| Err(panicked.into()));
         if let Err(error) = result {
             let error = format!("{error:#}");
             tracing::warn!(kind, ?volumes, error, "an operation has failed");

@@ -22,6 +22,7 @@ use orchd_trust::pki::credentials::Credentials;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::loops::Loop;
 use crate::netplane::{NetPlane, probe};
 use keys::{fresh_key, now};
 
@@ -55,6 +56,33 @@ pub struct Keeper {
     stage_since: Option<Instant>,
 }
 
+impl Loop for Keeper {
+    /// Ends with the data plane's owner.
+    async fn run(&mut self) {
+        let mut tunnels = self.plane.encrypted_tunnel();
+        let mut last_error = None;
+        loop {
+            let tunnel = Arc::clone(&tunnels.borrow_and_update());
+            let stepped = match tunnel.is_used {
+                Some(true) => self.keep_up(&tunnel).await.map(Some),
+                Some(false) => self.rest(&tunnel).await.map(|()| None),
+                None => Ok(None),
+            };
+            let error = stepped.as_ref().err().map(|error| format!("{error:#}"));
+            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+                tracing::warn!(error, "the encrypted tunnel is not up to date; will retry");
+            }
+            last_error = error;
+            let pause = stepped.unwrap_or(Some(RETRY));
+            tokio::select! {
+                changed = tunnels.changed() => if changed.is_err() { return },
+                Ok(()) = self.credentials.changed() => {}
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+            }
+        }
+    }
+}
+
 impl Keeper {
     /// The keeper on the host `node`, whose data plane has the UDP `port` and `keys`.
     pub fn new(
@@ -76,31 +104,6 @@ impl Keeper {
             keys,
             reach: Reach::default(),
             stage_since: None,
-        }
-    }
-
-    /// Ends with the data plane's owner.
-    pub async fn run(mut self) {
-        let mut tunnels = self.plane.encrypted_tunnel();
-        let mut last_error = None;
-        loop {
-            let tunnel = Arc::clone(&tunnels.borrow_and_update());
-            let stepped = match tunnel.is_used {
-                Some(true) => self.keep_up(&tunnel).await.map(Some),
-                Some(false) => self.rest(&tunnel).await.map(|()| None),
-                None => Ok(None),
-            };
-            let error = stepped.as_ref().err().map(|error| format!("{error:#}"));
-            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-                tracing::warn!(error, "the encrypted tunnel is not up to date; will retry");
-            }
-            last_error = error;
-            let pause = stepped.unwrap_or(Some(RETRY));
-            tokio::select! {
-                changed = tunnels.changed() => if changed.is_err() { return },
-                Ok(()) = self.credentials.changed() => {}
-                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
-            }
         }
     }
 

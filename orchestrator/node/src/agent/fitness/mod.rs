@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use orch_core::fitness::FitnessReport;
 use orchd_link::ManagerClient;
+use orchd_link::reported::Reported;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::engine::Engine;
+use crate::loops::{self, Loops, Periodic};
 use crate::netplane::NetPlane;
 use crate::options::Options;
 use check::{Check, STEP};
@@ -40,8 +41,8 @@ pub struct Fitness {
 }
 
 /// Starts the checks of the node whose tunnels end at `address`.
-pub fn monitor(
-    background: &mut JoinSet<()>,
+pub(super) fn monitor(
+    loops: &mut Loops,
     options: &Options,
     address: IpAddr,
     plane: &NetPlane,
@@ -52,67 +53,100 @@ pub fn monitor(
     // The engine runs programs for its description, which takes long on a busy host.
     let describe = Check::new(2 * timeout);
     // Disks come first, because a stalled one may be why the engine hangs.
-    let local = [&state_disk, &engine_disk, &ping, &describe].map(Check::subscribe);
+    let checks = [&state_disk, &engine_disk, &ping, &describe].map(Check::subscribe);
     let (worst, host) = watch::channel(Status::Unknown);
-    background.spawn(summarize(local, worst));
-    let statuses = [host.clone(), own_address.subscribe(), tunnels.subscribe()];
-    background.spawn(report(statuses, client.clone()));
+    loops.repeat("host status", Summary { checks, worst });
+    let report = Report {
+        statuses: [host.clone(), own_address.subscribe(), tunnels.subscribe()],
+        loops: loops.statuses(),
+        reported: client.reported(),
+        client: client.clone(),
+        logged: None,
+    };
+    loops.repeat("fitness report", report);
 
     let (described, info) = watch::channel(None);
     let engine = Engine::new(&options.engine_socket);
-    background.spawn(engine::watch(engine, ping, describe, described));
-    let state_dir = options.state_dir.clone();
-    background.spawn(disk::watch(state_disk, move || Some(state_dir.clone())));
-    let latest = info.clone();
-    let data_root = move || -> Option<PathBuf> { latest.borrow().as_ref()?.1.first().cloned() };
-    background.spawn(disk::watch(engine_disk, data_root));
-    background.spawn(tunnel::watch(
-        plane.clone(),
-        client.clone(),
-        address,
-        tunnels,
-        own_address,
-    ));
+    let handles = (engine, ping, describe, described);
+    loops.keep("engine probe", handles, |(engine, ping, describe, info)| {
+        engine::watch(engine, ping, describe, info)
+    });
+    let handles = (state_disk, options.state_dir.clone());
+    loops.keep("state disk probe", handles, |(check, directory)| {
+        disk::watch(check, move || Some(directory.clone()))
+    });
+    loops.keep(
+        "engine disk probe",
+        (engine_disk, info.clone()),
+        |(check, info)| disk::watch(check, move || data_root(&info)),
+    );
+    let handles = (plane.clone(), client.clone(), tunnels, own_address);
+    loops.keep(
+        "tunnel probe",
+        handles,
+        move |(plane, client, tunnels, own_address)| {
+            tunnel::watch(plane, client, address, tunnels, own_address)
+        },
+    );
     Fitness { host, info }
 }
 
-async fn summarize(checks: [watch::Receiver<Status>; 4], worst: watch::Sender<Status>) {
-    loop {
-        tokio::time::sleep(STEP).await;
-        let statuses = checks.iter().map(|check| check.borrow().clone());
+/// The engine's data root, once it has described itself.
+pub(super) fn data_root(info: &watch::Receiver<Option<EngineInfo>>) -> Option<PathBuf> {
+    info.borrow().as_ref()?.1.first().cloned()
+}
+
+/// Combines the checks of engine and disks.
+struct Summary {
+    checks: [watch::Receiver<Status>; 4],
+    worst: watch::Sender<Status>,
+}
+
+impl Periodic for Summary {
+    const PERIOD: Duration = STEP;
+
+    async fn round(&mut self) {
+        let statuses = self.checks.iter().map(|check| check.borrow().clone());
         let status = statuses.fold(Status::Passing, Status::or_worse);
-        if status != Status::Passing || *worst.borrow() != status {
-            worst.send_replace(status);
+        if status != Status::Passing || *self.worst.borrow() != status {
+            self.worst.send_replace(status);
         }
     }
 }
 
-async fn report(statuses: [watch::Receiver<Status>; 3], client: ManagerClient) {
-    let mut reported = client.reported();
-    let mut logged = None;
-    loop {
-        tokio::time::sleep(STEP).await;
-        let [host, address, tunnels] = statuses.each_ref().map(|status| status.borrow().clone());
+/// Tells the leader.
+struct Report {
+    /// Of the host, its address and its tunnels.
+    statuses: [watch::Receiver<Status>; 3],
+    loops: watch::Receiver<loops::Statuses>,
+    reported: Reported<FitnessReport>,
+    client: ManagerClient,
+    logged: Option<String>,
+}
+
+impl Periodic for Report {
+    const PERIOD: Duration = STEP;
+
+    async fn round(&mut self) {
+        let statuses = self.statuses.each_ref();
+        let [host, address, tunnels] = statuses.map(|status| status.borrow().clone());
+        let internal = loops::fault(&self.loops.borrow(), tokio::time::Instant::now());
+        let host = host.or_worse(internal.map_or(Status::Passing, Status::Failing));
         let Some(report) = conclusion(host.or_worse(address), tunnels) else {
-            continue;
+            return;
         };
         let cause = report.fault.as_ref().map(|fault| fault.cause.clone());
         match &cause {
-            _ if cause == logged => {}
+            _ if cause == self.logged => {}
             Some(cause) => tracing::warn!(cause, "this node cannot run new tasks"),
             None => tracing::info!("this node can run new tasks again"),
         }
-        logged = cause;
-        if reported.lacks(&report) {
-            match client.report_fitness(&report).await {
-                Ok(()) => reported.note(report),
-                Err(error) => {
-                    tracing::debug!(%error, "cannot report this node's fitness yet");
-                    // The leader may have stored it all the same.
-                    reported = client.reported();
-                }
-            }
-        }
+        self.logged = cause;
+        let client = &self.client;
+        let send = async |report: &FitnessReport| client.report_fitness(report).await;
+        self.reported
+            .send("this node's fitness", report, send)
+            .await;
     }
 }
 
