@@ -3,7 +3,8 @@
 //!
 //! This crate parses requests, asks [`orchd_daemon`] or the manager's handle, and renders the
 //! answers. It must not decide anything about the cluster. [`routes`] says which handler answers a
-//! request. [`server`] owns the connections, [`access`] checks callers, [`audit`] records what they
+//! request. [`listeners`] accept connections within the limits of [`server`],
+//! [`access`] checks callers, [`audit`] records what they
 //! do, [`handlers`] serve the cluster's resources and [`engine`] everything else. [`wire`] and
 //! [`convert`] parse and render.
 //! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
@@ -19,6 +20,7 @@ mod convert;
 mod engine;
 mod error;
 mod handlers;
+mod listeners;
 mod metrics;
 mod page;
 mod remote;
@@ -47,8 +49,8 @@ use engine::{descriptions, execs};
 use error::ApiError;
 use handlers::event_log::EventLog;
 use handlers::events;
+use listeners::listening::Listening;
 use server::connections::{Limits, Places};
-use server::listening::Listening;
 use server::threads::Threads;
 use wire::encoded::Encoded;
 

@@ -10,15 +10,15 @@ use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
 use percent_encoding::percent_decode_str;
 
-use crate::engine::{containers, execs, proxy, prune, registry};
+use crate::engine::{containers, execs, proxy, registry};
 use crate::error::ApiError;
 use crate::handlers::{
     addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
     nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
     tokens, usage, volumes,
 };
-use crate::handlers::{backup_schedule, bans};
-use crate::server::freshness;
+use crate::handlers::{backup_schedule, bans, prune};
+use crate::listeners::freshness;
 use crate::wire::version;
 use crate::{Api, metrics, page, remote};
 

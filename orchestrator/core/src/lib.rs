@@ -43,12 +43,12 @@ pub mod refusal;
 pub mod schedule;
 pub mod scope;
 pub mod snapshots;
-pub mod storage;
 pub mod store;
 pub mod task_state;
 pub mod time;
 pub mod trust;
+pub mod volume_lifecycle;
 
 pub use store::usage;
 pub mod validate;
-pub mod volumes;
+pub mod volume_binding;

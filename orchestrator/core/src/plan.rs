@@ -21,7 +21,7 @@ use crate::store::usage::Usage;
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-use crate::{reconcile, storage};
+use crate::{reconcile, volume_lifecycle};
 
 /// How far to look ahead: an update may have pauses.
 const HORIZON: Duration = Duration::from_secs(24 * 3600);
@@ -212,7 +212,7 @@ pub(crate) fn simulate_copies(tx: &mut Tx<'_>) {
         is_up(&node).then_some((node, VolumeReport::Copy { name, id, event }))
     });
     for (node, report) in Vec::from_iter(done.chain(confirmed)) {
-        storage::report(tx, &node, vec![report]);
+        volume_lifecycle::report(tx, &node, vec![report]);
     }
 }
 

@@ -25,8 +25,8 @@ use crate::store::usage::Usage;
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
 use crate::{
-    allocate, artifacts, cluster_backup, floating, level, orchestrate, outage, schedule, storage,
-    trust,
+    allocate, artifacts, cluster_backup, floating, level, orchestrate, outage, schedule, trust,
+    volume_lifecycle,
 };
 use shortage::Shortages;
 
@@ -89,7 +89,7 @@ impl Pass {
         let mut alarms = Alarms::default();
         // Every change of a node leads to a complete pass.
         let outage_at = (*scope == Scope::All).then(|| outage::age(&mut tx));
-        let storage_at = storage::run(&mut tx, scope, clockwork);
+        let storage_at = volume_lifecycle::run(&mut tx, scope, clockwork);
         let bans_at =
             (*scope == Scope::All).then(|| bans::delete_expired(&mut tx, COMPLETE_PERIOD));
         let backup_at = (*scope == Scope::All && clockwork == Clockwork::Runs)
@@ -103,7 +103,7 @@ impl Pass {
         let complete_at = times.into_iter().flatten().min();
         orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
         // Again, for the new tasks.
-        storage::track(&mut tx, scope);
+        volume_lifecycle::track(&mut tx, scope);
         let refused = allocate::run(&mut tx, scope);
         allocate::retire(&mut tx, scope, &mut alarms);
         let waits = schedule::run(&mut tx, scope);
@@ -279,7 +279,7 @@ fn concerns_all(before: &State, state: &State) -> bool {
         || has_other_networks
         || state.changed_floating_ips(before).next().is_some()
         || state.changed_backup_schedules(before).next().is_some()
-        || storage::has_changed(before, state)
+        || volume_lifecycle::has_changed(before, state)
 }
 
 /// The services with a retired address that a changed task has or had, or whose network is gone.

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use orch_core::network::Vni;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Prefix of the names of the host's ends of veth pairs.
 const HOST_PREFIX: &str = "ov";

@@ -18,7 +18,7 @@ use nix::sys::socket::{
 use orch_ebpf_common::headers::{TCP, TcpHeader};
 use orch_ebpf_common::{Address, Be16, Be32, checksum};
 
-use crate::diagnose::probe::ip_header;
+use crate::probe::ip_header;
 use crate::sockets::Connection;
 
 /// Segments that are sent before a pause, which makes at most 100,000 per second.

@@ -14,6 +14,7 @@
 //! | `devices`, `netlink` | the host's devices, addresses and ports, and their purposes; messages to and from the kernel |
 //! | [`wireguard`] | the devices that encrypt packets between hosts, and their keys |
 //! | `diagnose` | what a host lacks, what the maps hold, what happened to packets, and what would happen to one |
+//! | `probe` | builds packets, and sends them through the tunnels to see whether peers answer |
 //! | `floating` | announces floating IPs, and hands their connections to a new holder |
 //! | `lost`, `sockets`, `challenge` | ends connections whose other end was on a host that is lost |
 //! | `policy` | learns the addresses of DNS names, ends denied connections, and reads the counts |
@@ -33,6 +34,7 @@ mod maps;
 mod netlink;
 mod plane;
 mod policy;
+mod probe;
 mod programs;
 mod sandbox;
 mod sockets;
@@ -47,7 +49,6 @@ pub use diagnose::doctor::{Check, Firewall, Purpose, Severity, docker_user, doct
 pub use diagnose::events::{FlowDecision, FlowEvent, FlowEvents};
 pub use diagnose::flows::{FlowEntry, FlowExit, FlowOrigin, FlowState, FlowTables};
 pub use diagnose::inspect::{Difference, Inspection, MapContent};
-pub use diagnose::probe::{EncryptedProber, Prober, Reached, answers_ping};
 pub use diagnose::shown::protocol_name;
 pub use diagnose::trace;
 pub use error::Error;
@@ -57,6 +58,7 @@ pub use netlink::{AddressKind, Changes, HostAddress, host_addresses};
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
 pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
 pub use policy::observed::Observer;
+pub use probe::{EncryptedProber, Prober, Reached, answers_ping};
 pub use sandbox::Namespace;
 pub use sockets::socket_address;
 

@@ -17,10 +17,10 @@ use orch_core::network::Vni;
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Address, Delivery, Flow, FlowKey};
 
-use crate::Error;
 use crate::attachment::Attachment;
 use crate::challenge::{challenge, enter};
-use crate::diagnose::flows::{network_of, socket};
+use crate::error::Error;
+use crate::maps::keys::{network_of, socket};
 use crate::maps::pins::pinned;
 use crate::sockets::{Connection, connections};
 

@@ -7,8 +7,8 @@ use std::{io, thread};
 
 use nix::sched::{CloneFlags, setns, unshare};
 
-use crate::Error;
 use crate::attachment::Attachment;
+use crate::error::Error;
 use crate::netlink::{Netlink, remove_resolver_rules};
 use crate::system::kernel;
 

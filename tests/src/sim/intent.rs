@@ -134,7 +134,7 @@ impl Intent {
                 Ok(())
             }
             Self::Storage(node, reports) => {
-                orch_core::storage::report(tx, node, reports.clone());
+                orch_core::volume_lifecycle::report(tx, node, reports.clone());
                 Ok(())
             }
             Self::Copies(node, copies) => report_copies(tx, node, copies),

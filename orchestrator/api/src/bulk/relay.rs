@@ -28,7 +28,7 @@ use super::source;
 use crate::Api;
 use crate::call;
 use crate::error::ApiError;
-use crate::server::accept::Server;
+use crate::listeners::accept::Server;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::extract::{Params, Path};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use orch_api_types::orch;
 use orch_core::objects::repository::Location;
 use orch_core::snapshots::{Chosen, Viewpoint, VolumeSnapshot};
-use orch_core::storage::default_repository;
 use orch_core::store::State;
+use orch_core::volume_lifecycle::default_repository;
 
 use super::scalar::rfc3339;
 

@@ -7,9 +7,9 @@ use orch_core::objects::disk::DiskCopy;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::volume::{CopyStatus, Fate, Outcome};
 use orch_core::objects::{Node, Volume};
-use orch_core::storage::{default_repository, users_by_volume};
 use orch_core::store::State;
-use orch_core::volumes::{self, describe_operation};
+use orch_core::volume_binding::{self, describe_operation};
+use orch_core::volume_lifecycle::{default_repository, users_by_volume};
 
 use super::scalar::rfc3339;
 
@@ -103,7 +103,7 @@ pub fn add_untracked(
 pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
     let operation = volume.operation.as_ref().and_then(|id| state.operation(id));
     let is_unbound = volume.policy == Policy::Prefer && !volume.candidates.is_empty();
-    let problem = volumes::unavailability(state, volume).filter(|_| !is_unbound);
+    let problem = volume_binding::unavailability(state, volume).filter(|_| !is_unbound);
     let failed_move = volume.retry.as_ref().filter(|_| operation.is_none());
     let backups = &volume.backups;
     orch::Volume {

@@ -10,6 +10,5 @@ pub mod hijack;
 pub mod known_networks;
 pub mod port_filter;
 pub mod proxy;
-pub mod prune;
 pub mod registry;
 pub mod upstream;

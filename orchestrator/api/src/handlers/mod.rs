@@ -16,6 +16,7 @@ pub mod net;
 pub mod networks;
 pub mod nodes;
 pub mod plan;
+pub mod prune;
 pub mod rebalance;
 pub mod remote_api;
 pub mod schedules;

@@ -11,7 +11,7 @@ use orch_core::objects::node::{NodeState, Role};
 use orch_core::objects::{FileKind, Level, Node, Service};
 use orch_core::store::State;
 use orch_core::task_state::TaskState;
-use orch_core::volumes;
+use orch_core::volume_binding;
 use orchd_cluster::manager::ManagerHandle;
 
 use super::sheet::{Labels, Sheet, label};
@@ -138,7 +138,7 @@ fn last_successes<'a>(state: &State, all: impl Iterator<Item = &'a Service>, she
 fn volume_switches(state: &State, sheet: &mut Sheet) {
     let claims = state
         .services()
-        .flat_map(|service| volumes::switches(state, service));
+        .flat_map(|service| volume_binding::switches(state, service));
     let series = sheet
         .bounded("volumes", claims)
         .into_iter()

@@ -3,8 +3,8 @@
 use orch_api_types::orch;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::token::Scope;
-use orch_core::storage::backup_deadline;
 use orch_core::store::State;
+use orch_core::volume_lifecycle::backup_deadline;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 

@@ -22,7 +22,7 @@ use crate::engine::upstream::DESCRIPTION_LIMIT;
 use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
 use crate::handlers::{audit as audit_log, net, remote_api, stack_volumes, volumes};
-use crate::server::accept::Server;
+use crate::listeners::accept::Server;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::version::set_path;

@@ -398,7 +398,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let reports = wire::decode_request("volume reports", &request.into_inner().reports)?;
         self.manager
             .write(move |tx| {
-                orch_core::storage::report(tx, &node, reports);
+                orch_core::volume_lifecycle::report(tx, &node, reports);
                 Ok(())
             })
             .await

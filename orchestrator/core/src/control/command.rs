@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AddressCommand, TokenCommand, VolumeCommand, features, floating, storage, token};
+use super::{
+    AddressCommand, TokenCommand, VolumeCommand, features, floating, token, volume_lifecycle,
+};
 use super::{BackupCommand, BanCommand, backup_schedule, ban, policy};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
@@ -175,7 +177,9 @@ pub fn run(
         Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
-        Command::Volume(command) => return Ok(storage::run(tx, command)?.map(String::from)),
+        Command::Volume(command) => {
+            return Ok(volume_lifecycle::run(tx, command)?.map(String::from));
+        }
         Command::Backup(change) => return Ok(backup_schedule::run(tx, change)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
         Command::Token(command) => token::run(tx, command),

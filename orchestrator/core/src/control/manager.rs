@@ -92,7 +92,7 @@ pub fn force_new_cluster(
     raft_id: u64,
     address: SocketAddr,
 ) -> Result<(), ControlError> {
-    crate::storage::distrust_records(tx);
+    crate::volume_lifecycle::distrust_records(tx);
     let mut this = node::get(tx, id)?;
     let others: Vec<Node> = tx
         .nodes()

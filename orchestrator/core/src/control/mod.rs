@@ -27,12 +27,12 @@ mod node;
 mod policy;
 mod preflight;
 mod service;
-mod storage;
 mod task;
 #[cfg(test)]
 mod tests;
 mod token;
 mod volume;
+mod volume_lifecycle;
 
 pub use access::{Actor, drop_short_aliases};
 pub use add_on::{login_warning, schedule_fault, schedule_warning};
@@ -68,9 +68,9 @@ pub use service::{
     create_service, give_credentials, is_unchanged, rebalance, remove_service, rollback_service,
     run_service, service_warnings, spec_warnings, start_service, update_service,
 };
-pub use storage::VolumeCommand;
 pub use task::report_tasks;
 pub use token::{TokenCommand, find_token, is_use_due};
 pub use volume::{accept_volumes, revert_volumes};
+pub use volume_lifecycle::VolumeCommand;
 
 pub use crate::refusal::ControlError;

@@ -18,7 +18,7 @@ use crate::objects::{
 };
 use crate::store::{ObjectKey, Tx};
 use crate::task_state::{Actor, TaskState, may_move};
-use crate::{validate, volumes};
+use crate::{validate, volume_binding};
 
 /// The node with this id.
 pub(super) fn get(tx: &Tx<'_>, id: &NodeId) -> Result<Node, ControlError> {
@@ -204,7 +204,7 @@ pub fn report_volumes(
         description.has_stale_volumes = false;
     }
     if node != before {
-        volumes::follow_report(tx, &before, &node);
+        volume_binding::follow_report(tx, &before, &node);
         tx.put(node);
     }
     Ok(())
@@ -278,7 +278,7 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
         )));
     }
     if !force {
-        super::storage::check_removal(tx, &node)?;
+        super::volume_lifecycle::check_removal(tx, &node)?;
     }
     let lost: Vec<_> = tx.tasks_on(id).map(|t| Task::clone(t)).collect();
     for task in lost {
@@ -286,7 +286,7 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
     }
     tx.remove(ObjectKey::Node(id.clone()));
     remember_removed(tx, id);
-    volumes::follow_removal(tx, &node);
+    volume_binding::follow_removal(tx, &node);
     Ok(())
 }
 

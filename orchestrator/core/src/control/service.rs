@@ -5,7 +5,7 @@ use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
 use super::floating::check_floating_ports;
 use super::image::keep_digest;
-use super::storage::{check_volume_options, volume_warnings};
+use super::volume_lifecycle::{check_volume_options, volume_warnings};
 use crate::allocate;
 use crate::ids::{ID_LEN, ServiceId};
 use crate::network;

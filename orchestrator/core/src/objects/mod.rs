@@ -5,47 +5,35 @@
 //! nodes as MessagePack with field names, so a field may be added with `#[serde(default)]`.
 
 pub mod artifact;
-mod attachment;
-pub mod backup_schedule;
-mod balance;
-pub mod ban;
 mod ca;
-mod claim;
-pub mod cluster;
-mod container;
-pub mod credentials;
-mod data;
 pub mod disk;
-pub mod encryption;
 pub mod file;
-pub mod floating;
 pub mod generic;
-mod host_ranges;
-mod image;
-pub mod job;
 mod level;
 pub mod lineage;
 pub mod mount;
 pub mod net;
-pub mod network;
-pub mod node;
-mod occupancy;
-pub mod operation;
+mod networks;
+mod nodes;
 pub mod options;
 mod ports;
-mod replacement;
-pub mod repository;
 mod role;
-pub mod schedule;
-pub mod service;
-mod stats;
-mod status;
-pub mod task;
-mod template_values;
+mod services;
+mod swarm;
+mod tasks;
 pub mod timetable;
-pub mod token;
-pub mod volume;
 mod volumes;
+
+pub use networks::{ban, encryption, floating, network};
+pub use nodes::node;
+use nodes::{host_ranges, host_volumes};
+use services::{balance, stats};
+pub use services::{credentials, job, schedule, service};
+pub use swarm::{backup_schedule, cluster, token};
+pub use tasks::task;
+use tasks::{attachment, container, data, image, replacement, status, template_values};
+use volumes::claim;
+pub use volumes::{operation, repository, volume};
 
 use std::collections::BTreeMap;
 
@@ -63,6 +51,7 @@ pub use file::{Content, FileKind, FileMount, FileSpec, StoredFile};
 pub use floating::FloatingIp;
 pub use generic::{GenericAmounts, GenericResource, GenericResources};
 pub use host_ranges::HostRanges;
+pub use host_volumes::{HostVolumes, VolumeMark};
 pub use image::{ImageRef, PullPolicy};
 pub use job::{Hindrance, JobRun, LeftOut, Runs};
 pub use level::Level;
@@ -83,7 +72,6 @@ pub use task::{SlotId, Task, TaskSpec};
 pub use template_values::template_values;
 pub use token::Token;
 pub use volume::Volume;
-pub use volumes::{HostVolumes, VolumeMark};
 
 use crate::time::Timestamp;
 

@@ -15,7 +15,7 @@ use crate::objects::options::node::DrainOrder;
 use crate::objects::{Node, NodeOptions, Reason, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
-use crate::volumes::{self, Binding};
+use crate::volume_binding::{self, Binding};
 
 fn options(state: &State, task: &Task) -> NodeOptions {
     node_of(state, task).map_or_else(NodeOptions::default, |node| node.spec.options())
@@ -92,7 +92,7 @@ pub fn drain_progress(state: &State, node: &Node) -> Option<String> {
     if let Some(unfit) = &node.unfit {
         let stateful = left.iter().filter(|task| task.spec.is_stateful());
         let names: Vec<String> = stateful
-            .filter_map(|task| volumes::replica(task))
+            .filter_map(|task| volume_binding::replica(task))
             .map(|(name, slot)| format!("{name}.{slot}"))
             .collect();
         if !names.is_empty() {

@@ -6,7 +6,7 @@ use super::start::holds_up;
 use crate::objects::{Service, SlotId, Task};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// The fault of a node, or of a predecessor, that keeps a wanted task from serving.
 pub fn hindrance(state: &State, task: &Task) -> Option<String> {

@@ -14,7 +14,7 @@ use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task};
 use crate::outage::{self, GRACE_PERIOD};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Whether a replica has waited long enough for its node, and should run on another one. One with
 /// tracked volumes waits without a limit.

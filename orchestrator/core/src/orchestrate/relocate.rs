@@ -9,7 +9,7 @@ use crate::objects::operation::Phase;
 use crate::objects::{Reason, Takeover, Task};
 use crate::store::{State, Tx};
 use crate::task_state::DesiredState;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 pub(super) fn wish(tx: &Tx<'_>, slot: &Slot, task: &Arc<Task>) -> Wish {
     if !task.occupies_node() {

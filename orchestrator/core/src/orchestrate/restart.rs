@@ -14,7 +14,7 @@ use crate::schedule;
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Such a task stops at once. It gets a successor if the restart policy says so.
 pub(super) fn wish(

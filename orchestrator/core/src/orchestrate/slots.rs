@@ -11,7 +11,7 @@ use crate::task_state::{DesiredState, TaskState};
 
 use super::tasks::{new_task, stop};
 use crate::time::Timestamp;
-use crate::volumes;
+use crate::volume_binding;
 
 /// The slots of one service that have tasks.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl Slots {
     pub(super) fn record_volumes(&self, tx: &mut Tx<'_>) {
         for slot in self.0.values() {
             if let Some(task) = slot.wanted().find(|task| task.has_started()) {
-                volumes::record_start(tx, task);
+                volume_binding::record_start(tx, task);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::objects::{Reason, Task};
 use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Starts replacements whose time has come, and that no predecessor holds up.
 pub(super) fn start_waiting(tx: &mut Tx<'_>, slots: &mut Slots, alarm: &mut Alarm) {

@@ -11,7 +11,7 @@ use crate::objects::Service;
 use crate::objects::node::{Availability, NodeState};
 use crate::store::usage::Usage;
 use crate::time::Timestamp;
-use crate::volumes;
+use crate::volume_binding;
 
 /// How suitable a node is for a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub fn explain(usage: &Usage, service: &Service, now: Timestamp) -> Vec<Suitabil
     let tasks =
         tasks.filter(|task| task.spec.container.mounts == service.spec.task.container.mounts);
     let mut claimed = BTreeMap::<&NodeId, BTreeSet<String>>::new();
-    for claim in tasks.flat_map(|task| volumes::claims(state, task)) {
+    for claim in tasks.flat_map(|task| volume_binding::claims(state, task)) {
         claimed
             .entry(&claim.current.node)
             .or_default()

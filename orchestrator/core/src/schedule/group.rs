@@ -20,7 +20,7 @@ use crate::store::usage::{Fit, Usage};
 use crate::store::{State, Tx};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Up to this many replacements are ranked one by one, each without its own predecessor. More are
 /// ranked together, so that the cost is not tasks times nodes.

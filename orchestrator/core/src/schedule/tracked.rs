@@ -17,7 +17,7 @@ use crate::objects::{Cause, Problem, Service, Task};
 use crate::store::Tx;
 use crate::store::usage::Demand;
 use crate::task_state::DesiredState;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Where a task with tracked volumes goes.
 pub(super) enum Destination {

@@ -14,7 +14,7 @@ use crate::objects::node::Availability;
 use crate::objects::{Cause, Node, Problem, Task};
 use crate::store::{State, Tx};
 use crate::task_state::DesiredState;
-use crate::{outage, volumes};
+use crate::{outage, volume_binding};
 
 /// The index of the node with the data that a task's slot used last.
 pub(super) fn home(
@@ -23,7 +23,7 @@ pub(super) fn home(
     task: &Task,
     nodes: &[NodeInfo],
 ) -> Option<usize> {
-    let claims = volumes::claims(state, task).into_iter();
+    let claims = volume_binding::claims(state, task).into_iter();
     if let Some(latest) = claims.max_by_key(|claim| (claim.meta.updated_at, claim.meta.version)) {
         return index_of(nodes, &latest.current.node);
     }
@@ -40,7 +40,7 @@ pub(super) fn home(
 
 /// Whether a task's home is still known after this pass, so that the task can wait for it.
 pub(super) fn stays_known(state: &State, history: &History, task: &Task) -> bool {
-    !volumes::claims(state, task).is_empty()
+    !volume_binding::claims(state, task).is_empty()
         || history
             .before(task)
             .any(|old| old.has_started() && !is_being_deleted(old))
@@ -85,7 +85,7 @@ pub(super) fn existing(
 fn is_used_by_others(state: &State, task: &Task, node: &Node, volume: &str) -> bool {
     state.tasks_on(&node.id).any(|other| {
         other.is_wanted()
-            && volumes::replica(other) != volumes::replica(task)
+            && volume_binding::replica(other) != volume_binding::replica(task)
             && other.local_volumes().contains(volume)
     })
 }
@@ -107,7 +107,7 @@ pub(super) fn reason_to_wait(
     }
     let say = |cause: Cause, why: &str| cause.with(&format!("({}): {why}", node.name()));
     let mut others = tx.tasks_on(&node.id).filter(|other| other.occupies_node());
-    let is_of_slot = |other: &Task| volumes::replica(other) == volumes::replica(task);
+    let is_of_slot = |other: &Task| volume_binding::replica(other) == volume_binding::replica(task);
     let Some(obstacle) = obstacle else {
         let has_writer = others.any(|old| {
             is_of_slot(old) && old.service() != task.service() && old.spec.is_stateful()
@@ -155,7 +155,7 @@ pub(super) fn reason_to_wait(
 
 /// Says that a task on the node `chosen` begins without its data. Empty if that is not so.
 pub(super) fn left_behind(state: &State, task: &Task, chosen: &Node) -> String {
-    let claims = volumes::claims(state, task);
+    let claims = volume_binding::claims(state, task);
     let names = task.local_volumes().into_iter();
     let is_tracked = |name: &String| {
         state
@@ -163,11 +163,11 @@ pub(super) fn left_behind(state: &State, task: &Task, chosen: &Node) -> String {
             .is_some_and(|of| of.candidates.is_empty())
     };
     let mut names = names.filter(|name| {
-        volumes::replica(task).is_some() && !chosen.shares_volume(name) && !is_tracked(name)
+        volume_binding::replica(task).is_some() && !chosen.shares_volume(name) && !is_tracked(name)
     });
     let warning = names.find_map(|name| {
         let claim = claims.iter().find(|claim| claim.key.volume == name);
-        if claim.is_some_and(|claim| volumes::has_no_data(state, claim)) {
+        if claim.is_some_and(|claim| volume_binding::has_no_data(state, claim)) {
             return None;
         }
         let is_here =

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::{HOST_LINK, HOST_LINK_PEER, TUNNEL};
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::{
     BARRIER_TABLES, Device, DeviceAddress, DeviceKind, Group, Netlink, Route, Table,
 };

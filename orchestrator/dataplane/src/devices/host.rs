@@ -17,8 +17,8 @@ use super::found::Found;
 use super::routing::{Routing, own_addresses, surplus_routes};
 use super::sysctl::{self, Sysctl};
 use super::{HOST_LINK, HOST_LINK_PEER, IPV6_MTU_MIN, TUNNEL};
-use crate::Error;
 use crate::devices::outside::Outside;
+use crate::error::Error;
 use crate::netlink::{Group, Netlink, Table};
 
 /// Large, because the tasks' devices limit packets, not the tunnel device.

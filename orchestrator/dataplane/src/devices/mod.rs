@@ -34,8 +34,8 @@ pub(crate) mod underlay;
 
 use orch_ebpf_common::Lane;
 
-use crate::Error;
 use crate::attachment;
+use crate::error::Error;
 use crate::netlink::{Device, DeviceKind, Group, Netlink};
 
 pub(crate) use found::{Found, HostDevices};

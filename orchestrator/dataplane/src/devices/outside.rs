@@ -9,10 +9,10 @@ use ipnet::IpNet;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::BindToDevice;
 
-use crate::Error;
 use crate::attachment;
 use crate::devices::is_made_by_orchd;
 use crate::devices::ports::PortRange;
+use crate::error::Error;
 use crate::netlink::{Device, DeviceAddress, Netlink};
 
 /// Addresses that no host has (RFC 5737, RFC 3849), so that the default route leads to them.

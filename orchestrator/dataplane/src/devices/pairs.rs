@@ -8,8 +8,8 @@ use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use super::is_made_by_orchd;
 use super::sysctl::Sysctl;
-use crate::Error;
 use crate::attachment::{self, Attachment};
+use crate::error::Error;
 use crate::netlink::{Device, Netlink};
 
 /// Link-layer address of a container's end until an endpoint gets it.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::Error;
+use crate::error::Error;
 
 /// A range of ports, both ends included.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

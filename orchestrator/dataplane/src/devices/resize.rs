@@ -8,8 +8,8 @@ use nix::sched::{CloneFlags, setns};
 use rtnetlink::LinkUnspec;
 
 use super::IPV6_MTU_MIN;
-use crate::Error;
 use crate::attachment::Attachment;
+use crate::error::Error;
 use crate::netlink::{Device, Netlink};
 
 /// Packet sizes of tasks, before and after a change of the route to the other hosts.

@@ -10,7 +10,7 @@ use rtnetlink::packet_route::link::{InfoData, InfoVeth};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use super::{SPLITTER, Sysctl};
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::{Device, Netlink};
 
 /// The largest MTU of a veth: packets are limited elsewhere.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::Error;
+use crate::error::Error;
 
 /// A setting of one device, such as `net.ipv4.conf.orch0.forwarding`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{Found, IPV6_MTU_MIN};
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::{Device, Netlink, Way};
 
 /// Bytes that VXLAN adds behind the IP header: UDP and VXLAN headers, and the inner Ethernet

@@ -11,8 +11,8 @@ use orch_ebpf_common::{Address, Decision, DropReason, FlowEvent as RawEvent};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
-use crate::Error;
-use crate::diagnose::flows::{network_of, socket};
+use crate::error::Error;
+use crate::maps::keys::{network_of, socket};
 use crate::maps::services::Names;
 use crate::system::kernel;
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use aya::maps::{HashMap, MapData};
 use orch_core::network;
-use orch_ebpf_common::{Address, Be16, Delivery, Flow, FlowKey, Origin, Phase, Vni};
+use orch_ebpf_common::{Be16, Delivery, Flow, FlowKey, Origin, Phase, Vni};
 use tokio::sync::watch;
 
-use crate::Error;
+use crate::error::Error;
+use crate::maps::keys::{network_of, socket};
 use crate::maps::pins::pinned;
 use crate::maps::services::Names;
 use crate::system::kernel;
@@ -236,16 +237,6 @@ fn entry(key: &FlowKey, is_opening: bool, flow: &Flow, now: Duration, names: &Na
         bytes: flow.bytes,
         direct_return: flow.flags & Flow::DIRECT_RETURN != 0,
     }
-}
-
-/// An address and a port of a packet.
-pub(crate) fn socket(address: Address, port: Be16) -> SocketAddr {
-    SocketAddr::new(address.into(), port.get())
-}
-
-/// The cluster's form of a network's number.
-pub(crate) fn network_of(vni: Vni) -> Option<network::Vni> {
-    (vni != Vni::HOST).then(|| network::Vni(vni.get()))
 }
 
 fn origin(origin: u8) -> FlowOrigin {

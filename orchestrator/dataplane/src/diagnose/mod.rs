@@ -4,7 +4,6 @@ pub mod doctor;
 pub mod events;
 pub mod flows;
 pub mod inspect;
-pub mod probe;
 pub mod shown;
 mod shown_policy;
 pub mod trace;

@@ -19,11 +19,11 @@ use orch_ebpf_common::{
     Address, Delivery, Flow, FlowKey, Frontend, FrontendKey, Origin, Phase, Vni,
 };
 
-use crate::Error;
 use crate::attachment::Attachment;
 use crate::challenge::{challenge, enter};
-use crate::diagnose::flows::socket;
+use crate::error::Error;
 use crate::maps::keys::common_vni;
+use crate::maps::keys::socket;
 use crate::maps::pins::{for_each_entry, pinned};
 use crate::sockets::Connection;
 use crate::system::kernel;

@@ -18,8 +18,8 @@ use orch_ebpf_common::Floating as MapEntry;
 
 use crate::devices::FloatingPart;
 use crate::devices::outside::Outside;
-use crate::diagnose::probe::claim;
 use crate::netlink::Group;
+use crate::probe::claim;
 use crate::system::packets::PacketSocket;
 use address::{Address, LEARNING_SECONDS};
 use handover::Move;

@@ -9,8 +9,8 @@ use orch_ebpf_common::headers::{
     ETHERTYPE_ARP, ETHERTYPE_IPV6, EthernetHeader, ICMP_V6, Ipv6Header, NeighbourMessage,
 };
 
-use crate::diagnose::probe::{ip_header, sum};
 use crate::netlink::Group;
+use crate::probe::{ip_header, sum};
 use crate::system::packets::PacketSocket;
 
 type Mac = [u8; 6];

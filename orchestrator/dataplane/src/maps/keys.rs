@@ -1,7 +1,9 @@
-//! Converts the cluster's types to keys of the maps.
+//! Converts the cluster's types to keys of the maps, and back.
+
+use std::net::SocketAddr;
 
 use orch_core::network::{self, Protocol};
-use orch_ebpf_common::{Be16, FrontendKey, Vni};
+use orch_ebpf_common::{Address, Be16, FrontendKey, Vni};
 
 /// The kernel's form of a frontend.
 pub(crate) fn frontend_key(frontend: &network::Frontend) -> FrontendKey {
@@ -29,4 +31,14 @@ pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
         Protocol::Udp => 17,
         Protocol::Sctp => 132,
     }
+}
+
+/// An address and a port of a packet.
+pub(crate) fn socket(address: Address, port: Be16) -> SocketAddr {
+    SocketAddr::new(address.into(), port.get())
+}
+
+/// The cluster's form of a network's number.
+pub(crate) fn network_of(vni: Vni) -> Option<network::Vni> {
+    (vni != Vni::HOST).then(|| network::Vni(vni.get()))
 }

@@ -17,7 +17,7 @@ use orch_ebpf_common::{
     Affinity, AffinityKey, Backend, Flow, FlowKey, OriginalDestination, SocketKey, Target,
 };
 
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::pinned;
 
 /// The tables that are shared if their keys, values and sizes are the same. A connection that

@@ -30,8 +30,8 @@ use orch_ebpf_common::{
     SourceKey, Subnet, SubnetKey, Uplink, Vni, WireName,
 };
 
-use crate::Error;
 use crate::devices::RangePrefix;
+use crate::error::Error;
 use crate::maps::tables::{
     Change, Operation, OutsidePrefix, RulePrefix, SourcePrefix, SubnetPrefix, Tables, with_maps,
 };

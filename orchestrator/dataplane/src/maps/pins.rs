@@ -20,7 +20,7 @@ use aya::maps::{MapInfo, MapType};
 use aya_obj::Object;
 use orch_ebpf_common::LAYOUT_VERSION;
 
-use crate::Error;
+use crate::error::Error;
 use crate::system::{kernel, mounts};
 use aya::Pod;
 use aya::maps::{Array, HashMap, Map, MapData};

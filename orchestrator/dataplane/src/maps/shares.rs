@@ -13,7 +13,7 @@ use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray};
 use orch_ebpf_common::share::{PLACES, counts_for_service};
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::{for_each_entry, pinned, pinned_array};
 use crate::system::kernel;
 

@@ -13,7 +13,7 @@ use orch_core::network::Vni;
 use orch_ebpf_common::balance::{is_balanced, is_open, target_of};
 use orch_ebpf_common::{Backend, Endpoint, EndpointKey, Flow, FlowKey, Load, Target};
 
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::{for_each_entry, pinned, pinned_array};
 use crate::system::kernel;
 

@@ -8,7 +8,7 @@ use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
 
 use super::{Netlink, messages};
-use crate::Error;
+use crate::error::Error;
 
 /// Kinds of addresses, from the least to the most likely to be a host's own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,7 +13,7 @@ use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol
 
 use super::Netlink;
 use super::routes::{Table, is_no_route, range};
-use crate::Error;
+use crate::error::Error;
 
 /// The metric by which barriers are recognised. It is so high that other routes to a range win.
 const METRIC: u32 = u32::from_be_bytes(*b"orch");

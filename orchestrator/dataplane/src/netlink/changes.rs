@@ -13,7 +13,7 @@ use rtnetlink::sys::{AsyncSocket as _, AsyncSocketExt as _, TokioSocket};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Messages about policies of IPsec (`XFRMNLGRP_POLICY` of `include/uapi/linux/xfrm.h`).
 const IPSEC_POLICIES: u32 = 4;

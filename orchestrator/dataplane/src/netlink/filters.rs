@@ -6,7 +6,7 @@ use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::tc::{TcAttribute, TcHandle, TcMessage};
 
 use super::Netlink;
-use crate::Error;
+use crate::error::Error;
 
 impl Netlink {
     /// The kinds of the filters for packets that come in by a device, such as `bpf` or `flower`, by

@@ -9,7 +9,7 @@ use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 
 use super::{DeviceAddress, Netlink};
-use crate::Error;
+use crate::error::Error;
 
 /// A device's membership in a solicited-node group (RFC 4291 section 2.7.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

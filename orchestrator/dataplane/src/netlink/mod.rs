@@ -30,7 +30,7 @@ use rtnetlink::packet_route::link::LinkMessage;
 use rtnetlink::{Handle, LinkUnspec};
 use tokio::task::JoinHandle;
 
-use crate::Error;
+use crate::error::Error;
 
 pub use addresses::{AddressKind, HostAddress, host_addresses};
 pub(crate) use barriers::BARRIER_TABLES;

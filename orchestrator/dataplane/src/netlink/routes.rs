@@ -17,7 +17,7 @@ use rtnetlink::{RouteAddRequest, RouteMessageBuilder};
 
 use super::barriers::barred_range;
 use super::{Device, Netlink};
-use crate::Error;
+use crate::error::Error;
 
 /// The number of a routing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 
 use super::DataPlane;
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::Netlink;
 
 /// The ranges of encrypted networks for which this host has a barrier: a route that refuses their

@@ -15,12 +15,12 @@ use orch_ebpf_common::encryption::IN_USE_PORT;
 
 use super::host::attach;
 use super::{DataPlane, log_repairs};
-use crate::Error;
 use crate::config::EncryptionConfig;
 use crate::devices::{self, SPLITTER, splitter};
-use crate::diagnose::probe::{ASKER, EncryptedProber, Prober};
+use crate::error::Error;
 use crate::maps::tables::Tables;
 use crate::netlink::{Device, Netlink};
+use crate::probe::{ASKER, EncryptedProber, Prober};
 use crate::programs::DeviceProgram;
 use crate::wireguard::knock::Knocker;
 use crate::wireguard::plan::{Entries, Plan};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use orch_core::network::Vni;
 
 use super::DataPlane;
-use crate::Error;
 use crate::attachment::Attachment;
 use crate::devices::{self, Resize, SparePair};
+use crate::error::Error;
 use crate::maps::tables::Tables;
 use crate::programs::DeviceProgram;
 use crate::wireguard;

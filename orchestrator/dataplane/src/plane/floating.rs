@@ -6,7 +6,7 @@ use orch_core::objects::floating::AddressReports;
 use tokio::sync::watch;
 
 use super::DataPlane;
-use crate::Error;
+use crate::error::Error;
 use crate::floating::Now;
 use crate::floating::handover::Connections;
 use crate::system::kernel;

@@ -9,11 +9,11 @@ use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_ebpf_common::{Config as HostConfig, MacAddress};
 
 use super::{Barriers, DataPlane};
-use crate::Error;
 use crate::devices::outside::Outside;
 use crate::devices::{
     self, Found, HostDevices, HostPart, Item, Paths, Restored, Routing, Underlay,
 };
+use crate::error::Error;
 use crate::floating::host_part;
 use crate::maps::changed::ChangedEntries;
 use crate::maps::migrate;

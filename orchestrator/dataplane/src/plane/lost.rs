@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use orch_core::network::{DesiredNetwork, Vni};
 
 use super::DataPlane;
-use crate::Error;
+use crate::error::Error;
 use crate::lost::Losses;
 
 impl DataPlane {

@@ -8,7 +8,7 @@ use orch_core::network::policy::Identity;
 use orch_ebpf_common::Config as HostConfig;
 
 use super::DataPlane;
-use crate::Error;
+use crate::error::Error;
 use crate::maps::policy::id_of;
 use crate::policy::connections::Survey;
 use crate::policy::observed::Observer;

@@ -8,10 +8,10 @@ use aya::maps::MapInfo;
 use orch_ebpf_common::{DropReason, ServiceCounters};
 
 use super::DataPlane;
-use crate::Error;
 use crate::diagnose::events::FlowEvents;
 use crate::diagnose::flows::FlowTables;
 use crate::diagnose::trace;
+use crate::error::Error;
 use crate::maps::shares::{self, FlowShares};
 use crate::maps::targets::Targets;
 

@@ -3,8 +3,8 @@
 use orch_core::network::DesiredNetwork;
 
 use super::{DataPlane, trial};
-use crate::Error;
 use crate::datagrams;
+use crate::error::Error;
 use crate::maps::carry_out::carry_out;
 use crate::maps::changed::{ChangedEntries, host_operations};
 use crate::maps::diff::diff;

@@ -14,11 +14,11 @@ use orch_core::network::{DesiredNetwork, Vni};
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, Phase};
 
-use crate::Error;
 use crate::attachment::Attachment;
 use crate::challenge::enter;
-use crate::diagnose::flows::{network_of, socket};
+use crate::error::Error;
 use crate::maps::keys::common_vni;
+use crate::maps::keys::{network_of, socket};
 use crate::maps::pins::for_each_entry;
 use crate::maps::policy::traffic;
 use crate::maps::targets::Targets;

@@ -10,7 +10,7 @@ use orch_ebpf_common::policy::{Id, OBSERVED_ENTRIES, Observed, ObservedKey, Verd
 
 use super::connections::{Open, Survey};
 use super::resolved::Names;
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::for_each_entry;
 use crate::maps::policy::{id_of, traffic};
 use crate::system::kernel;

@@ -15,7 +15,7 @@ use orch_core::network::policy::{Owner, Peer, Policy};
 use orch_ebpf_common::policy::{Id, Learned, OutsideKey};
 
 use super::recency::Recency;
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
 use crate::maps::targets::Targets;

@@ -18,8 +18,8 @@ use orch_ebpf_common::policy::{Learned, OutsideKey};
 use orch_ebpf_common::{Flow, FlowKey};
 
 use super::connections::{Open, Survey};
-use crate::Error;
 use crate::challenge::{challenge, enter};
+use crate::error::Error;
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
 use crate::maps::targets::Targets;

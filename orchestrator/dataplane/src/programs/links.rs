@@ -24,7 +24,7 @@ use aya::programs::{
 };
 use nix::net::if_::if_indextoname;
 
-use crate::Error;
+use crate::error::Error;
 use crate::maps::pins::Pins;
 use crate::netlink::{Device, Netlink};
 use crate::programs::DeviceProgram;

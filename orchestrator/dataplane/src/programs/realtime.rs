@@ -9,7 +9,7 @@ use std::fs;
 
 use aya::util::KernelVersion;
 
-use crate::Error;
+use crate::error::Error;
 use crate::system::build_options;
 
 const LOCK: &str = "CONFIG_PREEMPT_RT_NEEDS_BH_LOCK";

@@ -1,7 +1,7 @@
 //! System calls that the used crates lack: BPF links by file descriptor, namespace cookies.
 //!
 //! All of this crate's `unsafe` is here, except for the packet socket of
-//! [`crate::diagnose::probe`].
+//! [`crate::probe`].
 #![allow(
     unsafe_code,
     reason = "raw system calls; each block says why it is sound"

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
-use crate::Error;
+use crate::error::Error;
 
 /// The usual place of the BPF file system.
 const BPF_FS: &str = "/sys/fs/bpf";

@@ -10,7 +10,7 @@ use netlink_packet_wireguard::{
 use rtnetlink::LinkWireguard;
 
 use super::protocol::{Identity, KEEPALIVE, Peer, Peers};
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::{self, Netlink};
 
 /// Peers in one message. A list in a message has at most 64 KiB, and a peer takes about 120 bytes.

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use orch_ebpf_common::Lane;
 use rtnetlink::LinkUnspec;
 
-use crate::Error;
 use crate::devices::{self, Sysctl};
+use crate::error::Error;
 use crate::netlink::{Device, DeviceKind, Netlink};
 use protocol::{Identity, Peers, Update};
 

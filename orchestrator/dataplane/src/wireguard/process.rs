@@ -17,7 +17,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::protocol::{Answer, Identity, Update};
-use crate::Error;
+use crate::error::Error;
 
 /// Time limit for an answer of the program. All other changes of the data plane wait meanwhile.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -1,42 +1,28 @@
 //! The verbs: ask the client, render, print. One file per noun.
 
-mod access;
-mod address;
 mod adopt;
-mod attach;
-mod backup;
-mod backup_schedule;
-mod ban;
+mod cluster;
 mod compose;
+mod containers;
 mod context;
-mod cp;
 mod doctor;
-mod exec;
 mod fields;
 mod file;
 mod filters;
-mod flows;
 mod image;
 mod inspect;
 mod lookup;
 mod manual;
-mod net;
-mod network;
-mod node;
-mod plan;
-mod policy;
-mod rebalance;
-mod schedule;
-mod service;
-mod service_logs;
+mod networking;
+mod services;
 mod stack;
-mod stats;
-mod swarm;
-mod swarm_ca;
 mod system;
-mod task;
 mod volume;
-mod why;
+
+use cluster::{access, backup, backup_schedule, node, swarm, swarm_ca};
+use containers::{attach, cp, exec, stats, task};
+use networking::{address, ban, flows, net, network, policy};
+use services::{plan, rebalance, schedule, service, service_logs, why};
 
 use anyhow::{Result, bail};
 

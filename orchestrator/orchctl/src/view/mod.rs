@@ -1,36 +1,21 @@
 //! Turns models into the text that docker prints. Pure: the current time is a parameter.
 
-mod access;
-mod address;
 mod artifact;
-mod backup_schedule;
-mod ban;
+mod cluster;
 mod context;
-mod doctor;
 mod file;
-mod flows;
-mod info;
-mod net;
-mod network;
-mod node;
-mod node_pretty;
-mod plan;
-mod ports;
+mod networking;
 mod processes;
-mod project;
-mod schedule;
-mod service;
-mod service_pretty;
-mod stack;
+mod services;
 mod stats;
-mod swarm;
-mod task;
 mod time;
 mod top;
-mod trace;
 mod usage;
 mod volume;
-mod waiting;
+
+use cluster::{access, backup_schedule, doctor, info, node, node_pretty, swarm};
+use networking::{address, ban, flows, net, network, ports, trace};
+use services::{plan, project, schedule, service, service_pretty, stack, task, waiting};
 
 use orch_api_types::{failure, image};
 

@@ -26,10 +26,10 @@ use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::{HostVolumes, Task};
 use orch_core::orchestrate::is_up_to_date;
 use orch_core::reconcile::Reconciler;
-use orch_core::storage;
 use orch_core::store::{Change, Entropy, State, Tx};
 use orch_core::time::Timestamp;
-use orch_core::volumes::Binding;
+use orch_core::volume_binding::Binding;
+use orch_core::volume_lifecycle;
 
 use super::dice::Dice;
 use super::host::{Host, Wish};
@@ -246,7 +246,7 @@ impl Cluster {
         };
         let (id, is_described) = (host.id.clone(), self.dice.percent(50));
         self.write(|tx| {
-            storage::report(tx, &id, reports);
+            volume_lifecycle::report(tx, &id, reports);
             match is_described {
                 true => control::report_volumes(tx, &id, volumes),
                 false => Ok(()),

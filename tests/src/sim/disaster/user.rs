@@ -9,8 +9,8 @@ use orch_core::objects::operation::{Request, RestoreRequest};
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::{ServiceSpec, TaskSpec};
-use orch_core::storage::recovery::{self, Source};
 use orch_core::store::Tx;
+use orch_core::volume_lifecycle::recovery::{self, Source};
 
 use super::Cluster;
 use crate::sim::Violation;
@@ -150,7 +150,10 @@ impl Cluster {
     /// Does what `orchctl volume recover --all` does, and gives up what has no source.
     pub(super) fn recover_all(&mut self) -> Result<(), Violation> {
         let state = self.state.clone();
-        if orch_core::volumes::awaited_nodes(&state).next().is_some() {
+        if orch_core::volume_binding::awaited_nodes(&state)
+            .next()
+            .is_some()
+        {
             return Ok(());
         }
         let complete = self.history.snapshots().into_iter();

@@ -4,7 +4,7 @@ use axum::extract::State;
 use orch_core::control::{Command, find_node, find_service};
 use orch_core::objects::Service;
 use orch_core::store::State as Store;
-use orch_core::volumes;
+use orch_core::volume_binding;
 
 use crate::Api;
 use crate::access::caller::Caller;
@@ -13,9 +13,9 @@ use crate::wire::extract::{Params, Path};
 
 /// The messages about a service's starts on other copies that are neither reverted nor accepted.
 pub fn switches(state: &Store, service: &Service) -> Vec<String> {
-    let claims = volumes::switches(state, service);
+    let claims = volume_binding::switches(state, service);
     claims
-        .filter_map(|claim| volumes::describe_switch(claim))
+        .filter_map(|claim| volume_binding::describe_switch(claim))
         .collect()
 }
 

@@ -16,7 +16,7 @@ use orch_api_types::orch::{self, NodeVolume, StackVolumes};
 use orch_core::control::{Command, VolumeCommand, find_live_node, find_node};
 use orch_core::ids::CopyId;
 use orch_core::objects::Level;
-use orch_core::storage::{self, Departure, RestoreRequest};
+use orch_core::volume_lifecycle::{self, Departure, RestoreRequest};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -254,5 +254,10 @@ async fn warnings(
         false => Departure::Drain,
     };
     let node = find_node(&state, &id)?;
-    Ok(Json(storage::left_behind(&state, now(), &node, departure)))
+    Ok(Json(volume_lifecycle::left_behind(
+        &state,
+        now(),
+        &node,
+        departure,
+    )))
 }

@@ -7,11 +7,11 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::objects::Volume;
-use orch_core::storage::default_repository;
-use orch_core::storage::recovery::{Source, best_sources, blocker, lost_volumes};
 use orch_core::store::State as Store;
 use orch_core::time::Timestamp;
-use orch_core::volumes::awaited_nodes;
+use orch_core::volume_binding::awaited_nodes;
+use orch_core::volume_lifecycle::default_repository;
+use orch_core::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
 
 use super::snapshots;
 use crate::Api;

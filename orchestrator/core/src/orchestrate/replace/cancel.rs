@@ -11,7 +11,7 @@ use crate::orchestrate::relocate::is_unused;
 use crate::orchestrate::slots::{Slot, should_restart};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 pub(super) fn needless(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
     after_recovery(tx, pass, slot);

@@ -18,7 +18,7 @@ use crate::orchestrate::relocate;
 use crate::orchestrate::slots::Slot;
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
-use crate::volumes::Binding;
+use crate::volume_binding::Binding;
 
 /// Longest time for which rebalancing watches a new task before the old one stops. The service's
 /// time for watching updates counts if it is shorter.

@@ -8,7 +8,7 @@ use crate::fixture::faults::with_volume;
 use crate::fixture::with_labels;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::{HostVolumes, VolumeMark};
-use crate::volumes;
+use crate::volume_binding;
 
 /// A writer, and two readers of its volume.
 fn group() -> (Bench, [ServiceId; 2]) {
@@ -129,7 +129,8 @@ fn leaving_unchanged_files_is_not_a_switch_unless_a_late_report_shows_a_write() 
             .write(|tx| control::report_volumes(tx, &node, volumes))
             .unwrap();
     };
-    let switches = |bench: &Bench| volumes::switches(&bench.state, &bench.service(&id)).count();
+    let switches =
+        |bench: &Bench| volume_binding::switches(&bench.state, &bench.service(&id)).count();
     report(&mut bench, true);
     bench.update_node(0, |spec| spec.availability = Availability::Drain);
     bench.run_for(10);

@@ -5,7 +5,7 @@ use crate::dispatch::Finding;
 use crate::fixture::faults::{with_mount, with_volume};
 use crate::objects::mount::MountSource;
 use crate::objects::{HostVolumes, VolumeMark};
-use crate::volumes;
+use crate::volume_binding;
 
 fn db(replicas: u64) -> ServiceSpec {
     with_volume(service_spec("db", replicas), "data")
@@ -29,9 +29,9 @@ fn places(bench: &Bench, id: &ServiceId) -> Vec<Option<NodeId>> {
 
 fn switches(bench: &Bench, id: &ServiceId) -> Vec<String> {
     let service = bench.service(id);
-    let claims = volumes::switches(&bench.state, &service);
+    let claims = volume_binding::switches(&bench.state, &service);
     claims
-        .filter_map(|claim| volumes::describe_switch(claim))
+        .filter_map(|claim| volume_binding::describe_switch(claim))
         .collect()
 }
 

@@ -1,7 +1,7 @@
 //! Finds programs of others that may take packets before orchd's get them.
 
 use super::Check;
-use crate::Error;
+use crate::error::Error;
 use crate::netlink::{Device, Netlink};
 use crate::programs::links::{filters_ahead, programs_ahead};
 

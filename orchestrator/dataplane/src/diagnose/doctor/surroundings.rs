@@ -3,8 +3,8 @@
 use ipnet::IpNet;
 
 use super::Check;
-use crate::Error;
 use crate::devices::{Found, HOST_LINK};
+use crate::error::Error;
 use crate::netlink::{Device, Netlink, Route, Table};
 
 /// The smallest packet size that every IPv6 link must take (RFC 8200, section 5).

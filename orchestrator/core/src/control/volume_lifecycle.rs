@@ -1,0 +1,361 @@
+//! Tracked volumes: what users ask for, and the checks of a service's volume options.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::ControlError;
+use crate::ids::{CopyId, NodeId};
+use crate::objects::lineage::Origin;
+use crate::objects::operation::Request;
+use crate::objects::options::volumes::{POLICY, Policy};
+use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
+use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
+use crate::orchestrate;
+use crate::store::{ObjectKey, State, Tx};
+use crate::volume_binding::{self, Group};
+use crate::volume_lifecycle::{self, RestoreRequest};
+
+/// The longest name that a directory can have.
+const MAX_NAME_LEN: usize = 255;
+
+/// A change of a tracked volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(
+    missing_docs,
+    reason = "`name` is the volume's, and the others are named in the variants"
+)]
+pub enum VolumeCommand {
+    /// Moves it with its group `to` a node, or to the best one.
+    Move { name: String, to: Option<NodeId> },
+    /// Backs it up, to its own `repository` or to that of another secret.
+    Backup {
+        name: String,
+        repository: Option<String>,
+    },
+    /// Restores a backup.
+    Restore(RestoreRequest),
+    /// Aborts its move, backup or restore.
+    Cancel(String),
+    /// Makes the volume on a `node`, or an old `copy` there, the current copy.
+    Adopt {
+        name: String,
+        node: NodeId,
+        copy: Option<CopyId>,
+    },
+    /// Lets its tasks start on an empty volume. Deletes nothing.
+    Forget(String),
+    /// Orders the deletion of its old copies.
+    RemoveOldCopies(String),
+    /// Removes the record of a volume that no service uses, before its copies are deleted.
+    Remove(String),
+    /// Begins a move, backup or restore when the operation before it has ended. Level 5.
+    Enqueue(Request),
+}
+
+impl VolumeCommand {
+    /// The same command, which waits for its turn if it begins an operation.
+    #[must_use]
+    pub fn queued(self) -> Self {
+        match self {
+            Self::Move { name, to } => Self::Enqueue(Request::Move { name, to }),
+            Self::Backup { name, repository } => {
+                Self::Enqueue(Request::Backup { name, repository })
+            }
+            Self::Restore(request) => Self::Enqueue(Request::Restore(request)),
+            Self::Cancel(_)
+            | Self::Adopt { .. }
+            | Self::Forget(_)
+            | Self::RemoveOldCopies(_)
+            | Self::Remove(_)
+            | Self::Enqueue(_) => self,
+        }
+    }
+}
+
+/// Runs a command; returns the operation that it has begun.
+pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<CopyId>, ControlError> {
+    match command {
+        VolumeCommand::Move { name, to } => {
+            volume_lifecycle::begin(tx, &Request::Move { name, to }).map(Some)
+        }
+        VolumeCommand::Backup { name, repository } => {
+            volume_lifecycle::begin(tx, &Request::Backup { name, repository }).map(Some)
+        }
+        VolumeCommand::Restore(request) => {
+            check_restore(&request)?;
+            volume_lifecycle::begin(tx, &Request::Restore(request)).map(Some)
+        }
+        VolumeCommand::Enqueue(request) => {
+            if let Request::Restore(restore) = &request {
+                check_restore(restore)?;
+            }
+            volume_lifecycle::enqueue(tx, request).map(Some)
+        }
+        VolumeCommand::Cancel(name) => volume_lifecycle::cancel(tx, &name).map(|()| None),
+        VolumeCommand::Adopt { name, node, copy } => adopt(tx, &name, &node, copy).map(|()| None),
+        VolumeCommand::Forget(name) => forget(tx, &name).map(|()| None),
+        VolumeCommand::RemoveOldCopies(name) => remove_old_copies(tx, &name).map(|()| None),
+        VolumeCommand::Remove(name) => remove(tx, name).map(|()| None),
+    }
+}
+
+/// Both become arguments of programs and parts of paths.
+fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
+    for name in request.new_name.iter().chain([&request.name]) {
+        let is_valid = (2..=MAX_NAME_LEN).contains(&name.len())
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+        if !is_valid {
+            return Err(ControlError::invalid(format!(
+                "invalid volume name {name:?}: only [a-zA-Z0-9][a-zA-Z0-9_.-]+ is allowed"
+            )));
+        }
+    }
+    let is_id =
+        |id: &str| (8..=64).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_hexdigit());
+    match request.snapshot.as_deref().filter(|id| !is_id(id)) {
+        Some(id) => Err(ControlError::invalid(format!(
+            "invalid snapshot {id:?}: give an ID as \"restic snapshots\" shows it"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// A restore leaves an old copy also of a volume whose policy keeps no record.
+fn track_copies(tx: &mut Tx<'_>, name: &str) {
+    if !volume_binding::sightings(tx, name).is_empty() {
+        volume_lifecycle::ensure_record(tx, name);
+    }
+}
+
+fn find_idle(state: &State, name: &str) -> Result<Volume, ControlError> {
+    let volume = volume_lifecycle::find(state, name)?;
+    match volume_lifecycle::busy(state, &volume) {
+        Some(reason) => Err(ControlError::FailedPrecondition(reason)),
+        None => Ok(volume),
+    }
+}
+
+/// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
+fn copy_to_adopt(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> Option<(CopyId, u64)> {
+    let current = volume
+        .current
+        .iter()
+        .filter(|own| own.place.node == node.id);
+    let current = current.map(|own| (&own.id, volume.lineage().map_or(0, |at| at.generation)));
+    let old = volume.old_copies.iter().rev();
+    let old = old.filter(|old| old.place.node == node.id && old.fate != Fate::Deleted);
+    let mut listed = old.map(|old| (&old.id, old.generation)).chain(current);
+    let on_disk = node.disk_volume(&volume.name);
+    let in_place = on_disk
+        .and_then(|disk| disk.in_place())
+        .map(|copy| &copy.id);
+    let is_owner = volume.owner() == Some(&node.id);
+    let (id, generation) = match chosen.or(in_place) {
+        Some(wanted) => listed.find(|(id, _)| *id == wanted)?,
+        None if is_owner || on_disk.is_some_and(|disk| disk.has_unmarked_data) => return None,
+        None => listed.next()?,
+    };
+    let reported = on_disk.and_then(|disk| disk.copy(id));
+    let is_gone = is_owner && node.reports_copies() && reported.is_none();
+    let generation = generation.max(reported.map_or(0, |copy| copy.generation()));
+    (!is_gone).then(|| (id.clone(), generation))
+}
+
+fn adopt(
+    tx: &mut Tx<'_>,
+    name: &String,
+    node: &NodeId,
+    copy: Option<CopyId>,
+) -> Result<(), ControlError> {
+    track_copies(tx, name);
+    volume_lifecycle::abort_stuck(tx, name);
+    let (mut volume, node) = (find_idle(tx, name)?, super::node::get(tx, node)?);
+    let is_owner = volume.owner() == Some(&node.id);
+    let former = volume.current.as_ref().filter(|_| is_owner);
+    let former = former.map(|current| current.id.clone());
+    let is_usable = is_owner && volume.is_present() && !volume.is_unverified;
+    if is_usable && (copy.is_none() || copy == former) {
+        return Ok(());
+    }
+    let timeline = CopyId::from_random(tx.random());
+    let (id, generation, status) = match copy_to_adopt(&volume, &node, copy.as_ref()) {
+        Some((id, generation)) => (id, generation, CopyStatus::Recalled),
+        None if copy.is_none() && has_data(&node, name) => {
+            (timeline.clone(), 0, CopyStatus::Adopted)
+        }
+        None => {
+            return Err(ControlError::FailedPrecondition(format!(
+                "node {} has no such copy of volume {name}: see \"orchctl volume inspect {name}\"",
+                node.name()
+            )));
+        }
+    };
+    let on_disk = node.disk_volume(name).and_then(|disk| disk.copy(&id));
+    let needs_swap = on_disk.is_some_and(|copy| !copy.is_in_place);
+    let other_user = volume_lifecycle::other_user(tx, &node.id, &BTreeSet::from([name.clone()]));
+    if let Some(reason) = other_user.filter(|_| needs_swap) {
+        return Err(ControlError::FailedPrecondition(reason));
+    }
+    let is_same_copy = former.as_ref() == Some(&id);
+    let mut next = CurrentCopy::new(id.clone(), VolumeCopy::on(&node), status);
+    next = next.beginning(timeline, Origin::Existing, tx.now());
+    next.lineage
+        .iter_mut()
+        .for_each(|new| new.generation = generation + 1);
+    // What is in the volume is the new copy, so the former ID would name nothing else.
+    volume
+        .current
+        .take_if(|_| is_same_copy || (is_owner && status == CopyStatus::Adopted));
+    volume.old_copies.retain(|old| old.id != id);
+    volume.replace_copy(Some(next), tx.now());
+    volume_binding::follow_owner(tx, &volume);
+    restart_tasks(tx, &volume, |on| {
+        (is_owner && !is_same_copy) || on != &node.id
+    });
+    tx.put(volume);
+    Ok(())
+}
+
+/// Whether a node's volume is more than a directory for copies.
+fn has_data(node: &Node, name: &str) -> bool {
+    node.has_volume(name)
+        && node
+            .disk_volume(name)
+            .is_none_or(|disk| disk.has_unmarked_data)
+}
+
+/// A volume that tasks can use is not given up: a mistyped name would empty a database.
+fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+    volume_lifecycle::abort_stuck(tx, name);
+    let mut volume = find_idle(tx, name)?;
+    let mut tasks = Group::of(tx, [&volume.name]).tasks(tx).into_iter();
+    if volume_binding::unavailability(tx, &volume).is_none() && tasks.any(|task| task.is_serving())
+    {
+        return Err(ControlError::FailedPrecondition(format!(
+            "volume {name} is in use and intact: scale its services to 0 before you give it up"
+        )));
+    }
+    // A copy that is missing on a running node cannot be kept.
+    volume.current.take_if(|copy| copy.fault.is_some());
+    volume.replace_copy(None, tx.now());
+    (volume.is_forgotten, volume.outcome) = (true, None);
+    volume_binding::drop_claims(tx, name);
+    restart_tasks(tx, &volume, |_| true);
+    tx.put(volume);
+    Ok(())
+}
+
+/// Replaces the tasks that were placed with the former copy, on the nodes that `which` selects.
+fn restart_tasks(tx: &mut Tx<'_>, volume: &Volume, which: impl Fn(&NodeId) -> bool) {
+    let mut tasks = Group::of(tx, [&volume.name]).tasks(tx);
+    tasks.retain(|task| task.is_wanted() && task.occupies_node() && task.node.iter().any(&which));
+    let slots = tasks.into_iter();
+    let slots = slots.filter_map(|task| Some((task.service()?.clone(), task.slot()?.clone())));
+    for (service, slot) in BTreeSet::from_iter(slots) {
+        if let Some(service) = tx.service(&service).cloned() {
+            orchestrate::restart_slot(tx, &service, &slot);
+        }
+    }
+}
+
+fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
+    track_copies(tx, name);
+    let mut volume = find_idle(tx, name)?;
+    if !volume.is_present() || volume_binding::unavailability(tx, &volume).is_some() {
+        return Err(ControlError::FailedPrecondition(format!(
+            "volume {name} has no usable copy now, so its old copies may be the last ones"
+        )));
+    }
+    for copy in &mut volume.old_copies {
+        (copy.fate, copy.is_removed_by_user) = (Fate::Deleted, true);
+    }
+    tx.put(volume);
+    Ok(())
+}
+
+fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
+    let busy = tx
+        .volume(&name)
+        .and_then(|volume| volume_lifecycle::busy(tx, volume));
+    let users = volume_lifecycle::users_by_volume(tx).remove(&name);
+    let users = users.map(|users| Vec::from_iter(users).join(", "));
+    let in_use = users.map(|users| format!("volume {name} is in use by {users}"));
+    if let Some(reason) = busy.or(in_use) {
+        return Err(ControlError::FailedPrecondition(reason));
+    }
+    volume_binding::drop_claims(tx, &name);
+    tx.remove(ObjectKey::Volume(name));
+    Ok(())
+}
+
+/// Fails if a service cannot have its volume options. The secret is looked up only if it is new to
+/// the service, so that a removed one blocks no other change.
+pub(super) fn check_volume_options(
+    state: &State,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
+    let options = &spec.options().volumes;
+    let is_tracked = options.has_backups() || options.policy.is_some_and(|of| of != Policy::Prefer);
+    let obstacle = volume_lifecycle::obstacle(spec).filter(|_| is_tracked);
+    let obstacle = obstacle.map(|what| format!("{POLICY} and backups cannot be used with {what}"));
+    let repository = &options.method.repository;
+    let is_known = |old: &ServiceSpec| old.options().volumes.method.repository == *repository;
+    let is_new = options.has_backups() && !old.is_some_and(is_known);
+    let secret = is_new.then(|| volume_lifecycle::find_repository(state, repository).err());
+    match options.conflict().or(obstacle).or(secret.flatten()) {
+        Some(reason) => Err(ControlError::invalid(reason)),
+        None => Ok(()),
+    }
+}
+
+/// Warnings about volume options that do less than they seem to.
+pub(super) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
+    let options = &spec.options().volumes;
+    let mounts = spec.task.container.mounts.iter();
+    let mut local = mounts
+        .filter(|mount| mount.local_volume().is_some())
+        .peekable();
+    let warning = match local.peek() {
+        None => {
+            "this service has no named local volume to back up: bind mounts are not saved".into()
+        }
+        Some(_) => format!(
+            "volume {} has driver options, so it is not backed up",
+            local
+                .find(|mount| mount.has_driver_options())?
+                .local_volume()?
+        ),
+    };
+    options.has_backups().then_some(warning)
+}
+
+/// Fails if a node has the current copy of a volume that a service needs.
+pub(super) fn check_removal(state: &State, node: &Node) -> Result<(), ControlError> {
+    let mut used = Vec::from_iter(state.volumes_on(&node.id));
+    used.retain(|volume| volume.owner() == Some(&node.id) && !volume.users.is_empty());
+    let names: Vec<&str> = used.iter().map(|volume| volume.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let has_source = |volume: &Volume| {
+        !volume.old_copies.is_empty()
+            || volume_lifecycle::default_repository(state, volume).is_some()
+    };
+    let (host, names) = (node.name(), names.join(", "));
+    let way_out = if node.may_serve() {
+        "Move them".to_owned()
+    } else if used.iter().any(|volume| has_source(volume)) {
+        format!("Run \"orchctl volume recover {host}\"")
+    } else {
+        format!("They have no backup: bring {host} back")
+    };
+    Err(ControlError::FailedPrecondition(format!(
+        "node {host} has the only current data of these volumes: {names}. {way_out}, or remove the \
+         node with --force"
+    )))
+}

@@ -1,0 +1,195 @@
+//! API tokens, the rights that they carry, and the TLS listener at which they are used.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use orch_units::Digest;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::TokenId;
+use crate::objects::ca::RootCa;
+use crate::objects::net::Protocol;
+pub use crate::objects::role::Role;
+use crate::objects::{Labels, Meta};
+use crate::time::Timestamp;
+
+/// The label by which an object belongs to a stack.
+pub const STACK: &str = "com.docker.stack.namespace";
+/// The labels by which a volume or container belongs to a stack, or to the Compose project of the
+/// same name.
+pub const OWNER_LABELS: [&str; 2] = [STACK, "com.docker.compose.project"];
+
+/// The stack of an object with these labels.
+pub fn stack_of(labels: &Labels) -> Option<&str> {
+    labels.get(STACK).map(String::as_str)
+}
+
+/// An API token. Level 4.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    /// Its id, which is part of its secret and of its certificate.
+    pub id: TokenId,
+    /// Versions and times.
+    pub meta: Meta,
+    /// Unique name.
+    pub name: String,
+    /// What its holder may do. This never changes.
+    pub rights: Rights,
+    /// The hash of its secret.
+    pub secret: Digest,
+    /// The hash of its client certificate, if it has one.
+    pub certificate: Option<Digest>,
+    /// When it expires, if ever.
+    pub expires_at: Option<Timestamp>,
+    /// When it was last used, to within a few minutes.
+    pub last_used: Option<Timestamp>,
+}
+
+impl Token {
+    /// Whether it has expired.
+    pub fn is_expired(&self, now: Timestamp) -> bool {
+        self.expires_at.is_some_and(|end| end <= now)
+    }
+}
+
+/// A role with its limits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rights {
+    /// The role.
+    pub role: Role,
+    /// The stacks of a viewer or deployer; empty for all.
+    pub stacks: BTreeSet<String>,
+    /// What a deployer may use outside its stacks.
+    pub grants: Grants,
+}
+
+impl Rights {
+    /// A role without a list of stacks, and without grants.
+    pub fn of(role: Role) -> Self {
+        Self {
+            role,
+            stacks: BTreeSet::new(),
+            grants: Grants::default(),
+        }
+    }
+
+    /// The objects that these rights cover.
+    pub fn scope(&self) -> Scope {
+        match self.stacks.is_empty() {
+            true if self.role == Role::Deployer => Scope::AllStacks,
+            true => Scope::Cluster,
+            false => Scope::Stacks(self.stacks.clone()),
+        }
+    }
+}
+
+/// The services, networks, secrets and configs that a caller sees.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// All of them.
+    Cluster,
+    /// Those that belong to any stack.
+    AllStacks,
+    /// Those that belong to one of these stacks.
+    Stacks(BTreeSet<String>),
+}
+
+impl Scope {
+    /// Whether it has the objects of a stack, or with `None` those outside of stacks.
+    pub fn has_stack(&self, stack: Option<&str>) -> bool {
+        match self {
+            Self::Cluster => true,
+            Self::AllStacks => stack.is_some_and(|name| !name.is_empty()),
+            Self::Stacks(names) => stack.is_some_and(|name| names.contains(name)),
+        }
+    }
+
+    /// Whether it has the object with these labels.
+    pub fn has(&self, labels: &Labels) -> bool {
+        self.has_stack(stack_of(labels))
+    }
+}
+
+/// What a deployer may use, but not change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grants {
+    /// Networks to join, by name.
+    pub networks: BTreeSet<String>,
+    /// Secrets to mount or to back up to, by name.
+    pub secrets: BTreeSet<String>,
+    /// Configs to mount, by name.
+    pub configs: BTreeSet<String>,
+    /// Repositories of pushed images. Unlike the other grants, this also allows pushes.
+    pub images: BTreeSet<String>,
+    /// Ports to publish.
+    pub ports: Vec<PortRange>,
+}
+
+/// Ports of one protocol, written as `PORT[-PORT][/PROTOCOL]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PortRange {
+    /// The lowest one.
+    pub first: u16,
+    /// The highest one.
+    pub last: u16,
+    /// Their protocol.
+    pub protocol: Protocol,
+}
+
+impl PortRange {
+    /// Whether it has all of these ports.
+    pub fn covers(&self, protocol: Protocol, ports: &RangeInclusive<u16>) -> bool {
+        self.protocol == protocol && self.first <= *ports.start() && *ports.end() <= self.last
+    }
+}
+
+impl FromStr for PortRange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+            let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+            let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
+            let range = Self {
+                first: first.parse().ok()?,
+                last: last.parse().ok()?,
+                protocol: protocols.find(|it| it.to_string().eq_ignore_ascii_case(protocol))?,
+            };
+            (1..=range.last).contains(&range.first).then_some(range)
+        };
+        parse().ok_or_else(|| {
+            format!("invalid port {text:?}: expected PORT[-PORT][/PROTOCOL], such as 8000-8010/tcp")
+        })
+    }
+}
+
+impl fmt::Display for PortRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.first == self.last {
+            true => write!(f, "{}/{}", self.first, self.protocol),
+            false => write!(f, "{}-{}/{}", self.first, self.last, self.protocol),
+        }
+    }
+}
+
+/// The API over TLS, which every manager serves. Level 4.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteApi {
+    /// Whether managers listen. The CA is kept while they do not, so that contexts work again.
+    pub is_enabled: bool,
+    /// The TCP port.
+    pub port: u16,
+    /// Names and addresses in the managers' certificates, besides their own.
+    pub names: Vec<String>,
+    /// Signs the certificates of the managers' listeners and of tokens, and nothing else.
+    pub ca: RootCa,
+}
+
+impl RemoteApi {
+    /// Docker's 2376 stays free for the engine and for `--host`, and 2378 for a cluster that runs
+    /// beside a Docker Swarm.
+    pub const DEFAULT_PORT: u16 = 2374;
+}

@@ -1,0 +1,11 @@
+//! Tasks, and what they run.
+
+pub(super) mod attachment;
+pub(super) mod container;
+pub(super) mod data;
+pub(super) mod image;
+pub(super) mod occupancy;
+pub(super) mod replacement;
+pub(super) mod status;
+pub mod task;
+pub(super) mod template_values;

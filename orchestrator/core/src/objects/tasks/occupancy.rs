@@ -1,0 +1,50 @@
+//! What a task means for the node that it was given to.
+
+use orch_common::Cause;
+
+use crate::objects::Task;
+use crate::task_state::TaskState;
+
+impl Task {
+    /// Whether its health check has failed.
+    pub fn is_unhealthy(&self) -> bool {
+        self.status.is_unhealthy()
+    }
+
+    /// Whether its process has ended by itself, and was not stopped by orchd or the engine.
+    pub fn has_exited(&self) -> bool {
+        matches!(self.status.state, TaskState::Complete | TaskState::Failed)
+            && !self.is_unhealthy()
+            && self.status.cause != Some(Cause::Interrupted)
+    }
+
+    /// Whether its node has started its container, or tried to.
+    pub fn has_started(&self) -> bool {
+        use TaskState as S;
+        self.running_since.is_some()
+            || matches!(
+                self.status.state,
+                S::Starting | S::Running | S::Complete | S::Failed
+            )
+    }
+
+    /// Whether it has a node and has not ended, so that its reservations count there.
+    pub fn occupies_node(&self) -> bool {
+        (TaskState::Assigned..=TaskState::Running).contains(&self.status.state)
+    }
+
+    /// Whether it has failed or was rejected.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.status.state, TaskState::Failed | TaskState::Rejected)
+    }
+
+    /// Whether the kernel's OOM killer has ended it.
+    pub fn ran_out_of_memory(&self) -> bool {
+        self.has_failed() && self.status.cause == Some(Cause::OutOfMemory)
+    }
+
+    /// Whether it has failed because a disk of its node was full.
+    pub fn has_lacked_space(&self) -> bool {
+        self.has_failed() && self.status.cause == Some(Cause::DiskFull)
+    }
+}

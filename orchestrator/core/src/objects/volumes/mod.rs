@@ -1,0 +1,6 @@
+//! Tracked volumes, their copies, and the operations on them.
+
+pub(super) mod claim;
+pub mod operation;
+pub mod repository;
+pub mod volume;

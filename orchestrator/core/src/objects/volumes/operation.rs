@@ -1,0 +1,312 @@
+//! A move, backup or restore of volumes that belong together, and what nodes report about volumes.
+//!
+//! ```text
+//! move            Preparing ─> Prepared ─> Stopping ─> Finishing ─> commit
+//! restore         Preparing ─> Prepared ─> Stopping ─────────────> commit
+//! backup (stop)   Preparing ─> Prepared ─> Stopping ─> Finishing ─> Uploading
+//! other backups   Preparing
+//! ```
+//!
+//! The worker ends `Preparing`, `Finishing` and `Uploading`, and the leader the other phases. Until
+//! the commit, an abort leaves everything as it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ClusterId, CopyId, FileId, NodeId, TaskId};
+use crate::objects::Meta;
+use crate::objects::lineage::Timeline;
+use crate::objects::options::volumes::BackupMethod;
+
+/// An operation in progress. Level 4.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation {
+    /// Also the ID of the copies that it makes.
+    pub id: CopyId,
+    /// Versions and times.
+    pub meta: Meta,
+    /// What it does.
+    pub work: Work,
+    /// The names of its volumes.
+    pub volumes: BTreeSet<String>,
+    /// The node with their current copies.
+    pub source: Option<NodeId>,
+    /// The node that carries it out: the target of a move or restore, the source of a backup.
+    pub worker: NodeId,
+    /// How far it is.
+    pub phase: Phase,
+    /// `None` until the worker has checked that it can begin.
+    pub progress: Option<Progress>,
+}
+
+/// The kinds of operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationKind {
+    /// To another node.
+    Move,
+    /// To a repository.
+    Backup,
+    /// From a repository.
+    Restore,
+}
+
+impl OperationKind {
+    /// Its name for users.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+        }
+    }
+}
+
+/// An operation that a user asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// A move of a volume with its group.
+    Move {
+        /// The volume.
+        name: String,
+        /// By default the best node.
+        to: Option<NodeId>,
+    },
+    /// A backup.
+    Backup {
+        /// The volume.
+        name: String,
+        /// The name of the repository's secret; by default that of the service.
+        repository: Option<String>,
+    },
+    /// A restore.
+    Restore(RestoreRequest),
+}
+
+/// A user's request for a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The volume that was backed up.
+    pub name: String,
+    /// The volume to create or replace, if that is another one.
+    pub new_name: Option<String>,
+    /// The name of the repository's secret; by default the service's, or that of the last backup.
+    pub repository: Option<String>,
+    /// By default the last complete backup.
+    pub snapshot: Option<String>,
+    /// By default the volume's node, or the best one if that is lost.
+    pub node: Option<NodeId>,
+}
+
+/// A request that waits for another operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedRequest {
+    /// The ID that its operation will have.
+    pub id: CopyId,
+    /// What the user has asked for.
+    pub request: Request,
+}
+
+impl Request {
+    /// The name of the volume that it reads or replaces.
+    pub fn volume(&self) -> &String {
+        match self {
+            Self::Move { name, .. } | Self::Backup { name, .. } => name,
+            Self::Restore(request) => request.new_name.as_ref().unwrap_or(&request.name),
+        }
+    }
+
+    /// The kind of its operation.
+    pub fn kind(&self) -> OperationKind {
+        match self {
+            Self::Move { .. } => OperationKind::Move,
+            Self::Backup { .. } => OperationKind::Backup,
+            Self::Restore(_) => OperationKind::Restore,
+        }
+    }
+}
+
+/// What an operation does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    /// Copies the volumes to the worker.
+    Move {
+        /// Whether a drain or a constraint has caused it, so that it ends if that is taken back.
+        is_automatic: bool,
+    },
+    /// Saves the volumes.
+    Backup(Backup),
+    /// Replaces the volumes by backups.
+    Restore(Restore),
+}
+
+/// The parameters of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The secret that describes the repository.
+    pub secret: FileId,
+    /// The options of the services.
+    pub method: BackupMethod,
+    /// Commands to run first, by task.
+    pub hooks: BTreeMap<TaskId, String>,
+    /// Retention applies only to this cluster's snapshots.
+    pub cluster: ClusterId,
+    /// Whether the cluster has used the repository before, so that it must not be initialized.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_exist: bool,
+}
+
+/// The parameters of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// By the name of the volume to restore.
+    pub snapshots: BTreeMap<String, SnapshotChoice>,
+}
+
+/// A snapshot to restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotChoice {
+    /// The secret that describes the repository.
+    pub secret: FileId,
+    /// The name of the volume that was backed up.
+    pub volume: String,
+    /// `None` for the one that [`crate::snapshots::Viewpoint`] chooses.
+    pub id: Option<String>,
+    /// The cluster that restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
+    /// The timeline of the volume that was backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<Timeline>,
+}
+
+/// The steps of an operation, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Phase {
+    /// The worker copies while the tasks run.
+    Preparing,
+    /// The tasks run until their replacements are ready, and jobs have ended.
+    Prepared,
+    /// The tasks are being stopped.
+    Stopping,
+    /// No task runs, and the worker copies the rest.
+    Finishing,
+    /// The tasks run again, and the worker uploads its copy.
+    Uploading,
+}
+
+/// A worker's progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The current step, or the result of the last one, for users.
+    pub message: String,
+    /// The estimated duration of the final pass.
+    pub downtime: Option<Duration>,
+}
+
+/// A node's report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeReport {
+    /// About a copy of a volume.
+    Copy {
+        /// The volume.
+        name: String,
+        /// The copy.
+        id: CopyId,
+        /// What the node has found.
+        event: CopyEvent,
+    },
+    /// About a phase of an operation.
+    Operation {
+        /// The operation.
+        id: CopyId,
+        /// The phase in which the worker has acted. A late report is ignored.
+        phase: Phase,
+        /// What has happened.
+        event: OperationEvent,
+    },
+    /// About the deletion of old snapshots. It is sent alone, because 0.4.0 refuses it.
+    Retention {
+        /// The volume.
+        name: String,
+        /// Why it has failed.
+        error: Option<String>,
+    },
+}
+
+/// What a node has found out about a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyEvent {
+    /// Tasks can use it.
+    Usable,
+    /// Tasks cannot use it, for this reason.
+    Faulty(String),
+    /// It takes this many bytes.
+    Size(u64),
+    /// It exists, though the record lacks it.
+    Found,
+    /// It is gone. Followed by `Found`, the node has refused to delete it.
+    Deleted,
+}
+
+/// What has happened in a phase.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationEvent {
+    /// It continues.
+    Progress(Progress),
+    /// It is complete, and what it has written is durable.
+    Done(Progress),
+    /// The backup is complete.
+    Saved {
+        /// The snapshots' IDs by volume.
+        snapshots: BTreeMap<String, String>,
+        /// For users.
+        message: String,
+    },
+    /// The operation has failed, for this reason.
+    Failed(String),
+}
+
+impl Operation {
+    /// Its kind.
+    pub fn kind(&self) -> OperationKind {
+        match self.work {
+            Work::Move { .. } => OperationKind::Move,
+            Work::Backup(_) => OperationKind::Backup,
+            Work::Restore(_) => OperationKind::Restore,
+        }
+    }
+
+    /// Whether no task may run on its volumes.
+    pub fn excludes_tasks(&self) -> bool {
+        matches!(self.phase, Phase::Stopping | Phase::Finishing)
+    }
+
+    /// The node on which replacements may be prepared: the target of a move, once it has begun.
+    pub fn staging_node(&self) -> Option<&NodeId> {
+        let has_begun = self.kind() == OperationKind::Move && self.progress.is_some();
+        has_begun.then_some(&self.worker)
+    }
+
+    /// The secrets that its worker needs.
+    pub fn secrets(&self) -> Vec<&FileId> {
+        match &self.work {
+            Work::Move { .. } => Vec::new(),
+            Work::Backup(backup) => vec![&backup.secret],
+            Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
+        }
+    }
+
+    /// The nodes without which it cannot finish. A restore does not need the copy that it replaces.
+    pub fn needed_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        let is_restore = self.kind() == OperationKind::Restore;
+        let nodes = self.nodes();
+        nodes.filter(move |id| !is_restore || **id == self.worker)
+    }
+
+    /// Its source and its worker.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.source.iter().chain([&self.worker])
+    }
+}

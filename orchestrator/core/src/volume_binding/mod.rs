@@ -1,0 +1,23 @@
+//! Which node has a task's data. The scheduler and the orchestrators ask these questions, and
+//! [`crate::volume_lifecycle`] changes the answers.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `claims` | the copy that each slot used last, which its next task prefers |
+//! | `binding` | tracked volumes, without which a task does not start |
+//! | `group` | the volumes and tasks that must stay together |
+//! | `sightings` | the copies that nodes have reported from their disks |
+
+mod binding;
+mod claims;
+mod group;
+mod sightings;
+
+pub use binding::{Binding, describe_operation, unavailability};
+pub use claims::{claims, describe_switch, switches};
+pub(crate) use claims::{
+    drop_claims, follow_owner, follow_removal, follow_report, has_no_data, record_start, replica,
+};
+pub use group::Group;
+pub use sightings::{Sighting, awaited_nodes, sightings};
+pub(crate) use sightings::{all_sightings, newest};

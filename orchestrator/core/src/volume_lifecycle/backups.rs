@@ -1,0 +1,304 @@
+//! Begins backups, by schedule or on request, and restores.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::repositories::{self, is_being_created};
+use super::{busy, change, find, moves, operations, tracking, unreadable};
+use crate::alarm::Alarm;
+use crate::ids::{CopyId, FileId, NodeId, TaskId};
+use crate::objects::mount::Mount;
+use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
+use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY};
+use crate::objects::timetable::Timetable;
+use crate::objects::volume::BackupPlan;
+use crate::objects::{FileKind, Repository, Service, Volume};
+use crate::planted::{self, Fault};
+use crate::refusal::ControlError;
+use crate::store::{State, Tx};
+use crate::time::Timestamp;
+use crate::volume_binding::{Group, unavailability};
+
+/// A backup is late this long after its time, or at the next time if that is earlier.
+const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
+
+/// The secret with this name, if it describes a repository.
+pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
+    parse_secret(state, name).map(|(id, _)| id)
+}
+
+/// The repository that the secret with this name describes.
+pub fn read_repository(state: &State, name: &str) -> Result<Repository, String> {
+    parse_secret(state, name).map(|(_, repository)| repository)
+}
+
+fn parse_secret(state: &State, name: &str) -> Result<(FileId, Repository), String> {
+    let secret = state.file_by_name(FileKind::Secret, name).ok_or_else(|| {
+        format!("secret {name}, which describes the backup repository, does not exist")
+    })?;
+    let repository = Repository::parse(&secret.spec.data.0)
+        .map_err(|error| format!("secret {name} does not describe a repository: {error}"))?;
+    crate::cluster_backup::separation::check_file(state, &secret.spec)?;
+    Ok((secret.id.clone(), repository))
+}
+
+fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Arc<Service>> {
+    (volume.users.iter()).filter_map(|user| state.service(&user.service))
+}
+
+/// The method of the first user with a repository, or else of the first one with other options.
+fn method(state: &State, volume: &Volume) -> BackupMethod {
+    let options = users(state, volume).map(|of| &of.spec.options().volumes);
+    let methods = options.map(|options| options.method.clone());
+    let rank = |of: &BackupMethod| (of.repository.is_empty(), *of == BackupMethod::default());
+    methods.min_by_key(rank).unwrap_or_default()
+}
+
+/// The first schedule of a volume's users, with its text.
+fn schedule<'a>(state: &'a State, volume: &'a Volume) -> Option<(&'a String, Timetable)> {
+    let text = users(state, volume).find_map(|service| service.spec.labels.get(BACKUP))?;
+    Some((text, Timetable::parse(text).ok()?))
+}
+
+fn next_time(state: &State, timetable: &Timetable, after: Timestamp) -> Option<Timestamp> {
+    timetable.after(after, &state.cluster()?.spec.options().cron_zone)
+}
+
+/// The time from which the last successful backup of a volume with a schedule is too old.
+pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
+    let (_, timetable) = schedule(state, volume)?;
+    let last = volume.backups.last.as_ref().map(|last| last.taken_at);
+    let since = last.unwrap_or(volume.backups.plan.as_ref()?.since);
+    let due = next_time(state, &timetable, since)?;
+    let next = next_time(state, &timetable, due);
+    Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
+}
+
+/// Begins a backup that is due. One that was missed, as while the node was down, is made up once.
+pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
+    let now = tx.now();
+    change(tx, name, |state, volume| plan(state, volume, now));
+    let Some(volume) = tx.volume(name).cloned() else {
+        return;
+    };
+    let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
+    let method = method(tx, &volume);
+    let must_wait = || {
+        let group = Group::of(tx, [name]);
+        unreadable(tx, &volume).is_some()
+            || is_being_created(tx, &method.repository)
+            || group.has_requests()
+    };
+    if is_due(&volume) && !must_wait() {
+        let together = companions(tx, &volume, is_due);
+        let id = CopyId::from_random(tx.random());
+        let error = begin_backup(tx, id, &volume, &together, method).err();
+        for name in &together {
+            change(tx, name, |state, volume| {
+                volume.backups.error = error.clone().or(volume.backups.error.take());
+                let next = schedule(state, volume).and_then(|(_, of)| next_time(state, &of, now));
+                volume.backups.plan = (volume.backups.plan.take().zip(next))
+                    .map(|(plan, next_at)| BackupPlan { next_at, ..plan });
+            });
+        }
+    }
+    let planned = tx.volume(name).and_then(|of| of.backups.plan.as_ref());
+    if let Some(plan) = planned.filter(|plan| plan.next_at > now) {
+        alarm.set(plan.next_at);
+    }
+}
+
+/// A planned time also moves forward if it is from before the clock was set back.
+fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
+    let known = volume.backups.plan.as_ref();
+    volume.backups.plan = schedule(state, volume).and_then(|(text, timetable)| {
+        let next = next_time(state, &timetable, now)?;
+        let kept = known.filter(|plan| plan.schedule == *text);
+        Some(BackupPlan {
+            schedule: text.clone(),
+            since: known.map_or(now, |plan| plan.since),
+            next_at: kept.map_or(next, |plan| plan.next_at.min(next)),
+        })
+    });
+}
+
+/// Whether a volume's data is outside of the engine, where orchd does not read it.
+fn has_driver_options(state: &State, volume: &Volume) -> bool {
+    volume.users.iter().any(|user| {
+        let service = state.service(&user.service).into_iter();
+        let mut mounts =
+            service.flat_map(|own| own.mounts_of(&volume.name, user.slot.unwrap_or(1)));
+        mounts.any(Mount::has_driver_options)
+    })
+}
+
+/// A volume, and those of its group that are saved in the same way.
+fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) -> BTreeSet<String> {
+    let (group, own) = (Group::of(state, [&volume.name]), method(state, volume));
+    let together = group.volumes().filter(|other| {
+        other.owner() == volume.owner()
+            && unreadable(state, other).is_none()
+            && method(state, other) == own
+            && only(other)
+            && (other.name == volume.name
+                || !(has_driver_options(state, other) || has_driver_options(state, volume)))
+    });
+    together.map(|other| other.name.clone()).collect()
+}
+
+fn begin_backup(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    volume: &Volume,
+    names: &BTreeSet<String>,
+    method: BackupMethod,
+) -> Result<(), String> {
+    if has_driver_options(tx, volume) {
+        return Err("it has driver options, so its data is outside of the engine".to_owned());
+    }
+    let secret = find_repository(tx, &method.repository)?;
+    let backup = Backup {
+        must_exist: repositories::is_known(tx, &secret),
+        secret,
+        hooks: hooks(tx, names)?,
+        cluster: tx.cluster().ok_or("there is no cluster")?.id.clone(),
+        method,
+    };
+    let owner = volume.owner().ok_or("it has no node")?;
+    let work = Work::Backup(backup);
+    operations::begin(tx, id, work, names.clone(), (Some(owner), owner));
+    Ok(())
+}
+
+/// For each service with a hook, one task that mounts one of the volumes.
+fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, String>, String> {
+    let volumes = names.iter().filter_map(|name| state.volume(name));
+    let mut hooks = BTreeMap::new();
+    for service in volumes.flat_map(|volume| users(state, volume)) {
+        if let Some(command) = service.spec.options().volumes.hook.clone() {
+            let mut tasks = state.tasks_of(Some(&service.id));
+            let task = tasks.find(|of| of.is_serving() && !of.local_volumes().is_disjoint(names));
+            let name = &service.spec.name;
+            let task = task.ok_or_else(|| format!("{name} has no running task for its hook"))?;
+            hooks.insert(task.id.clone(), command);
+        }
+    }
+    Ok(hooks)
+}
+
+/// Backs up a volume and its companions now, to their repository or to another one.
+pub(super) fn back_up(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    name: &str,
+    repository: Option<String>,
+) -> Result<(), ControlError> {
+    let volume = find(tx, name)?;
+    let mut method = method(tx, &volume);
+    method.repository = repository.unwrap_or(method.repository);
+    let refusal = if method.repository.is_empty() {
+        Some(format!(
+            "name a repository with --to, or with the label {REPOSITORY}"
+        ))
+    } else if is_being_created(tx, &method.repository) {
+        Some("the first backup to this repository is in progress: wait for it".to_owned())
+    } else {
+        unreadable(tx, &volume)
+    };
+    let together = companions(tx, &volume, |_| true);
+    refusal
+        .map_or_else(|| begin_backup(tx, id, &volume, &together, method), Err)
+        .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
+}
+
+/// Restores a volume. If it changes its node, the others of its group are restored with it.
+pub(super) fn restore(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    request: &RestoreRequest,
+) -> Result<(), ControlError> {
+    let name = request.new_name.as_ref().unwrap_or(&request.name);
+    let refuse = |why: String| {
+        ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
+    };
+    let mut snapshots = BTreeMap::from([(name.clone(), choice(tx, request).map_err(refuse)?)]);
+    tracking::ensure_record(tx, name);
+    operations::abort_stuck(tx, name);
+    let (volume, group) = (find(tx, name)?, Group::of(tx, [name]));
+    if let Some(reason) = group.volumes().find_map(|volume| busy(tx, volume)) {
+        return Err(refuse(reason));
+    }
+    let source = volume.owner();
+    let target = restore_target(tx, &volume, &group, request.node.as_ref()).map_err(refuse)?;
+    let is_left = |other: &&Arc<Volume>| {
+        other.name != *name && other.owner().is_some_and(|node| *node != target)
+    };
+    for other in group.volumes().filter(is_left) {
+        let repository_of = |volume| repositories::default_repository(tx, volume);
+        let shares_repository = repository_of(other) == repository_of(&volume);
+        let request = RestoreRequest {
+            name: other.name.clone(),
+            repository: request.repository.clone().filter(|_| shares_repository),
+            ..RestoreRequest::default()
+        };
+        let own = choice(tx, &request)
+            .ok()
+            .filter(|_| other.owner() == source);
+        let own = own.ok_or_else(|| {
+            refuse(format!(
+                "volume {0} must be on the same node, and cannot be restored with it: move it, or \
+                 give up its data with \"orchctl volume forget {0}\"",
+                other.name
+            ))
+        })?;
+        snapshots.insert(other.name.clone(), own);
+    }
+    let names = snapshots.keys().cloned().collect();
+    if let Some(reason) = operations::other_user(tx, &target, &names) {
+        return Err(refuse(reason));
+    }
+    let work = Work::Restore(Restore { snapshots });
+    operations::begin(tx, id, work, names, (source, &target));
+    Ok(())
+}
+
+/// The node `to`, or else the one with the rest of the group, the volume's own, or the best one.
+fn restore_target(
+    tx: &Tx<'_>,
+    volume: &Volume,
+    group: &Group,
+    to: Option<&NodeId>,
+) -> Result<NodeId, String> {
+    let is_allowed = |id: &NodeId| to.is_none_or(|to| to == id);
+    let intact = group
+        .volumes()
+        .filter(|member| unavailability(tx, member).is_none());
+    let mut homes = intact
+        .filter_map(|member| member.owner())
+        .chain(volume.owner());
+    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.may_serve());
+    match homes.find(|id| is_up(id) && is_allowed(id)) {
+        Some(home) => Ok(home.clone()),
+        None => moves::choose(tx, group, is_allowed),
+    }
+}
+
+fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
+    let volume = state.volume(&request.name);
+    let repository = (request.repository.clone())
+        .or_else(|| repositories::default_repository(state, volume?))
+        .ok_or("no backup of it is known: name its repository's secret with --from")?;
+    Ok(SnapshotChoice {
+        secret: find_repository(state, &repository)?,
+        volume: request.name.clone(),
+        id: (request.snapshot.clone()).or_else(|| planted_snapshot(volume?)),
+        cluster: state.cluster().map(|cluster| cluster.id.clone()),
+        timeline: volume.and_then(|volume| volume.timeline().cloned()),
+    })
+}
+
+fn planted_snapshot(volume: &Volume) -> Option<String> {
+    let last = volume.backups.last.as_ref()?;
+    planted::is(Fault::RestoreRecordedSnapshot).then(|| last.id.clone())
+}

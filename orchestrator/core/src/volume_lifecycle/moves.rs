@@ -1,0 +1,228 @@
+//! Begins the moves that drains, constraints and users ask for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::operations::{self, retry_delay};
+use super::{change, find, unreadable};
+use crate::alarm::Alarm;
+use crate::ids::{CopyId, NodeId};
+use crate::objects::node::Availability;
+use crate::objects::operation::Work;
+use crate::objects::options::volumes::Policy;
+use crate::objects::volume::{OperationKind, Retry};
+use crate::objects::{Node, Operation, Reason, Service, Task, Volume};
+use crate::planted::{self, Fault};
+use crate::refusal::ControlError;
+use crate::schedule::{self, may_run_on};
+use crate::store::{State, Tx};
+use crate::volume_binding::Group;
+
+/// Automatic moves in which one node takes part at a time. They share its disk and its link.
+const MOVES_PER_NODE: usize = 2;
+
+/// Moves a volume with its group if its tasks must leave its node, and another one can run them.
+pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
+    // During a backup or a restore, the move waits for its turn, and the tasks keep running.
+    let is_moving = |volume: &Volume| {
+        let mut operation = volume.operation.iter().filter_map(|id| tx.operation(id));
+        operation
+            .any(|own| own.kind() == OperationKind::Move || planted::is(Fault::StopDuringBackup))
+    };
+    let Some(volume) = tx.volume(name).filter(|volume| !is_moving(volume)).cloned() else {
+        return;
+    };
+    let Some(owner) = volume.owner().and_then(|id| tx.node(id)).cloned() else {
+        return;
+    };
+    let group = may_have_to_leave(tx, &volume, &owner).then(|| Group::of(tx, [name]));
+    let Some(group) = group.filter(|group| should_move(tx, group, &owner)) else {
+        return change(tx, name, |_, volume| {
+            (volume.retry, volume.is_queued) = (None, false)
+        });
+    };
+    let retry = group.volumes().find_map(|volume| volume.retry.clone());
+    match retry.as_ref().map(|retry| retry.at) {
+        Some(None) => return,
+        Some(Some(at)) if at > tx.now() => return alarm.set(at),
+        Some(Some(_)) | None => {}
+    }
+    let mut targets = targets(tx, &group);
+    targets.retain(|(node, obstacle)| *node != owner.id && obstacle.is_none());
+    let failed = Vec::from_iter(retry.iter().flat_map(Retry::targets));
+    let last_failure = |node: &NodeId| failed.iter().position(|target| *target == node);
+    targets.sort_by_key(|(node, _)| (last_failure(node), moves_of(tx, node)));
+    let Some((target, _)) = targets.first() else {
+        let at = retry.map(|retry| tx.now() + retry_delay(retry.failures));
+        return group.volumes().for_each(|volume| {
+            change(tx, &volume.name, |_, volume| {
+                volume.retry.iter_mut().for_each(|retry| retry.at = at);
+                volume.is_queued = false;
+            });
+        });
+    };
+    let is_full = |node| moves_of(tx, node) >= MOVES_PER_NODE;
+    let must_wait = is_full(&owner.id)
+        || is_full(target)
+        || other_slot_is_moving(tx, &group)
+        || group.has_requests();
+    let mut placed = group.volumes().filter(|volume| volume.current.is_some());
+    let is_ready = placed.all(|volume| unreadable(tx, volume).is_none());
+    if is_ready && !must_wait {
+        let id = CopyId::from_random(tx.random());
+        begin(tx, id, &group, (&owner.id, target), true);
+    }
+    let is_queued = !is_ready || must_wait;
+    change(tx, name, |_, volume| volume.is_queued = is_queued);
+}
+
+/// A cheap test that spares most volumes the search for their group.
+fn may_have_to_leave(state: &State, volume: &Volume, owner: &Node) -> bool {
+    let services = volume.users.iter();
+    let services = services.filter_map(|user| state.service(&user.service));
+    let mut members = services.flat_map(|of| state.group_of(of).chain([of]));
+    volume.policy == Policy::Move
+        && !volume.users.is_empty()
+        && (owner.spec.availability == Availability::Drain
+            || members.any(|service| !may_run_on(&service.spec.task.placement, owner)))
+}
+
+/// In an update, a constraint counts once the update has reached the group's replicas.
+pub(super) fn should_move(state: &State, group: &Group, owner: &Node) -> bool {
+    let mut tasks = group.tasks(state);
+    tasks.retain(|task| task.is_wanted() && !task.is_done());
+    let is_excluded = |service: &&Arc<Service>| {
+        let mut own = tasks
+            .iter()
+            .filter(|task| task.service() == Some(&service.id));
+        !may_run_on(&service.spec.task.placement, owner)
+            && own.any(|task| !may_run_on(&task.spec.placement, owner))
+    };
+    let is_movable = |volume: &Arc<Volume>| {
+        volume.policy == Policy::Move && volume.owner().is_none_or(|node| *node == owner.id)
+    };
+    group.volumes().all(is_movable)
+        && match owner.spec.availability {
+            Availability::Drain => true,
+            Availability::Pause => false,
+            Availability::Active => group.services(state).iter().any(is_excluded),
+        }
+}
+
+/// All nodes, the best one for a group first, each with the reason why it cannot run the group.
+pub(super) fn targets(tx: &Tx<'_>, group: &Group) -> Vec<(NodeId, Option<String>)> {
+    let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
+    for task in group.tasks(tx) {
+        if task.is_wanted() && !task.is_done() {
+            slots.entry(task.service()).or_default().insert(task.slot());
+        }
+    }
+    let services = group.services(tx).into_iter();
+    let demand = services.map(|of| (&**of, slots.get(&Some(&of.id)).map_or(0, BTreeSet::len)));
+    schedule::rank_for_group(tx, &Vec::from_iter(demand))
+}
+
+fn moves(state: &State) -> impl Iterator<Item = &Arc<Operation>> {
+    let operations = state.operations();
+    operations.filter(|operation| operation.kind() == OperationKind::Move)
+}
+
+fn moves_of(state: &State, node: &NodeId) -> usize {
+    let involves = |operation: &&Arc<Operation>| operation.nodes().any(|of| of == node);
+    moves(state).filter(involves).count()
+}
+
+fn restores_on(state: &State, node: &NodeId) -> usize {
+    let operations = state.operations();
+    let restores = operations.filter(|operation| operation.kind() == OperationKind::Restore);
+    restores.filter(|restore| restore.worker == *node).count()
+}
+
+/// Whether another replica of one of the group's services is being moved, or has yet to start.
+fn other_slot_is_moving(state: &State, group: &Group) -> bool {
+    let own = group.tasks(state);
+    let is_starting = |task: &Arc<Task>| {
+        task.reason() == Some(Reason::Move)
+            && task.is_wanted()
+            && task.occupies_node()
+            && task.running_since.is_none()
+            && !own.iter().any(|other| other.id == task.id)
+    };
+    group.services(state).into_iter().any(|service| {
+        let mut moved = moves(state).flat_map(|operation| &operation.volumes);
+        moved.any(|name| state.volumes_of(&service.id).any(|of| of.name == *name))
+            || state.tasks_of(Some(&service.id)).any(is_starting)
+    })
+}
+
+fn begin(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    group: &Group,
+    (source, target): (&NodeId, &NodeId),
+    is_automatic: bool,
+) {
+    let volumes = group.volumes().filter(|of| of.owner() == Some(source));
+    let names = volumes.map(|volume| volume.name.clone()).collect();
+    let work = Work::Move { is_automatic };
+    operations::begin(tx, id, work, names, (Some(source), target));
+}
+
+/// Moves a volume with its group to a node, or to the best one.
+pub(super) fn move_volume(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    name: &String,
+    to: Option<&NodeId>,
+) -> Result<(), ControlError> {
+    let volume = find(tx, name)?;
+    let refuse =
+        |why: String| ControlError::FailedPrecondition(format!("cannot move {name}: {why}"));
+    let group = Group::of(tx, [name]);
+    let mut together = group.volumes().filter(|of| of.owner() == volume.owner());
+    if let Some(reason) = together.find_map(|volume| unreadable(tx, volume)) {
+        return Err(refuse(reason));
+    }
+    let owner = volume
+        .owner()
+        .ok_or_else(|| refuse("it has no node".to_owned()))?;
+    if to == Some(owner) {
+        return Err(refuse("it is on that node already".to_owned()));
+    }
+    if other_slot_is_moving(tx, &group) {
+        return Err(refuse(
+            "another replica is being moved: wait until it runs".to_owned(),
+        ));
+    }
+    let target = choose(tx, &group, |node| to.map_or(node != owner, |to| node == to));
+    begin(tx, id, &group, (owner, &target.map_err(refuse)?), false);
+    Ok(())
+}
+
+/// The best of the `allowed` nodes that can run a group, or why none can.
+pub(super) fn choose(
+    tx: &Tx<'_>,
+    group: &Group,
+    allowed: impl Fn(&NodeId) -> bool,
+) -> Result<NodeId, String> {
+    /// Nodes that an error message names.
+    const NAMED: usize = 5;
+    let mut reasons = Vec::new();
+    let mut targets = targets(tx, group);
+    // The ranking does not count tasks that wait for their restores, as all do after a disaster.
+    targets.sort_by_key(|(node, _)| restores_on(tx, node));
+    for (node, obstacle) in targets.into_iter().filter(|(id, _)| allowed(id)) {
+        let Some(obstacle) = obstacle else {
+            return Ok(node);
+        };
+        reasons.extend(
+            tx.node(&node)
+                .map(|node| format!("{}: {obstacle}", node.name())),
+        );
+    }
+    reasons.truncate(NAMED);
+    Err(match reasons.is_empty() {
+        true => "there is no other node".to_owned(),
+        false => format!("no suitable node ({})", reasons.join("; ")),
+    })
+}

@@ -1,0 +1,409 @@
+//! Takes operations through their phases. One entry of the log commits or aborts each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{change, moves, repositories};
+use crate::ids::{CopyId, NodeId};
+use crate::objects::lineage::Origin;
+use crate::objects::node::Availability;
+use crate::objects::operation::{OperationEvent, Phase, Work};
+use crate::objects::volume::{
+    CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
+};
+use crate::objects::{Cause, Meta, Operation, Reason, Task, Volume, VolumeCopy};
+use crate::planted::{self, Fault};
+use crate::schedule::may_run_on;
+use crate::store::{ObjectKey, State, Tx};
+use crate::task_state::{DesiredState, TaskState};
+use crate::volume_binding::{self, Group};
+
+const FIRST_RETRY: Duration = Duration::from_secs(60);
+const MAX_RETRY: Duration = Duration::from_secs(3600);
+/// How long a replica that has crashed during the pre-copy waits for the move.
+const MAX_CRASH_WAIT: Duration = Duration::from_secs(30);
+pub(super) const CANCELED: &str = "it was canceled";
+pub(super) const RESTORED: &str = "the cluster was restored to an earlier state";
+
+/// An attempt may stop the tasks for a while, so repeated failures are tried less and less often.
+pub(super) fn retry_delay(failures: u32) -> Duration {
+    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    FIRST_RETRY.saturating_mul(factor).min(MAX_RETRY)
+}
+
+pub(super) fn begin(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    work: Work,
+    volumes: BTreeSet<String>,
+    (source, worker): (Option<&NodeId>, &NodeId),
+) {
+    for name in &volumes {
+        change(tx, name, |_, volume| volume.operation = Some(id.clone()));
+    }
+    tx.put(Operation {
+        id,
+        meta: Meta::default(),
+        work,
+        volumes,
+        source: source.cloned(),
+        worker: worker.clone(),
+        phase: Phase::Preparing,
+        progress: None,
+    });
+}
+
+/// The operations on the volumes of a group.
+pub(super) fn of_group(state: &State, group: &Group) -> Vec<Arc<Operation>> {
+    let ids = group
+        .volumes()
+        .filter_map(|volume| volume.operation.as_ref());
+    let ids = BTreeSet::from_iter(ids).into_iter();
+    ids.filter_map(|id| state.operation(id)).cloned().collect()
+}
+
+/// Whether an operation waits for a node that is down.
+pub(super) fn has_lost_node(state: &State, operation: &Operation) -> bool {
+    let mut needed = operation.needed_nodes();
+    needed.any(|id| state.node(id).is_none_or(|node| !node.may_serve()))
+}
+
+/// Aborts the operations of a volume's group that wait for a node that is down.
+pub(crate) fn abort_stuck(tx: &mut Tx<'_>, name: &String) {
+    for operation in of_group(tx, &Group::of(tx, [name])) {
+        if has_lost_node(tx, &operation) {
+            abort(
+                tx,
+                &operation,
+                Abort::Failed("one of its nodes is down".to_owned()),
+            );
+        }
+    }
+}
+
+/// Names a task that keeps a node from replacing one of these volumes, because no operation stops
+/// it.
+pub(crate) fn other_user(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Option<String> {
+    let tasks = state.tasks_on(node).filter(|task| task.occupies_node());
+    let mut global = tasks.filter(|task| volume_binding::replica(task).is_none());
+    global.find_map(|task| {
+        let name = task.local_volumes().intersection(names).next()?.clone();
+        let service = &state.service(task.service()?)?.spec.name;
+        let node = state.node(node)?.name();
+        Some(format!(
+            "the global service {service} uses volume {name} on {node}: remove that mount first"
+        ))
+    })
+}
+
+/// Ends the phases that wait for tasks, and aborts the operations that cannot succeed.
+pub(super) fn advance(tx: &mut Tx<'_>) {
+    for operation in Vec::from_iter(tx.operations().cloned()) {
+        let group = Group::of(tx, &operation.volumes);
+        let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
+        let fault = node_fault(tx, &operation).or_else(|| task_fault(tx, &operation, &group));
+        if let Some(fault) = fault {
+            abort(tx, &operation, Abort::Failed(fault));
+        } else if operation.phase == Phase::Prepared && may_stop(tx, &operation, &tasks) {
+            enter(tx, &operation, Phase::Stopping);
+        } else if operation.phase == Phase::Stopping && has_stopped(tx, &operation) {
+            match operation.kind() {
+                OperationKind::Restore => commit(tx, &operation),
+                OperationKind::Move | OperationKind::Backup => {
+                    enter(tx, &operation, Phase::Finishing);
+                }
+            }
+        }
+    }
+}
+
+/// An operation outlasts a short outage, unless tasks are waiting for it.
+fn node_fault(state: &State, operation: &Operation) -> Option<String> {
+    operation.needed_nodes().find_map(|id| {
+        let Some(node) = state.node(id) else {
+            return Some("one of its nodes was removed".to_owned());
+        };
+        let is_working = node.may_serve() && node.unfit.is_none();
+        let is_down = node.is_lost() || (operation.excludes_tasks() && !is_working);
+        let is_closed = operation.kind() != OperationKind::Backup
+            && *id == operation.worker
+            && node.spec.availability != Availability::Active
+            && Some(id) != operation.source.as_ref();
+        let name = node.name();
+        (is_down.then(|| format!("node {name} is down")))
+            .or_else(|| is_closed.then(|| format!("node {name} takes no new tasks")))
+    })
+}
+
+/// Why a restore, or a move that has stopped nothing yet, must not continue.
+fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<String> {
+    if operation.kind() == OperationKind::Restore {
+        return other_user(state, &operation.worker, &operation.volumes);
+    }
+    let Work::Move { is_automatic } = operation.work else {
+        return None;
+    };
+    if operation.phase > Phase::Prepared {
+        return None;
+    }
+    let source = state.node(operation.source.as_ref()?)?;
+    let target = state.node(&operation.worker)?;
+    if is_automatic && !moves::should_move(state, group, source) {
+        return Some("it is no longer needed".to_owned());
+    }
+    let name = target.name();
+    let mut services = group.services(state).into_iter();
+    if let Some(service) = services.find(|of| !may_run_on(&of.spec.task.placement, target)) {
+        let service = &service.spec.name;
+        return Some(format!(
+            "node {name} does not meet the constraints of {service}"
+        ));
+    }
+    group.tasks(state).into_iter().find_map(|task| {
+        let is_rejected = task.node.as_ref() == Some(&target.id)
+            && task.meta.created_at >= operation.meta.created_at
+            && task.has_failed();
+        let error = &task.status.error;
+        let has_no_room = task.is_wanted() && task.status.cause == Some(Cause::RefusedByTarget);
+        let has_no_address = task.is_wanted()
+            && (task.reason(), task.status.state) == (Some(Reason::Move), TaskState::New)
+            && task.status.cause.is_some();
+        (is_rejected || has_no_room || has_no_address)
+            .then(|| format!("node {name} cannot run a task: {error}"))
+    })
+}
+
+/// Whether every replica of a move is prepared on the target, and no job would be interrupted.
+fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> bool {
+    let is_up = |task: &Task| {
+        let node = task.node.as_ref().and_then(|id| state.node(id));
+        node.is_some_and(|node| node.may_serve())
+    };
+    let is_replacement = |old: &Task, new: &Task| {
+        (new.service(), new.slot()) == (old.service(), old.slot())
+            && new.is_wanted()
+            && new.node.as_ref() == Some(&operation.worker)
+            && new.status.state == TaskState::Ready
+    };
+    let mut active = tasks
+        .iter()
+        .filter(|task| may_write(task) && task.is_wanted());
+    active.all(|task| match (task.runs_once, operation.kind()) {
+        (true, _) => !is_up(task),
+        (false, OperationKind::Move) => tasks.iter().any(|new| is_replacement(task, new)),
+        (false, OperationKind::Backup | OperationKind::Restore) => true,
+    })
+}
+
+/// A task that is only prepared does not start without the leader.
+fn may_write(task: &Task) -> bool {
+    task.occupies_node() && task.desired != DesiredState::Ready
+}
+
+/// Looks at all tasks of the source, because those of a removed service are in no group. A restore
+/// does not wait for a node that is down: the user has given up its data.
+fn has_stopped(state: &State, operation: &Operation) -> bool {
+    let source = operation.source.as_ref().and_then(|id| state.node(id));
+    let Some(source) = source.filter(|node| node.may_serve()) else {
+        return true;
+    };
+    let is_writer = |task: &Arc<Task>| {
+        may_write(task)
+            && volume_binding::replica(task).is_some()
+            && !task.local_volumes().is_disjoint(&operation.volumes)
+    };
+    planted::is(Fault::CopyWhileWriting) || !state.tasks_on(&source.id).any(is_writer)
+}
+
+fn enter(tx: &mut Tx<'_>, operation: &Operation, phase: Phase) {
+    tx.put(Operation {
+        phase,
+        ..operation.clone()
+    });
+}
+
+pub(super) fn report(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    (id, phase): (&CopyId, Phase),
+    event: OperationEvent,
+) {
+    let known = tx.operation(id).filter(|known| known.worker == *node);
+    let Some(mut operation) = known.map(|known| Operation::clone(known)) else {
+        return;
+    };
+    match event {
+        OperationEvent::Failed(error) => abort(tx, &operation, Abort::Failed(error)),
+        _ if phase != operation.phase => {}
+        OperationEvent::Progress(_) if has_crashed_replica(tx, &operation) => {
+            let why = "a task has ended during the copy".to_owned();
+            abort(tx, &operation, Abort::Failed(why));
+        }
+        OperationEvent::Progress(mut progress) => {
+            progress.downtime = operation.progress.and_then(|known| known.downtime);
+            operation.progress = Some(progress);
+            tx.put(operation);
+        }
+        OperationEvent::Saved { snapshots, message } => saved(tx, &operation, &snapshots, &message),
+        OperationEvent::Done(progress) => {
+            operation.progress = Some(progress);
+            match (phase, operation.kind()) {
+                (Phase::Preparing, _) => enter(tx, &operation, Phase::Prepared),
+                (Phase::Finishing, OperationKind::Move) => commit(tx, &operation),
+                (Phase::Finishing, _) => enter(tx, &operation, Phase::Uploading),
+                (Phase::Prepared | Phase::Stopping | Phase::Uploading, _) => {}
+            }
+        }
+    }
+}
+
+/// The replacement of such a replica waits on the target, which takes too long for a large volume.
+/// Only the first attempt gives way, so that a service that keeps crashing can be moved.
+fn has_crashed_replica(tx: &Tx<'_>, operation: &Operation) -> bool {
+    if operation.kind() != OperationKind::Move || operation.phase != Phase::Preparing {
+        return false;
+    }
+    let group = Group::of(tx, &operation.volumes);
+    let has_crashed = |task: &&Arc<Task>| {
+        !task.runs_once
+            && task.status.state == TaskState::Failed
+            && task.status.since > operation.meta.created_at
+            && tx.now().since(task.status.since) > MAX_CRASH_WAIT
+    };
+    group.volumes().all(|volume| volume.retry.is_none()) && group.tasks(tx).iter().any(has_crashed)
+}
+
+/// Makes the worker's copies the current ones. There is no way back.
+fn commit(tx: &mut Tx<'_>, operation: &Operation) {
+    let Some(place) = tx.node(&operation.worker).map(|node| VolumeCopy::on(node)) else {
+        return;
+    };
+    repositories::remember(tx, operation);
+    let (now, host) = (tx.now(), &place.hostname);
+    let copy = CurrentCopy::new(operation.id.clone(), place.clone(), CopyStatus::Staged);
+    let result = operation.progress.as_ref().map_or("", |of| &of.message);
+    let is_move = operation.kind() == OperationKind::Move;
+    let message = match is_move {
+        true => format!("moved to {host}: {result}"),
+        false => format!("restored on {host}: {result}"),
+    };
+    end(tx, operation, Ok(message), |volume| match &operation.work {
+        Work::Restore(restore) => {
+            let choice = restore.snapshots.get(&volume.name);
+            let snapshot = choice.and_then(|choice| choice.id.clone());
+            let origin = Origin::Restored { snapshot };
+            let copy = copy.clone().beginning(operation.id.clone(), origin, now);
+            volume.replace_copy(Some(copy), now);
+        }
+        Work::Move { .. } | Work::Backup(_) => volume.retire_copy(Some(copy.clone()), now),
+    });
+    for name in &operation.volumes {
+        if let Some(volume) = tx.volume(name).cloned() {
+            volume_binding::follow_owner(tx, &volume);
+        }
+    }
+}
+
+fn saved(
+    tx: &mut Tx<'_>,
+    operation: &Operation,
+    snapshots: &BTreeMap<String, String>,
+    message: &str,
+) {
+    let Work::Backup(backup) = &operation.work else {
+        return;
+    };
+    repositories::remember(tx, operation);
+    end(tx, operation, Ok(message.to_owned()), |volume| {
+        if backup.method.keep.is_empty() {
+            volume.backups.retention_error = None;
+        }
+        if let Some(id) = snapshots.get(&volume.name) {
+            volume.backups.error = None;
+            volume.backups.last = Some(Snapshot {
+                id: id.clone(),
+                repository: backup.method.repository.clone(),
+                taken_at: operation.meta.created_at,
+            });
+        }
+    });
+}
+
+/// Why an operation is aborted.
+enum Abort {
+    Canceled,
+    Failed(String),
+}
+
+/// The current copies stay, and the worker deletes what it has made if its source exists.
+fn abort(tx: &mut Tx<'_>, operation: &Operation, why: Abort) {
+    let (error, is_retried) = match why {
+        Abort::Canceled => (CANCELED.to_owned(), false),
+        Abort::Failed(error) => (error, true),
+    };
+    let (now, kind) = (tx.now(), operation.kind());
+    let worker = tx.node(&operation.worker).map(|node| VolumeCopy::on(node));
+    let made = worker.filter(|_| kind != OperationKind::Backup);
+    end(tx, operation, Err(error.clone()), |volume| {
+        let made = made.clone();
+        let made = made.map(|place| OldCopy::new(operation.id.clone(), place, now, Fate::Deleted));
+        volume.old_copies.extend(made);
+        match kind {
+            OperationKind::Backup => volume.backups.error = Some(error.clone()),
+            OperationKind::Restore => {}
+            OperationKind::Move => {
+                volume.aborts += 1;
+                let failures = volume.retry.as_ref().map_or(0, |retry| retry.failures) + 1;
+                let earlier = volume.retry.iter().flat_map(Retry::targets);
+                let earlier = earlier.filter(|target| **target != operation.worker);
+                volume.retry = Some(Retry {
+                    earlier_targets: earlier.cloned().collect(),
+                    at: is_retried.then(|| now + retry_delay(failures)),
+                    failures,
+                    target: operation.worker.clone(),
+                    error: error.clone(),
+                });
+            }
+        }
+    });
+}
+
+fn end(
+    tx: &mut Tx<'_>,
+    operation: &Operation,
+    result: Result<String, String>,
+    edit: impl Fn(&mut Volume),
+) {
+    let outcome = Outcome {
+        id: operation.id.clone(),
+        kind: operation.kind(),
+        at: tx.now(),
+        is_success: result.is_ok(),
+        message: result.unwrap_or_else(|error| error),
+    };
+    for name in &operation.volumes {
+        change(tx, name, |_, volume| {
+            volume.record_outcome(outcome.clone());
+            (volume.operation, volume.is_queued) = (None, false);
+            edit(volume);
+        });
+    }
+    tx.remove(ObjectKey::Operation(operation.id.clone()));
+}
+
+/// Ends all operations without an order to any node, because they may have ended in any way.
+pub(super) fn abandon_all(tx: &mut Tx<'_>) {
+    for operation in Vec::from_iter(tx.operations().cloned()) {
+        end(tx, &operation, Err(RESTORED.to_owned()), |_| {});
+    }
+}
+
+/// Aborts the operation of a volume. Returns whether it had one.
+pub(super) fn cancel(tx: &mut Tx<'_>, volume: &Volume) -> bool {
+    let operation = volume.operation.as_ref();
+    let operation = operation.and_then(|id| tx.operation(id)).cloned();
+    operation
+        .inspect(|running| abort(tx, running, Abort::Canceled))
+        .is_some()
+}

@@ -1,0 +1,93 @@
+//! Lets a user's move, backup or restore wait for the operation before it. Level 5.
+
+use super::operations::{self, CANCELED};
+use super::{backups, change, find, moves};
+use crate::ids::CopyId;
+use crate::objects::operation::{QueuedRequest, Request};
+use crate::objects::volume::{OperationKind, Outcome};
+use crate::refusal::ControlError;
+use crate::store::{Entropy, State, Tx};
+use crate::volume_binding::Group;
+
+/// Begins an operation, and returns its ID. Fails if its volumes are busy.
+pub(crate) fn begin(tx: &mut Tx<'_>, request: &Request) -> Result<CopyId, ControlError> {
+    let id = CopyId::from_random(tx.random());
+    begin_as(tx, request, id.clone()).map(|()| id)
+}
+
+fn begin_as(tx: &mut Tx<'_>, request: &Request, id: CopyId) -> Result<(), ControlError> {
+    match request {
+        Request::Move { name, to } => moves::move_volume(tx, id, name, to.as_ref()),
+        Request::Backup { name, repository } => backups::back_up(tx, id, name, repository.clone()),
+        Request::Restore(request) => backups::restore(tx, id, request),
+    }
+}
+
+/// Begins an operation now, or when its volumes are idle. Refuses one that could not begin even if
+/// they were idle now.
+pub(crate) fn enqueue(tx: &mut Tx<'_>, request: Request) -> Result<CopyId, ControlError> {
+    let (name, kind) = (request.volume().clone(), request.kind());
+    let group = Group::of(tx, [&name]);
+    let running = operations::of_group(tx, &group);
+    let mut queued = group.volumes().flat_map(|volume| &volume.queue);
+    if queued.any(|other| other.request.kind() == kind) {
+        return Err(ControlError::FailedPrecondition(format!(
+            "a {} of volume {name} is already queued: wait for it, or run \"orchctl volume cancel \
+             {name}\"",
+            kind.as_str()
+        )));
+    }
+    // A second backup saves later writes, but a second move or restore would undo the first one.
+    let is_repeated =
+        kind != OperationKind::Backup && running.iter().any(|other| other.kind() == kind);
+    let is_stuck = (running.iter()).any(|other| operations::has_lost_node(tx, other));
+    if running.is_empty() || is_repeated || is_stuck {
+        return begin(tx, &request);
+    }
+    let entropy = &mut Entropy::from_seed(0);
+    let mut idle = Tx::new(tx, tx.now(), entropy).with_usage(&tx.usage());
+    operations::abandon_all(&mut idle);
+    begin(&mut idle, &request)?;
+    let id = CopyId::from_random(tx.random());
+    change(tx, &name, |_, volume| {
+        let id = id.clone();
+        volume.queue.push(QueuedRequest { id, request });
+    });
+    Ok(id)
+}
+
+/// Begins the next request of a volume once its group is idle.
+pub(super) fn advance(tx: &mut Tx<'_>, name: &String) {
+    while let Some(next) = next_request(tx, name) {
+        change(tx, name, |_, volume| drop(volume.queue.remove(0)));
+        if let Err(error) = begin_as(tx, &next.request, next.id.clone()) {
+            let outcome = Outcome::refusal(&next, &error.to_string(), tx.now());
+            change(tx, name, |_, volume| volume.record_outcome(outcome));
+        }
+    }
+}
+
+fn next_request(state: &State, name: &String) -> Option<QueuedRequest> {
+    let next = state.volume(name)?.queue.first()?;
+    let group = Group::of(state, [name]);
+    // The node must first put the copy of a move or restore in place.
+    let is_installing = group.volumes().any(|volume| {
+        let owner = volume.owner().and_then(|id| state.node(id));
+        volume.is_installing() && owner.is_some_and(|node| !node.is_lost())
+    });
+    let is_idle = operations::of_group(state, &group).is_empty() && !is_installing;
+    is_idle.then(|| next.clone())
+}
+
+/// Aborts the operation of a volume, and fails the requests that wait for it.
+pub(crate) fn cancel(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
+    let (volume, now) = (find(tx, name)?, tx.now());
+    let was_running = operations::cancel(tx, &volume);
+    change(tx, name, |_, volume| volume.fail_queue(CANCELED, now));
+    match was_running || !volume.queue.is_empty() {
+        true => Ok(()),
+        false => Err(ControlError::FailedPrecondition(format!(
+            "no move, backup or restore of volume {name} is in progress"
+        ))),
+    }
+}

@@ -1,0 +1,166 @@
+//! Finds the best source for volumes whose current copy is lost: a surviving copy or a snapshot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::ids::{CopyId, NodeId};
+use crate::objects::options::volumes::Policy;
+use crate::objects::volume::{CopyStatus, Fate};
+use crate::objects::{Volume, VolumeCopy};
+use crate::store::State;
+use crate::time::Timestamp;
+use crate::volume_binding::{self, Group};
+
+/// Where a lost volume's data comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// A copy on a node that is up.
+    Copy(Survivor),
+    /// The snapshot that a restore takes.
+    Snapshot,
+    /// There is none.
+    Nothing,
+}
+
+/// A complete copy on a node that is up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Survivor {
+    /// The copy.
+    pub id: CopyId,
+    /// Where it is.
+    pub place: VolumeCopy,
+    /// It has every write from before this time. `None` if that is unknown.
+    pub as_of: Option<Timestamp>,
+    /// Whether it has no files.
+    pub is_empty: bool,
+}
+
+/// The tracked volumes that tasks cannot use, and that no restore is bringing back.
+pub fn lost_volumes(state: &State) -> Vec<&Arc<Volume>> {
+    let is_lost = |volume: &&Arc<Volume>| {
+        let operation = volume.operation.as_ref().and_then(|id| state.operation(id));
+        let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
+        is_tracked
+            && (volume_binding::unavailability(state, volume).is_some()
+                || is_missing(state, volume))
+            && operation.is_none_or(|running| super::operations::has_lost_node(state, running))
+    };
+    state.volumes().filter(is_lost).collect()
+}
+
+/// Whether its node has no such volume at all, and is about to report that as a fault.
+fn is_missing(state: &State, volume: &Volume) -> bool {
+    let owner = volume.owner().and_then(|id| state.node(id));
+    let mut current = volume.current.iter();
+    current.any(|copy| copy.status == CopyStatus::Present)
+        && volume.size.is_some()
+        && owner.is_some_and(|node| node.reports_copies() && !node.has_volume(&volume.name))
+}
+
+/// A lost volume without a source that keeps this one from being restored, because they must be on
+/// one node.
+pub fn blocker(state: &State, name: &String, sources: &BTreeMap<String, Source>) -> Option<String> {
+    let group = Group::of(state, [name]);
+    let mut others = group.volumes().filter(|other| other.owner().is_some());
+    let blocker = others.find(|other| sources.get(&other.name) == Some(&Source::Nothing))?;
+    (sources.get(name) == Some(&Source::Snapshot)).then(|| blocker.name.clone())
+}
+
+/// The best source of each of the `lost` volumes. `snapshots` has the time of the snapshot that a
+/// restore of each would take. Copies go before snapshots only if one node has a copy of each
+/// volume of the group: a database's files and its log must not be from different times.
+pub fn best_sources(
+    state: &State,
+    lost: &[&Arc<Volume>],
+    snapshots: &BTreeMap<String, Timestamp>,
+) -> BTreeMap<String, Source> {
+    let names = BTreeSet::from_iter(lost.iter().map(|volume| &volume.name));
+    let mut sources = BTreeMap::new();
+    for volume in lost {
+        if sources.contains_key(&volume.name) {
+            continue;
+        }
+        let group = Group::of(state, [&volume.name]);
+        let (members, intact): (Vec<_>, Vec<_>) =
+            (group.volumes()).partition(|member| names.contains(&member.name));
+        let home = intact.iter().find_map(|member| member.owner());
+        let is_newest =
+            |member: &Volume, copy: &Survivor| copy.as_of >= snapshots.get(&member.name).copied();
+        let copies = best_copies(state, &members, home).unwrap_or_default();
+        let mut pairs = members.iter().zip(&copies);
+        let are_all_newest = pairs.all(|(member, copy)| is_newest(member, copy));
+        for (index, member) in members.iter().enumerate() {
+            let copy = copies
+                .get(index)
+                .filter(|copy| are_all_newest || (is_newest(member, copy) && !copy.is_empty));
+            let source = match copy {
+                Some(copy) => Source::Copy(copy.clone()),
+                None if snapshots.contains_key(&member.name) => Source::Snapshot,
+                None => {
+                    let alone = best_copies(state, &[member], None).and_then(|mut own| own.pop());
+                    alone.map_or(Source::Nothing, Source::Copy)
+                }
+            };
+            sources.insert(member.name.clone(), source);
+        }
+    }
+    sources
+}
+
+fn oldest(copies: &[Survivor]) -> Option<Timestamp> {
+    copies.iter().map(|copy| copy.as_of).min().flatten()
+}
+
+/// One copy of each volume, on the node whose oldest one is the newest.
+fn best_copies(
+    state: &State,
+    members: &[&Arc<Volume>],
+    home: Option<&NodeId>,
+) -> Option<Vec<Survivor>> {
+    let all = Vec::from_iter(members.iter().map(|member| survivors(state, member)));
+    let nodes = all.first()?.iter().map(|copy| &copy.place.node);
+    let nodes = nodes.filter(|node| home.is_none_or(|home| home == *node));
+    let complete_sets = nodes.filter_map(|node| {
+        let newest = all.iter().map(|copies| {
+            let here = copies.iter().filter(|copy| copy.place.node == *node);
+            here.max_by_key(|copy| copy.as_of).cloned()
+        });
+        newest.collect::<Option<Vec<Survivor>>>()
+    });
+    // One volume of several may well be empty, but not all of them.
+    let with_data = complete_sets.filter(|copies| copies.iter().any(|copy| !copy.is_empty));
+    with_data.max_by_key(|copies| oldest(copies))
+}
+
+/// The copies that have a volume's data. One that a user has replaced does not count.
+fn survivors(state: &State, volume: &Volume) -> Vec<Survivor> {
+    let seen = volume_binding::sightings(state, &volume.name);
+    let old = volume.old_copies.iter();
+    let old = old.filter(|old| old.fate != Fate::Deleted);
+    let listed = old.map(|old| (&old.id, &old.place, Some(old)));
+    let current = (volume.current.iter()).map(|copy| (&copy.id, &copy.place, None));
+    let survivors = listed.chain(current).filter_map(|(id, place, old)| {
+        let node = state.node(&place.node).filter(|node| node.may_serve())?;
+        let mut here = seen.iter().filter(|sighting| sighting.node.id == node.id);
+        let copy = here.find(|sighting| sighting.copy.id == *id);
+        let moved = old.filter(|old| matches!(old.fate, Fate::Moved { .. }));
+        let is_usable = match copy.map(|sighting| sighting.copy) {
+            None => moved.is_some() && !node.reports_copies(),
+            Some(copy) => {
+                let is_replaced = volume.lineage().is_some_and(|lineage| {
+                    lineage.supersedes(id, copy.generation())
+                        && copy.timeline() != Some(&lineage.timeline.id)
+                });
+                !copy.is_staged() && (moved.is_some() || !is_replaced)
+            }
+        };
+        let as_of = copy.and_then(|sighting| sighting.copy.as_of);
+        is_usable.then(|| Survivor {
+            id: id.clone(),
+            place: place.clone(),
+            is_empty: copy.is_some_and(|sighting| sighting.copy.is_empty),
+            as_of: as_of.or(moved.map(|old| old.since)),
+        })
+    });
+    survivors.collect()
+}

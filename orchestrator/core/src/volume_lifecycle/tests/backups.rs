@@ -1,0 +1,152 @@
+//! Schedules, the stop for a backup, and restores.
+
+use std::time::Duration;
+
+use super::*;
+use crate::dispatch::assignment;
+use crate::objects::{Content, FileKind, FileSpec, Labels};
+use crate::volume_lifecycle::{RestoreRequest, backup_deadline};
+
+const HOUR: u64 = 3600;
+
+pub(super) fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
+    let mut bench = Bench::with_nodes(3).upgraded();
+    let secret = FileSpec {
+        name: "offsite".to_owned(),
+        labels: Labels::new(),
+        data: Content(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p".to_vec()),
+        is_template: false,
+    };
+    bench
+        .write(|tx| control::create_file(tx, FileKind::Secret, secret))
+        .unwrap();
+    let spec = with_volume(with_volume(service_spec("db", 1), "data"), "wal");
+    let schedule = [
+        ("orch.volumes.backup", "@hourly"),
+        ("orch.volumes.backup.to", "offsite"),
+    ];
+    let id = bench.create(with_labels(with_labels(spec, &schedule), labels));
+    bench.copy_all();
+    (bench, id)
+}
+
+pub(super) fn save(bench: &mut Bench) {
+    let names = bench.operation().volumes.clone().into_iter();
+    let snapshots = names.map(|name| (name, "0123abcd".to_owned())).collect();
+    bench.tell(OperationEvent::Saved {
+        snapshots,
+        message: String::new(),
+    });
+}
+
+#[test]
+fn schedule_saves_the_volumes_of_a_task_at_once_and_only_their_node_gets_the_secret() {
+    let (mut bench, _) = with_backups(&[]);
+    bench.run_for(HOUR);
+    assert_eq!(bench.operation().volumes.len(), 2);
+    let secrets = |index| {
+        assignment(&bench.state, &bench.node(index))
+            .unwrap()
+            .files
+            .len()
+    };
+    assert_eq!([secrets(0), secrets(1)], [1, 0]);
+    save(&mut bench);
+    let deadline = backup_deadline(&bench.state, &bench.volume("wal")).unwrap();
+    assert_eq!(
+        deadline.since(bench.volume("wal").backups.last.clone().unwrap().taken_at),
+        Duration::from_secs(2 * HOUR)
+    );
+
+    bench.run_for(HOUR);
+    bench.tell(OperationEvent::Failed("no route".to_owned()));
+    assert_eq!(
+        bench.volume("wal").backups.error.as_deref(),
+        Some("no route")
+    );
+    assert_eq!(
+        backup_deadline(&bench.state, &bench.volume("wal")),
+        Some(deadline)
+    );
+    bench.lose(0);
+    bench.run_for(5 * HOUR);
+    bench.find(0, Finding::Reachable);
+    save(&mut bench);
+    assert_eq!(
+        bench.state.operations().count(),
+        0,
+        "missed backups are made up once"
+    );
+}
+
+#[test]
+fn stopped_task_runs_again_before_the_upload() {
+    let (mut bench, id) = with_backups(&[("orch.volumes.consistency", "stop")]);
+    bench.run_for(HOUR);
+    bench.finish_phase();
+    assert!(
+        bench
+            .tasks(&id)
+            .iter()
+            .all(|task| task.status.state != TaskState::Running)
+    );
+    bench.finish_phase();
+    assert_eq!(bench.operation().phase, Phase::Uploading);
+    assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
+}
+
+#[test]
+fn restore_after_a_loss_takes_the_whole_group_and_keeps_the_returning_copies() {
+    let (mut bench, id) = with_backups(&[]);
+    bench.run_for(HOUR);
+    save(&mut bench);
+    bench.lose(0);
+    let request = RestoreRequest {
+        name: "data".to_owned(),
+        ..RestoreRequest::default()
+    };
+    bench.command(VolumeCommand::Restore(request)).unwrap();
+    bench.copy_all();
+    assert_eq!(bench.serving(&id).node, bench.owner("wal"));
+    bench.find(0, Finding::Reachable);
+    bench.copy_all();
+    assert_ne!(bench.serving(&id).node, Some(bench.node(0)));
+    assert_eq!(bench.volume("data").old_copies[0].fate, Fate::Kept);
+}
+
+#[test]
+fn task_waits_for_the_restore_of_a_new_volume_even_if_that_fails() {
+    let (mut bench, _) = with_backups(&[]);
+    let (name, repository) = ("other".to_owned(), Some("offsite".to_owned()));
+    let request = RestoreRequest {
+        name,
+        repository,
+        ..RestoreRequest::default()
+    };
+    bench
+        .command(VolumeCommand::Restore(request.clone()))
+        .unwrap();
+    let id = bench.create(with_volume(service_spec("new", 1), "other"));
+    bench.tell(OperationEvent::Failed("wrong password".to_owned()));
+    assert_says(&bench.pending_reason(&id), &["its restore has failed"]);
+    bench.command(VolumeCommand::Restore(request)).unwrap();
+    let target = bench.operation().worker.clone();
+    bench.copy_all();
+    assert_eq!(bench.serving(&id).node, Some(target));
+}
+
+#[test]
+fn incomplete_and_contradictory_options_are_refused() {
+    let (mut bench, id) = with_backups(&[]);
+    for (label, value, cause) in [
+        ("orch.volumes", "prefer", "backups need"),
+        ("orch.volumes", "follow", "\"move\""),
+        ("orch.volumes.backup.to", "nowhere", "secret nowhere"),
+        ("orch.volumes.backup.keep", "daily=0", "daily=7"),
+        ("orch.volumes.consistency", "hook", "need each other"),
+        ("orch.volumes.bakup", "@daily", "not known"),
+    ] {
+        let set = |spec: &mut ServiceSpec| drop(spec.labels.insert(label.into(), value.into()));
+        assert_says(&bench.update(&id, set).unwrap_err().to_string(), &[cause]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Says who uses which volume, and which data a drain or the removal of a node would leave behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::moves;
+use crate::objects::node::Availability;
+use crate::objects::options::volumes::Policy;
+use crate::objects::{Node, Volume};
+use crate::store::{Entropy, State, Tx};
+use crate::time::Timestamp;
+use crate::volume_binding::{self, Group};
+
+/// What is about to happen to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// Its tasks leave.
+    Drain,
+    /// It leaves the cluster.
+    Removal,
+}
+
+/// The names of the services that mount each local volume, or will when they get a task.
+pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
+    let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
+    for service in state.services() {
+        let mounts = service.spec.task.container.mounts.iter();
+        let in_spec = mounts.filter_map(|mount| service.volume_name(mount, 1));
+        let tasks = state
+            .tasks_of(Some(&service.id))
+            .filter(|task| task.is_wanted());
+        for name in in_spec.chain(tasks.flat_map(|task| task.local_volumes())) {
+            users.entry(name).or_default().insert(&service.spec.name);
+        }
+    }
+    users
+}
+
+/// One warning for each volume whose current data would stay on the node.
+pub fn left_behind(
+    state: &State,
+    now: Timestamp,
+    node: &Node,
+    departure: Departure,
+) -> Vec<String> {
+    let (host, entropy) = (node.name(), &mut Entropy::from_seed(0));
+    let mut tx = Tx::new(state, now, entropy);
+    let mut drained = node.clone();
+    drained.spec.availability = Availability::Drain;
+    tx.put(drained);
+    let owned = state
+        .volumes_on(&node.id)
+        .filter(|of| of.owner() == Some(&node.id));
+    let tracked = owned.filter_map(|volume| {
+        let why = match departure {
+            Departure::Drain => why_it_stays(&tx, volume, node)?,
+            Departure::Removal => "its tasks cannot start without it".to_owned(),
+        };
+        Some(format!("volume {} stays on {host}: {why}", volume.name))
+    });
+    let claims = state.claims().filter(|claim| {
+        claim.current.node == node.id
+            && state.service_by_name(&claim.key.service).is_some()
+            && state
+                .volume(&claim.key.volume)
+                .and_then(|of| of.owner())
+                .is_none()
+            && !volume_binding::has_no_data(state, claim)
+    });
+    let preferred = claims.map(|claim| {
+        let key = &claim.key;
+        format!(
+            "volume {} stays on {host}: {}.{} would start elsewhere without its data. With the \
+             label orch.volumes=move, it takes its data along",
+            key.volume, key.service, key.slot
+        )
+    });
+    tracked.chain(preferred).collect()
+}
+
+fn why_it_stays(tx: &Tx<'_>, volume: &Volume, node: &Node) -> Option<String> {
+    let (name, group) = (&volume.name, Group::of(tx, [&volume.name]));
+    let command = format!("Run \"orchctl volume move {name}\" to take it along");
+    if volume.users.is_empty() {
+        Some(format!("no service uses it. {command}"))
+    } else if group.volumes().any(|of| of.policy != Policy::Move) {
+        Some(format!("its tasks stop and wait for it. {command}"))
+    } else if !node.may_serve() {
+        Some("it can move only when the node is back".to_owned())
+    } else {
+        let error = moves::choose(tx, &group, |id| *id != node.id).err()?;
+        Some(format!("its tasks stop and wait: {error}"))
+    }
+}

@@ -1,0 +1,185 @@
+//! `token ...`, `api ...` and `audit`.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+use orch_api_types::orch::{self, NewToken, RemoteApi, RemoteApiSpec, Rights, Token, TokenSpec};
+
+use crate::args::{ApiCommand, Audit, TokenCommand, TokenCreate};
+use crate::client::{Client, Package, segment};
+use crate::commands::system::unix_time;
+use crate::commands::{each, fail_with, warn};
+use crate::{output, view};
+
+/// Runs a verb of `token`.
+pub async fn token(client: &Client, command: TokenCommand) -> Result<()> {
+    match command {
+        TokenCommand::Create(args) => create(client, *args).await,
+        TokenCommand::Ls { format, quiet } => {
+            let tokens: Vec<Token> = client.get_orch("/tokens").json().await?;
+            let rows = view::token_rows(&tokens, Timestamp::now());
+            Ok(output::list(&view::TOKENS.render(
+                &rows,
+                format.as_deref(),
+                quiet,
+            )?)?)
+        }
+        TokenCommand::Rm { names } => {
+            let remove = async |name: &str| {
+                client
+                    .delete(&format!("/orch/tokens/{}", segment(name)))
+                    .done()
+                    .await?;
+                Ok(name.to_owned())
+            };
+            each(&names, remove).await
+        }
+    }
+}
+
+async fn create(client: &Client, args: TokenCreate) -> Result<()> {
+    let spec = TokenSpec {
+        name: args.name,
+        rights: Rights {
+            role: args.role,
+            stacks: args.stack,
+            networks: args.network,
+            secrets: args.secret,
+            configs: args.config,
+            images: args.image,
+            ports: args.port,
+        },
+        lifetime: args.expires.map(|lifetime| lifetime.0),
+        certificate: args.context.is_some(),
+    };
+    let Some(path) = args.context else {
+        return Ok(output::line(&request(client, &spec).await?.secret)?);
+    };
+    // Opened first: the key cannot be fetched again if the file turns out to be unwritable.
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    let file = file.with_context(|| format!("cannot create {}", path.display()))?;
+    let secret = write_context(client, &spec, file).await;
+    output::line(&secret.inspect_err(|_| drop(fs::remove_file(&path)))?)?;
+    let (name, path) = (&spec.name, path.display());
+    output::diagnostic(&format!(
+        "On the client, run: docker context import {name} {path}"
+    ));
+    Ok(())
+}
+
+async fn request(client: &Client, spec: &TokenSpec) -> Result<NewToken> {
+    Ok(client.post_orch("/tokens").body(spec)?.json().await?)
+}
+
+/// Creates a token with a certificate, and returns its secret.
+async fn write_context(client: &Client, spec: &TokenSpec, mut file: File) -> Result<String> {
+    let created = request(client, spec).await?;
+    let context = created
+        .context
+        .context("the manager has sent no certificate")?;
+    let description = format!("orchd, as {} ({})", spec.name, spec.rights.role);
+    let packed = Package::of_token(context, &description).pack();
+    packed
+        .and_then(|bytes| file.write_all(&bytes))
+        .with_context(|| {
+            format!(
+                "cannot write the context: run \"orchctl token rm {}\" and try again",
+                spec.name
+            )
+        })?;
+    Ok(created.secret)
+}
+
+/// Runs a verb of `api`.
+pub async fn api(client: &Client, command: ApiCommand) -> Result<()> {
+    let change = async |spec: RemoteApiSpec| -> Result<RemoteApi> {
+        Ok(client.post_orch("/api").body(&spec)?.json().await?)
+    };
+    let api = match command {
+        ApiCommand::Enable {
+            port,
+            name,
+            rotate_ca,
+        } => {
+            let names = Some(name).filter(|names| !names.is_empty());
+            change(RemoteApiSpec {
+                enabled: true,
+                port,
+                names,
+                rotate_ca,
+            })
+            .await?
+        }
+        ApiCommand::Disable => change(RemoteApiSpec::default()).await?,
+        ApiCommand::Status => client.get_orch("/api").json().await?,
+        ApiCommand::Ca => {
+            let api: RemoteApi = client.get_orch("/api").json().await?;
+            ensure!(
+                !api.ca.is_empty(),
+                "the API has no CA yet: run \"orchctl api enable\""
+            );
+            return Ok(output::print(&api.ca)?);
+        }
+    };
+    output::report(&view::remote_api(&api))?;
+    let failed = api
+        .managers
+        .iter()
+        .filter(|manager| !manager.error.is_empty());
+    fail_with(
+        failed
+            .map(|it| format!("node {}: {}", it.node, it.error))
+            .collect(),
+    )
+}
+
+/// `audit`. Reads backwards, one page at a time.
+pub async fn audit(client: &Client, args: &Audit) -> Result<()> {
+    let time = |text: &Option<String>| match text {
+        Some(text) => unix_time(text, Timestamp::now()),
+        None => Ok(String::new()),
+    };
+    let (since, mut until) = (time(&args.since)?, time(&args.until)?);
+    let filters = [
+        ("caller", &args.caller),
+        ("action", &args.action),
+        ("object", &args.object),
+        ("result", &args.result),
+        ("node", &args.node),
+    ];
+    let (mut records, mut errors) = (Vec::new(), Vec::new());
+    while records.len() < args.tail {
+        let limit = orch::Audit::PAGE.min(args.tail - records.len());
+        let mut call = client.get_orch("/audit").query("limit", &limit.to_string());
+        for (key, value) in filters {
+            call = call.query(key, value.as_deref().unwrap_or_default());
+        }
+        let page: orch::Audit = call
+            .query("since", &since)
+            .query("until", &until)
+            .json()
+            .await?;
+        errors.extend(page.errors);
+        let oldest = page.records.first().filter(|_| page.records.len() == limit);
+        let oldest = oldest
+            .map(|record| record.time.parse::<Timestamp>())
+            .transpose()?;
+        records.extend(page.records.into_iter().rev());
+        let Some(oldest) = oldest else { break };
+        let before = oldest.checked_sub(SignedDuration::from_nanos(1))?;
+        until = format!("{}.{:09}", before.as_second(), before.subsec_nanosecond());
+    }
+    let rows = Vec::from_iter(records.iter().rev().map(view::audit_row));
+    output::list(&view::AUDIT.render(&rows, args.format.as_deref(), false)?)?;
+    errors.sort();
+    errors.dedup();
+    warn(&errors);
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! `swarm backup` and `swarm restore`: the swarm as a file, or from a repository.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use jiff::Timestamp;
+use orch_api_types::orch::{Backup, RestoredSwarm};
+use serde_json::{Value, json};
+
+use crate::commands::swarm::{locks_managers, manager_address};
+use crate::{args::SwarmRestore, client::Client, input, model::Swarm, output, view};
+
+/// Writes the backup to a file, and prints the key that opens it.
+pub async fn make(client: &Client, quiet: bool, file: &Path) -> Result<()> {
+    let backup: Backup = client.post_orch("/swarm/backup").json().await?;
+    let content = STANDARD.decode(backup.backup);
+    let content = content.context("the daemon's backup is not base64")?;
+    write(file, &content).with_context(|| format!("cannot write {}", file.display()))?;
+    if quiet {
+        output::line(&backup.key)?;
+    } else {
+        output::print(&view::backed_up(file, &backup.key))?;
+    }
+    Ok(())
+}
+
+/// Lets the daemon continue the swarm from the file or the repository.
+pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
+    let mut request = json!({
+        "ListenAddr": args.addresses.listen_addr,
+        "AdvertiseAddr": args.addresses.advertise_addr.as_deref().unwrap_or_default(),
+        "DataPathAddr": args.addresses.data_path_addr.as_deref().unwrap_or_default(),
+    });
+    if let Some(repository) = &args.from {
+        request["Repository"] = json!(read_as_base64(repository)?);
+        request["Snapshot"] = json!(args.snapshot);
+        return restore_snapshot(client, &request).await;
+    }
+    let file = args
+        .file
+        .as_ref()
+        .context("name a backup file, or --from")?;
+    request["Backup"] = json!(read_as_base64(file)?);
+    let key = match &args.key_file {
+        Some(path) => fs::read_to_string(path).with_context(|| cannot_read(path))?,
+        None => input::secret("Enter backup key: ")?,
+    };
+    request["Key"] = json!(key.trim());
+    let call = client.post_orch("/swarm/restore").body(&request)?;
+    show_restored(client, &call.json::<String>().await?).await
+}
+
+async fn restore_snapshot(client: &Client, request: &Value) -> Result<()> {
+    let call = client.post_orch("/swarm/restore-snapshot").body(request)?;
+    let restored: RestoredSwarm = call.json().await?;
+    let snapshot = view::swarm_snapshot(&restored.snapshot, Timestamp::now());
+    output::line(&format!("Restored snapshot {snapshot}."))?;
+    if let Some(warning) = view::missing_artifacts(&restored.snapshot) {
+        output::diagnostic(&warning);
+    }
+    show_restored(client, &restored.node_id).await?;
+    let swarm: Value = client.get("/swarm").json().await?;
+    if locks_managers(&swarm["Spec"]) {
+        output::line(view::STILL_LOCKED)?;
+    }
+    Ok(output::line(view::AFTER_RESTORE)?)
+}
+
+async fn show_restored(client: &Client, node_id: &str) -> Result<()> {
+    let swarm: Swarm = client.get("/swarm").json().await?;
+    let address = manager_address(client, node_id).await?;
+    let text = view::restored(node_id, &swarm.join_tokens.worker, &address);
+    Ok(output::print(&text)?)
+}
+
+/// A file's bytes as they are: the daemon knows what they may be.
+pub(in crate::commands) fn read_as_base64(path: &Path) -> Result<String> {
+    Ok(STANDARD.encode(fs::read(path).with_context(|| cannot_read(path))?))
+}
+
+fn cannot_read(path: &Path) -> String {
+    format!("cannot read {}", path.display())
+}
+
+/// Writes a file that only its owner may read, whole or not at all.
+fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = match path.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        Some(_) | None => Path::new("."),
+    };
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn backup_file_is_private_and_replaces_an_older_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("swarm.backup");
+        fs::write(&path, b"old").unwrap();
+        write(&path, b"new").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+        let mode = fs::metadata(&path).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert!(write(&folder.path().join("none/x"), b"new").is_err());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,8 @@
+//! Commands for networks and their traffic.
+
+pub(super) mod address;
+pub(super) mod ban;
+pub(super) mod flows;
+pub(super) mod net;
+pub(super) mod network;
+pub(super) mod policy;

@@ -1,0 +1,8 @@
+//! Commands for services.
+
+pub(super) mod plan;
+pub(super) mod rebalance;
+pub(super) mod schedule;
+pub(super) mod service;
+pub(super) mod service_logs;
+pub(super) mod why;

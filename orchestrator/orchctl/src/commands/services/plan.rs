@@ -1,0 +1,61 @@
+//! `plan ...`
+
+use anyhow::Result;
+use orch_api_types::orch::{Forecast, PlannedStep};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::commands::{rebalance, service};
+use crate::{
+    args::{PlanCommand, PlanService},
+    client::Client,
+    flags::Assignment,
+    output, view,
+};
+
+/// `plan`
+pub async fn run(client: &Client, command: PlanCommand) -> Result<()> {
+    match command {
+        PlanCommand::Drain { node } => {
+            crate::commands::volume::warn_of_left_data(client, &node, false).await;
+            ask(client, &json!({ "Drain": node })).await
+        }
+        PlanCommand::Lose { node } => ask(client, &json!({ "Lose": node })).await,
+        PlanCommand::Rebalance { services } => {
+            let services = rebalance::selection(&services);
+            ask(client, &json!({ "Rebalance": services })).await
+        }
+        PlanCommand::Service(PlanService::Update(args)) => {
+            let (found, spec) = service::updated(client, &args).await?;
+            ask(client, &json!({ "Service": found.id, "Spec": spec })).await
+        }
+        PlanCommand::Service(PlanService::Scale(args)) => {
+            for Assignment { key, value } in &args.targets {
+                let (found, spec) = service::scaled(client, key, value).await?;
+                ask(client, &json!({ "Service": found.id, "Spec": spec })).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+/// An older daemon responds with the steps only.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Response {
+    Steps(Vec<PlannedStep>),
+    Forecast(Forecast),
+}
+
+async fn ask(client: &Client, plan: &Value) -> Result<()> {
+    let call = client.post("/orch/plan").query("memory", "true");
+    let (steps, nodes) = match call.body(plan)?.json().await? {
+        Response::Steps(steps) => (steps, Vec::new()),
+        Response::Forecast(Forecast { steps, nodes }) => (steps, nodes),
+    };
+    output::report(&view::steps(&steps))?;
+    if !steps.is_empty() {
+        output::report(&view::planned_memory(&nodes))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! Services, stacks and their tasks.
+
+pub(super) mod plan;
+pub(super) mod project;
+pub(super) mod schedule;
+pub(super) mod service;
+pub(super) mod service_pretty;
+pub(super) mod stack;
+pub(super) mod task;
+pub(super) mod waiting;

@@ -1,0 +1,84 @@
+//! `compose ps`.
+
+use jiff::Timestamp;
+
+use crate::format::{Column, Listing, Row, human_duration};
+use crate::model::{Service, Task};
+use crate::view::ports::{ingress_ports, task_ports};
+use crate::view::{in_short, seconds_since};
+
+/// The columns of `compose ps`.
+pub const REPLICAS: Listing = Listing {
+    columns: &[
+        Column::new("ID", "ID"),
+        Column::new("Name", "NAME"),
+        Column::new("Image", "IMAGE"),
+        Column::new("Service", "SERVICE"),
+        Column::new("Node", "NODE"),
+        Column::new("State", "STATE"),
+        Column::new("Status", "STATUS"),
+        Column::new("Ports", "PORTS"),
+    ],
+    table: "{{.Name}}\t{{.Image}}\t{{.Service}}\t{{.Node}}\t{{.Status}}\t{{.Ports}}",
+    quiet: "{{.ID}}",
+    raw: "name: {{.Name}}\nstatus: {{.Status}}\n",
+};
+
+/// A task's error in one line.
+pub fn task_error(task: &Task) -> String {
+    const MAX_CHARACTERS: usize = 300;
+    in_short(
+        &task.status.err,
+        &task.spec.container_spec.image,
+        MAX_CHARACTERS,
+    )
+}
+
+/// The row of a replica's latest task. `name` is the service's name in the project.
+pub fn replica_row(
+    (name, service): (&str, &Service),
+    task: &Task,
+    node: &str,
+    now: Timestamp,
+) -> Row {
+    let since = human_duration(seconds_since(&task.status.timestamp, now));
+    let status = match (task.status.state.as_str(), &task.status.container_status) {
+        ("running", _) => format!("Up {since}"),
+        ("complete" | "failed", Some(container)) => {
+            format!("Exited ({}) {since} ago", container.exit_code)
+        }
+        (state, _) if task.status.err.is_empty() => state.to_owned(),
+        (state, _) => format!("{state}: {}", task_error(task)),
+    };
+    let slot =
+        if service.spec.mode.replicated.is_some() || service.spec.mode.replicated_job.is_some() {
+            task.slot.to_string()
+        } else {
+            node.to_owned()
+        };
+    let mut ports = ingress_ports(&service.endpoint.ports);
+    for port in &service.endpoint.ports {
+        let label = format!(
+            "orch.endpoint.publish.{}/{}.address",
+            port.target_port, port.protocol
+        );
+        if let Some(address) = service.spec.labels.get(&label) {
+            let published = port.published_port;
+            ports = ports.replace(
+                &format!("*:{published}->"),
+                &format!("{address}:{published}->"),
+            );
+        }
+    }
+    let image = &task.spec.container_spec.image;
+    vec![
+        task.id.clone(),
+        format!("{}.{slot}", service.spec.name),
+        image.split('@').next().unwrap_or(image).to_owned(),
+        name.to_owned(),
+        node.to_owned(),
+        task.status.state.clone(),
+        status,
+        ports + &task_ports(&task.status.port_status.ports),
+    ]
+}
