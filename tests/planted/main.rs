@@ -20,6 +20,10 @@ const DISASTERS: [Fault; 4] = [
     Fault::StopDuringBackup,
 ];
 
+/// Seeds to try first, for the faults that few seeds find. They only save time: if a change of the
+/// simulator outdates one, the search finds another, and prints it.
+const KNOWN_SEEDS: &[(Fault, u64)] = &[];
+
 /// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
 /// as a violation too, because the raft crate panics when its own checks fail.
 fn violated(fault: Fault, seed: u64) -> Option<String> {
@@ -42,6 +46,13 @@ fn violated(fault: Fault, seed: u64) -> Option<String> {
 /// Looks for a seed with which a planted fault causes a violation. Returns the seed and the
 /// violation. If several threads find such a seed at the same time, returns the lowest one.
 fn found(fault: Fault) -> Option<(u64, String)> {
+    let known = KNOWN_SEEDS.iter().find(|(known, _)| *known == fault);
+    if let Some(&(_, seed)) = known {
+        planted::plant(Some(fault));
+        if let Some(words) = violated(fault, seed) {
+            return Some((seed, words));
+        }
+    }
     let (next, done) = (AtomicU64::new(1), AtomicBool::new(false));
     let work = || {
         planted::plant(Some(fault));

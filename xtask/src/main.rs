@@ -66,6 +66,9 @@ enum Task {
         part: Option<Part>,
         /// Run only tests whose name contains this text
         filter: Option<String>,
+        /// How long the part `search` runs
+        #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+        minutes: u64,
         /// Release of Docker Engine on the lab's hosts [default: the newest]
         #[arg(long)]
         engine: Option<Engine>,
@@ -207,9 +210,15 @@ fn run(task: Task) -> Result<u8> {
             demo::run(keep)?;
         }
         Task::Test {
+            part: Some(Part::Search),
+            minutes,
+            ..
+        } => test::search(minutes)?,
+        Task::Test {
             part,
             filter,
             engine,
+            minutes: _,
         } => {
             engines::choose(engine);
             test::run(part, filter.as_deref())?;

@@ -19,7 +19,8 @@ use crate::privileges;
 
 /// Arguments of `cargo xtask`. The suites that CI does not run are the likeliest to fail, so they
 /// come first, the quick ones before the slow ones.
-const SUITES: [&str; 8] = [
+const SUITES: [&str; 9] = [
+    "test search",
     "test proxies",
     "test upgrade",
     "test parity",

@@ -7,6 +7,7 @@
 mod outcome;
 mod programs;
 mod scenarios;
+mod search;
 mod tiers;
 
 use std::panic::resume_unwind;
@@ -37,6 +38,8 @@ pub enum Part {
     Unit,
     /// Simulated clusters
     Sim,
+    /// The simulator and the property tests with fresh seeds, for --minutes
+    Search,
     /// BPF programs in the kernel, with single packets and between namespaces; needs root
     Bpf,
     /// The main scenario of each feature, on hosts with Docker Engines; needs root
@@ -117,6 +120,13 @@ pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
         bail!("no test ran; is the filter right?");
     }
     Ok(())
+}
+
+/// Runs the part `search`.
+pub fn search(minutes: u64) -> Result<()> {
+    setup::build()?;
+    ebpf::object()?;
+    search::run(&build_tests(&[Part::Unit, Part::Sim])?, minutes)
 }
 
 /// Builds the test programs that belong to these parts of the test suite.
@@ -218,6 +228,7 @@ fn run_part(
                 held &= scenarios::play(program, names, &mut on_line)?;
             }
         }
+        Part::Search => bail!("the search has no tests of its own"),
         Part::Proxies => {
             lab::prepare_images()?;
             lab::proxies::prepare()?;
@@ -261,6 +272,7 @@ impl Part {
         let is = |names: &[&str]| program.integration && names.contains(&program.name.as_str());
         match self {
             Self::Sim => is(SIM),
+            Self::Search => false,
             Self::Bpf => is(BPF),
             Self::Smoke | Self::Slow | Self::E2e | Self::Heavy => is(E2E),
             Self::Vm => is(BPF) || is(VM),
@@ -288,7 +300,7 @@ fn targets(part: Part) -> Result<Vec<String>> {
     Ok(match part {
         // No arguments: the simulator needs its own call of cargo, with [`SIMULATOR`], so that the
         // bugs that are built into it on purpose get into no other program.
-        Part::Sim => Vec::new(),
+        Part::Sim | Part::Search => Vec::new(),
         Part::Bpf => chosen(BPF),
         Part::Smoke | Part::Slow | Part::E2e | Part::Heavy => chosen(E2E),
         Part::Vm => chosen(&[BPF, VM].concat()),
