@@ -107,9 +107,10 @@ impl Cause {
     pub fn of_released(state: &str, message: &str, error: &str) -> Option<Self> {
         let has_failed = matches!(state, "failed" | "rejected");
         Some(match error {
-            "" if state != "preparing" || !message.contains(' ') => return None,
+            "" if state != "preparing" => return None,
             "" if message.starts_with(PULLING) => Self::Pulling,
-            "" => Self::Fetching,
+            "" if message.starts_with("fetching ") || message == "loading image" => Self::Fetching,
+            "" => return None,
             UNHEALTHY if message == "starting" => Self::NeverHealthy,
             UNHEALTHY => Self::Unhealthy,
             _ if error.ends_with(INTERRUPTED) => Self::Interrupted,

@@ -12,7 +12,7 @@ pub mod cluster {
 
 /// Labels of a node.
 pub mod node {
-    /// Whether a task that has to leave a drained node stops first, or its replacement starts first.
+    /// Whether a task on a drained node stops first, or its replacement starts first.
     pub const DRAIN_ORDER: &str = "orch.drain.order";
     /// How many tasks of a service may be missing at once because of drained nodes.
     pub const DRAIN_MAX_UNAVAILABLE: &str = "orch.drain.max-unavailable";
@@ -116,8 +116,8 @@ pub mod container {
     /// The GPUs that the engine gives to the container: `all`, a number, or `device=ID[,ID...]`,
     /// optionally followed by `;driver=NAME` and `;capabilities=NAME[,NAME...]`.
     pub const GPUS: &str = "orch.gpus";
-    /// Whether the container waits until a client has attached to it and starts it. Its standard input
-    /// ends with that client's.
+    /// Whether the container waits until a client has attached to it and starts it. Its standard
+    /// input ends with that client's.
     pub const ATTACHED: &str = "orch.attached";
     /// Whether the container has only a loopback interface.
     pub const NO_NETWORK: &str = "orch.no-network";

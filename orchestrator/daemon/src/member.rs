@@ -262,10 +262,7 @@ impl Running {
             local: self.local.subscribe(),
             fault: fault_of_certificate,
         };
-        let renewing = self.stop.clone().run_until_cancelled_owned(renewer.run());
-        self.supervise("the renewal of the certificate", async move {
-            Ok(renewing.await.unwrap_or(Ok(()))?)
-        });
+        self.start_renewal(renewer);
         let agent = AgentContext {
             node_id: membership.node_id.clone(),
             node_address: data_path,
@@ -284,6 +281,13 @@ impl Running {
         let running = self.context.host.run_agent(agent, self.stop.clone());
         self.supervise("the agent", running);
         Ok(())
+    }
+
+    fn start_renewal(&self, renewer: Renewer) {
+        let renewing = self.stop.clone().run_until_cancelled_owned(renewer.run());
+        self.supervise("the renewal of the certificate", async move {
+            Ok(renewing.await.unwrap_or(Ok(()))?)
+        });
     }
 
     fn supervise(

@@ -177,9 +177,7 @@ pub fn run(
         Command::Rebalance(ids) => rebalance(tx, &ids),
         Command::AcceptVolumes { id, slot } => accept_volumes(tx, &id, slot),
         Command::RevertVolumes { id, slot, node } => revert_volumes(tx, &id, slot, &node),
-        Command::Volume(command) => {
-            return Ok(volume_lifecycle::run(tx, command)?.map(String::from));
-        }
+        Command::Volume(order) => return Ok(volume_lifecycle::run(tx, order)?.map(String::from)),
         Command::Backup(change) => return Ok(backup_schedule::run(tx, change)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
         Command::Token(command) => token::run(tx, command),

@@ -99,10 +99,17 @@ fn keep_running(
         alarm,
     };
     turns::all(tx, &mut pass, slots);
+    let followed = rebalance::follow(tx, Arc::clone(&service), pass.alarm);
+    let stable = predicates::stable(&followed);
+    pass.service = &stable;
+    if !Arc::ptr_eq(&followed, &service) {
+        // The move is over, so a slot that still has both tasks keeps one.
+        turns::all(tx, &mut pass, slots);
+    }
     let room = update::make_room(tx, &stable, slots);
     turns::take(tx, &mut pass, slots, room);
-    // These two change only the service's status, which the slots do not depend on.
-    let mut service = rebalance::follow(tx, Arc::clone(&service), pass.alarm);
+    // This changes only the update's status, which the slots do not depend on.
+    let mut service = Arc::clone(&followed);
     let updated = update::turns(tx, &mut service, slots, pass.alarm);
     turns::take(tx, &mut pass, slots, updated);
     turns::of_drains(tx, &mut pass, slots);

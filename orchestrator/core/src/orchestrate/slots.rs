@@ -235,7 +235,7 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
             let span = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
             Timestamp::from_nanos(end.saturating_sub(span))
         });
-    let mut same_spec = slot
+    let same_spec = slot
         .history()
         .filter(|other| other.spec_version == task.spec_version);
     if always_fails_over(task) {
@@ -243,10 +243,17 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
             |t: &&Arc<Task>| t.id != task.id && t.has_exited() && t.status.since >= since;
         return same_spec.filter(is_earlier_exit).count() as u64;
     }
-    same_spec.next();
+    let all = Vec::from_iter(same_spec);
+    let first = all
+        .iter()
+        .min_by_key(|task| (task.meta.created_at, task.is_successor()));
     let is_attempt = |task: &Task| {
-        task.is_successor() && !matches!(task.reason(), Some(Reason::Failover | Reason::Move))
+        task.is_successor()
+            && !matches!(task.reason(), Some(Reason::Failover | Reason::Move))
+            && first.is_some_and(|first| first.id != task.id)
     };
-    let restarts = same_spec.filter(|task| task.meta.created_at >= since && is_attempt(task));
+    let restarts = all
+        .iter()
+        .filter(|task| task.meta.created_at >= since && is_attempt(task));
     restarts.count() as u64
 }

@@ -116,6 +116,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let folder = create_folder(&context.options)?;
     let mut loops = Loops::new(context.loops.clone());
     let plane = open_data_plane(&context, &mut loops).await?;
+    serve_managers(&context, &plane, &mut loops);
     let (node_id, node_address) = (context.node_id, context.node_address);
     let (link, client, options) = (context.link, context.client, context.options);
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
@@ -134,12 +135,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         ledger.clone(),
     ));
     context.driver.plug(Arc::clone(&node));
-    let intake = intake::take_in(link.assignments.clone(), kept, desired, assignment);
+    let intake = intake::take_in(link.assignments, kept, desired, assignment);
     loops.essential("assignments", intake);
-    let handles = (engine.clone(), client.clone(), context.call_backs);
-    loops.keep("logs", handles, |(engine, client, call_backs)| {
-        logs::serve(engine, client, call_backs)
-    });
     let host = report_host(
         &mut loops,
         (&options, node_address),
@@ -147,17 +144,9 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         &client,
         &assigned,
     );
-    let handles = (
-        (plane.clone(), client.clone(), link.assignments),
-        Arc::clone(&options),
-    );
-    loops.keep("floating IPs", handles, move |(users, options)| {
-        floating::keep(users, node_address, options)
-    });
     node.watch_engine(&mut loops);
-    loops.keep("DNS", (plane.clone(), ledger.clone()), |(plane, ledger)| {
-        dns::serve(plane, ledger)
-    });
+    let handles = (plane.clone(), ledger.clone());
+    loops.keep("DNS", handles, |(plane, ledger)| dns::serve(plane, ledger));
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
     loops.start("engine networks", keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
@@ -179,10 +168,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         allows_privileges: options.allow_privileges,
         progress,
     };
-    loops.start(
-        "Swarm containers",
-        swarm::Connector::new(&executor, node, assigned.clone()),
-    );
+    let connector = swarm::Connector::new(&executor, node, assigned.clone());
+    loops.start("Swarm containers", connector);
     let tasks = tasks::Tasks::new(executor, observer, progressed, assigned, link.reports, host);
     loops.start("tasks", tasks);
     let ended = shutdown.run_until_cancelled(loops.failure()).await;
@@ -220,25 +207,41 @@ async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::R
         (plane.clone(), context.client.clone()),
         (context.node_address, options.encryption_port),
     );
-    loops.start(
-        "encryption keys",
-        Keeper::new(users, credentials, at, (file, keys)),
-    );
+    let keeper = Keeper::new(users, credentials, at, (file, keys));
+    loops.start("encryption keys", keeper);
     let handles = (BarrierFile::new(&folder(options)), plane.barriers());
     loops.keep("barriers", handles, |(file, barriers)| {
         file.follow(barriers)
     });
-    loops.keep(
-        "acknowledgements",
-        (plane.clone(), context.client.clone()),
-        |(plane, client)| acknowledge::acknowledge(plane, client),
-    );
     let mut applied = plane.applied();
     // The owner has a thread of its own, and closes this channel when it ends.
     loops.essential("data plane", async move {
         while applied.changed().await.is_ok() {}
     });
     Ok(plane)
+}
+
+/// Starts the loops that need only the link and the data plane.
+fn serve_managers(context: &AgentContext, plane: &NetPlane, loops: &mut Loops) {
+    let (client, address) = (&context.client, context.node_address);
+    let engine = Engine::new(&context.options.engine_socket);
+    let handles = (engine, client.clone(), context.call_backs.clone());
+    loops.keep("logs", handles, |(engine, client, call_backs)| {
+        logs::serve(engine, client, call_backs)
+    });
+    let handles = (plane.clone(), client.clone());
+    loops.keep("acknowledgements", handles, |(plane, client)| {
+        acknowledge::acknowledge(plane, client)
+    });
+    let users = (
+        plane.clone(),
+        client.clone(),
+        context.link.assignments.clone(),
+    );
+    let handles = (users, Arc::clone(&context.options));
+    loops.keep("floating IPs", handles, move |(users, options)| {
+        floating::keep(users, address, options)
+    });
 }
 
 fn encryption_config(options: &Options, keys: OwnKeys) -> EncryptionConfig {

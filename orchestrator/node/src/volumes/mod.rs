@@ -1,4 +1,4 @@
-//! Tracked volumes on this node. [`orch_core::volume_lifecycle`] decides, and rsync and restic copy.
+//! Tracked volumes on this node. [`orch_core::volume_lifecycle`] decides; rsync and restic copy.
 //!
 //! | Module | Subject |
 //! |---|---|

@@ -72,6 +72,7 @@ fn cause(bench: &mut Bench, id: &ServiceId, old: &Task, reason: Reason) {
         }
         Reason::Move | Reason::Other => unreachable!(),
     }
+    bench.step();
 }
 
 /// Two replicas on the first of three nodes.
@@ -99,7 +100,8 @@ fn slot_gets_one_replacement_at_a_time_and_one_serving_task_for_each_pair_of_rea
         let before = bench.wanted(&id);
         cause(&mut bench, &id, &before[0], first);
         let mut tasks = bench.wanted(&id).into_iter();
-        let new = tasks.find(|task| task.replaces.is_some()).unwrap();
+        let new = tasks.find(|task| task.replaces.is_some());
+        let new = new.unwrap_or_else(|| panic!("{first:?} replaces nothing"));
         let old = before.iter().find(|old| old.slot() == new.slot()).unwrap();
         let expected = Replacement {
             task: Some(old.id.clone()),
