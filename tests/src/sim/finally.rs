@@ -170,9 +170,10 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
             UpdateState::Updating | UpdateState::RollbackStarted
         )
     });
+    let waits_for_lost_data = |task: &&Task| task.is_given_up && data::is_tracked(task);
     ensure!(
-        !updating || !blocked.is_empty(),
-        "an update does not end: {service:#?}"
+        !updating || !blocked.is_empty() || wanted.iter().any(waits_for_lost_data),
+        "an update does not end: {service:#?} {slots:#?}"
     );
     let is_between_runs = service.runs.as_ref().is_some_and(|r| r.current.is_none());
     if !updating && !is_between_runs {

@@ -15,7 +15,7 @@ const LATER: [(&str, &str); 6] = [
     ("engine_version", "level"),
     ("join_tokens", "level"),
     ("pid", "hostname"),
-    ("since", "cause"),
+    ("message", "cause"),
     ("not_before", "replaces"),
 ];
 
