@@ -98,6 +98,7 @@ fn floating_addresses_are_avoided(stage: &Stage, asked: Host, host: Host) -> Res
 fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_change() -> Result<()>
 {
     in_watched_lab(Options::daemons(3), |stage, watch| {
+        lab::expect_error("this host lost its cluster address")?;
         // `watch` is the harness's monitor, which keeps connections open between the hosts and
         // fails the test if one breaks. New addresses would break them, so the test ends it first.
         watch.end()?;
@@ -159,6 +160,7 @@ fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_cha
 #[test]
 fn worker_finds_its_only_manager_at_a_new_address_after_set_address() -> Result<()> {
     in_watched_lab(Options::daemons(2), |stage, watch| {
+        lab::expect_error("this host lost its cluster address")?;
         watch.end()?;
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "swarm init")?;

@@ -83,8 +83,7 @@ fn on(stage: &Stage, tasks: &[Task], host: Host) -> Result<Task> {
 #[test]
 fn swarm_that_lost_its_only_manager_continues_from_its_backup() -> Result<()> {
     in_watched_lab(Options::swarm(3), |stage, watch| {
-        // `watch` is the harness's monitor, which fails the test for unexpected packet drops and
-        // errors in orchd's logs. Losing the manager may cause these, so the test ends it first.
+        // Losing the manager may drop packets, so the watch ends first.
         watch.end()?;
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         stage.orchctl(n1, "network create --driver overlay net")?;

@@ -122,6 +122,7 @@ fn past_events_of_the_engine_and_the_cluster_are_listed_by_time(stage: &Stage) -
 #[test]
 fn doctor_fails_on_a_host_whose_membership_file_is_damaged() -> Result<()> {
     in_lab_with_faults(lab::Options::swarm(1), |stage| {
+        lab::expect_error("membership.json is damaged")?;
         let n1 = stage.host(1)?;
         n1.kill(Daemon::Orchd)?;
         fs::write(n1.state().join("orchd/membership.json"), "{")?;

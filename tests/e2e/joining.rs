@@ -84,9 +84,10 @@ const COPY: &str = "two hosts have the identity";
 #[test]
 fn host_with_a_copied_state_folder_reports_that_and_the_original_keeps_working() -> Result<()> {
     in_watched_lab(Options::swarm(3), |stage, watch| {
-        // The host with the copied state logs an error. The watch reports all errors in orchd's
-        // logs, so it ends first.
+        // The other hosts drop the packets of the copy, so the watch ends first.
         watch.end()?;
+        lab::expect_error(COPY)?;
+        lab::expect_error("is not an address of this host")?;
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         // Shortens the heartbeat period. When a host starts with a copy of another host's state,
         // the managers then soon notice that the other host still runs.

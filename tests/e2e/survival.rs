@@ -31,6 +31,7 @@ const FILL: &str = "free=$(df --output=avail --block-size=1M $1 | tail -n 1) \
                     && fallocate -l $((free - $2))M $1/filler";
 
 pub fn script(host: Host, script: &str, size: u32) -> Result<()> {
+    lab::expect_error("No space left on device")?;
     let state = host.state().join("orchd");
     let sh = host.cmd("sh")?.args(["-e", "-c", script, "sh"]);
     sh.arg(state).arg(size.to_string()).ok().map(drop)

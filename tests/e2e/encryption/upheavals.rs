@@ -118,6 +118,7 @@ fn await_other_keys(before: &[(Host, String)]) -> Result<()> {
 /// Kills `orchd-wireguard`, which takes its device with it. Where the kernel's module encrypts
 /// instead, removes the device. In both cases, orchd must make the device again.
 pub fn kill_wireguard(stage: &Stage, host: Host) -> Result<()> {
+    orch_lab::lab::expect_error("this host cannot carry encrypted networks")?;
     let index = || anyhow::Ok(device::find(host, device::MAIN)?.map(|it| it["ifindex"].clone()));
     let before = index()?;
     let end = match device::process(host)? {
