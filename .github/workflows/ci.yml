@@ -41,10 +41,14 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ["", slow]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/rust
-      - run: sudo -E env "PATH=$PATH" .ci/run
+      - run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
 
   release:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

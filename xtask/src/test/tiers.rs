@@ -43,7 +43,7 @@ pub const SMOKE: &[&str] = &[
 pub enum Tier {
     /// By `cargo xtask test`.
     Smoke,
-    /// By CI. New scenarios are here by default.
+    /// By the second job of CI. New scenarios are here by default.
     Slow,
     /// Before a release: the module `heavy`.
     Heavy,
