@@ -267,6 +267,8 @@ fn exit(flow: &Flow) -> FlowExit {
 
 #[cfg(test)]
 mod tests {
+    use orch_ebpf_common::Address;
+
     use super::*;
 
     fn flow(phase: Phase, last_seen: u32) -> Flow {
