@@ -66,13 +66,11 @@ pub enum Fault {
     StopDuringBackup,
     /// A task is placed without regard to the node of its placement group.
     LeaveGroup,
-    /// Tasks leave a node under memory pressure although their service does not allow that.
-    RelieveWithoutLabel,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 30] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -103,7 +101,6 @@ impl Fault {
         Self::RestoreRecordedSnapshot,
         Self::StopDuringBackup,
         Self::LeaveGroup,
-        Self::RelieveWithoutLabel,
     ];
 }
 

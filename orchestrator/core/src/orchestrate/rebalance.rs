@@ -21,7 +21,6 @@ use crate::objects::schedule::asks_for_runs;
 use crate::objects::service::PublishMode;
 use crate::objects::task::RestartCondition;
 use crate::objects::{Balance, Move, Reason, Service, ServiceSpec, Task};
-use crate::planted::{self, Fault};
 use crate::schedule::{self, Gain};
 use crate::scope::{Scope, Unit};
 use crate::store::{Object, State, Tx};
@@ -200,9 +199,7 @@ pub(crate) fn relieve(tx: &mut Tx<'_>, node: &NodeId) -> bool {
     let services = BTreeSet::from_iter(services).into_iter();
     let next = services
         .filter_map(|id| tx.service(id))
-        .filter(|service| {
-            service.spec.options().rebalances || planted::is(Fault::RelieveWithoutLabel)
-        })
+        .filter(|service| service.spec.options().rebalances)
         .filter_map(|service| candidate(tx, service, Some(node)))
         .filter(|found| found.gain == Gain::Relief)
         .max_by_key(|found| usage.demand(&found.old).used);
