@@ -132,10 +132,12 @@ impl Watch {
     /// How many packets a host may drop for this reason.
     fn limit(&self, reason: DropReason) -> u64 {
         let is_normal = EXPECTED.iter().any(|(expected, _)| *expected == reason);
-        match reason {
-            _ if is_normal || self.excused.contains(&reason) => u64::MAX,
-            DropReason::UnknownPeer => self.unknown_peer_limit,
-            _ => 0,
+        if is_normal || self.excused.contains(&reason) {
+            u64::MAX
+        } else if reason == DropReason::UnknownPeer {
+            self.unknown_peer_limit
+        } else {
+            0
         }
     }
 }

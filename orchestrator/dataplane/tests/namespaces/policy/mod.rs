@@ -8,7 +8,6 @@ mod revoking;
 use std::net::IpAddr;
 
 use orch_core::network::policy::{Identity, Owner, Policy};
-use orch_core::objects::Labels;
 use orch_core::objects::ServiceOptions;
 use orch_core::objects::options::Parsed;
 use orch_dataplane::DropReason;

@@ -146,15 +146,12 @@ async fn plain_network_that_is_declared_as_encrypted_stops_the_deployment_before
 
 #[test]
 fn warning_about_privileges_appears_only_if_all_hosts_refuse_them() {
-    let host = |obstacles: &[&str]| Suitability {
-        obstacles: obstacles.iter().map(|why| (*why).to_owned()).collect(),
+    let host = |refuses_privileges: bool| Suitability {
+        obstacles: vec!["it is drained".to_owned()],
+        refuses_privileges,
         ..Suitability::default()
     };
-    let refuses = host(&[
-        "it is drained",
-        "its orchd was not started with --allow-privileges",
-    ]);
-    let allows = host(&["it is drained"]);
+    let (refuses, allows) = (host(true), host(false));
     assert!(!all_refuse_privileges(&[]));
     assert!(all_refuse_privileges(std::slice::from_ref(&refuses)));
     assert!(!all_refuse_privileges(&[refuses, allows]));
