@@ -22,7 +22,26 @@ const DISASTERS: [Fault; 4] = [
 
 /// Seeds to try first, for the faults that few seeds find. They only save time: if a change of the
 /// simulator outdates one, the search finds another, and prints it.
-const KNOWN_SEEDS: &[(Fault, u64)] = &[];
+const KNOWN_SEEDS: &[(Fault, u64)] = &[
+    (Fault::AnswerBeforeSync, 6),
+    (Fault::DecideTooEarly, 17),
+    (Fault::ReuseAddress, 22),
+    (Fault::ForgetVote, 24),
+    (Fault::ForgetCommitted, 37),
+    (Fault::ReuseMember, 41),
+    (Fault::SkipQuorum, 8),
+    (Fault::TearBatch, 20),
+    (Fault::RepeatRun, 7),
+    (Fault::MoveBackAndForth, 13),
+    (Fault::FailBeforeExit, 9),
+    (Fault::CopyWhileWriting, 8),
+    (Fault::StartDuringFinalPass, 154),
+    (Fault::DeleteSourceEarly, 16),
+    (Fault::IgnoreMarker, 10),
+    (Fault::KeepLostHolder, 43),
+    (Fault::StopDuringBackup, 11),
+    (Fault::LeaveGroup, 21),
+];
 
 /// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
 /// as a violation too, because the raft crate panics when its own checks fail.
