@@ -13,10 +13,12 @@ use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
 use orch_core::ids::NetworkId;
-use orch_core::network::policy::{Identity, Owner, Policy};
+use orch_core::network::policy::{Identity, Owner};
 use orch_core::network::{
     Backend, DesiredNetwork, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Until, Vni,
 };
+use orch_core::objects::ServiceOptions;
+use orch_core::objects::options::Parsed;
 use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
 use orch_dataplane::{
     Attachment, Config, DataPlane, ENCRYPTION_PORT, EncryptionConfig, TableSizes, VXLAN_PORT,
@@ -148,7 +150,8 @@ fn restrict(desired: &mut DesiredNetwork, services: u32) -> Result<(), Box<dyn E
             ("orch.policy.from".to_owned(), rules(number + 1)),
             ("orch.policy.to".to_owned(), rules(number + services - 1)),
         ];
-        let policy = Policy::from_labels(&labels.into_iter().collect())?;
+        let labels = Parsed::<ServiceOptions>::from_iter(labels);
+        let policy = labels.check()?.policy.clone();
         let owner = Owner::Service(name(number));
         desired.policies.extend(policy.map(|it| (owner, it)));
     }
