@@ -175,10 +175,11 @@ fn policy_holds_without_a_daemon_and_before_the_next_one_knows_it() {
 #[test]
 fn oldest_of_too_many_resolved_addresses_is_forgotten() {
     let lab = Lab::new(1);
-    let (host, (mut cluster, web, _db)) = (&lab.hosts[0], pair(&lab, 0));
+    let (host, mut cluster) = (&lab.hosts[0], Cluster::new(&lab));
+    cluster.identify(Some("web"), &[overlay(2)]);
     let _server = Server::start(&lab.client, "outside", PORT);
     let learn = |addresses: Vec<IpAddr>| {
-        let asker = (VNI, web.address);
+        let asker = (VNI, overlay(2));
         host.run(move |_, plane| {
             plane
                 .as_mut()
@@ -191,6 +192,10 @@ fn oldest_of_too_many_resolved_addresses_is_forgotten() {
     cluster.label("web", &[("mode", "audit")]).apply();
     learn(vec![underlay(100)]);
     cluster.label("web", &[("to", "dns:*.example")]).apply();
+    // For a while after a change of policy, a thread ends the denied connections of the containers
+    // that existed then. It would also end one to a forgotten address, so `web` starts later.
+    let web = host.container(2);
+    cluster.endpoint(&web, host).apply();
     let open = connect(&web.namespace, underlay(100), PORT).unwrap();
     learn(
         (0..5000)
