@@ -8,12 +8,15 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 /// Appends numbers to a file that is large enough to be updated in place, and acknowledges each one
-/// in a directory of its host.
+/// in a directory of its host. When it stops, it clears the end of another large file, and when it
+/// starts, it exits unless that file is intact.
 const WRITER: &str = r#"cd /data; [ -e numbers ] || yes 0 | head -c 2097152 >numbers
+    [ ! -e sum ] || md5sum -c sum || exit; rm -f sum; yes | head -c 2097152 >cleared
     trap "stop=1" TERM; number=$(tail -n 1 numbers)
     until [ "$stop" ]; do
         number=$((number + 1)); echo $number >>numbers; echo $number >>/out/acknowledged; sleep 0.05
-    done"#;
+    done
+    dd if=/dev/zero of=cleared bs=4096 seek=511 count=1 conv=notrunc; md5sum cleared >sum"#;
 /// Where the hosts have the writer's `/out`.
 const OUT: &str = "/var/tmp";
 
@@ -34,6 +37,7 @@ fn play(stage: &Stage) -> Result<()> {
     let package = crate::package()?;
     lab::on_all(&[n1, n2], |host| FOURTH.install(host))?;
     lab::install_package(n3, &package)?;
+    lab::volumes::install_old_rsync(n2)?;
     lab::form_cluster(&[n1, n2, n3], 1)?;
     let create = format!(
         "orchctl service create -q --name db --constraint node.hostname==n2 \

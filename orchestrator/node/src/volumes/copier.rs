@@ -99,7 +99,12 @@ impl Line<'_> {
         action: Action,
     ) -> Result<(T, Box<dyn Stream>), Fault> {
         let (mut stream, volume) = (self.connect().await?, volume.to_owned());
-        protocol::write(&mut stream, &Request { volume, action }).await?;
+        let request = Request {
+            volume,
+            action,
+            verifies: true,
+        };
+        protocol::write(&mut stream, &request).await?;
         let response: Result<T, String> = protocol::read(&mut stream).await?;
         Ok((response.map_err(|error| anyhow!(error))?, stream))
     }

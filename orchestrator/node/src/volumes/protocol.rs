@@ -29,6 +29,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 pub(super) struct Request {
     pub volume: String,
     pub action: Action,
+    /// Whether the target compares its copy with [`Action::Digest`], as 0.4.0 does not.
+    #[serde(default)]
+    pub verifies: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

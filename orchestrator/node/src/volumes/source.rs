@@ -23,7 +23,7 @@ use super::protocol::{self, Action, BUFFER, Fingerprint, Mode, Request, Stream, 
 use super::remap::RootIds;
 use super::sandbox::{self, Program, Sandbox, VOLUME, View};
 use super::scan::{Baseline, Scan, has_reliable_change_times, stamp};
-use super::{Layout, Volumes, on_disk};
+use super::{Layout, Volumes, on_disk, suspects};
 use crate::engine::EngineVolume;
 
 /// How long this node's assignment may lag behind the other one's.
@@ -38,6 +38,15 @@ pub(super) struct Readable {
     pub layout: Layout,
     copy: CopyId,
     aborts: u64,
+}
+
+/// The pass that a scan begins.
+struct Pass {
+    /// The scan before the last complete pass.
+    since: Option<u64>,
+    is_final: bool,
+    /// Whether the target compares what it has received with the source.
+    is_verified: bool,
 }
 
 /// A connected pair of sockets: one for this process, and one for a program.
@@ -82,11 +91,12 @@ impl Volumes {
         };
         match request.action {
             Action::Scan { since, is_final } => {
-                reply(
-                    stream,
-                    self.survey(&operation, volume, since, is_final).await,
-                )
-                .await
+                let pass = Pass {
+                    since,
+                    is_final,
+                    is_verified: request.verifies,
+                };
+                reply(stream, self.survey(&operation, volume, pass).await).await
             }
             Action::Verify(expected) => {
                 reply(stream, self.verify(&operation, volume, expected).await).await
@@ -155,13 +165,12 @@ impl Volumes {
         }
     }
 
-    async fn survey(
-        &self,
-        operation: &Operation,
-        volume: Readable,
-        since: Option<u64>,
-        is_final: bool,
-    ) -> Result<Survey> {
+    async fn survey(&self, operation: &Operation, volume: Readable, pass: Pass) -> Result<Survey> {
+        let Pass {
+            since,
+            is_final,
+            is_verified,
+        } = pass;
         sandbox::require("rsync")?;
         if operation.kind() == OperationKind::Move {
             self.refuse_other_users(&volume.found.name, is_final)
@@ -183,14 +192,18 @@ impl Volumes {
             };
             let kept = earlier.into_iter().chain(next.map(|next| (token, next)));
             (all.lock().unwrap_or_else(PoisonError::into_inner)).insert(key, kept.collect());
+            // Without suspects the target compares all files, and updates none in place.
+            let mut changed = scan.suspects.iter().flatten();
+            let is_risky = !is_verified && changed.any(|path| suspects::ends_in_zero(data, path));
             Ok(Survey {
                 token,
                 fingerprint: scan.fingerprint.to_le_bytes(),
                 usage: scan.usage,
                 suspects: scan
                     .suspects
+                    .filter(|_| !is_risky)
                     .map(|paths| paths.into_iter().map(Content).collect()),
-                is_incremental: has_reliable_change_times(data),
+                is_incremental: !is_risky && has_reliable_change_times(data),
                 labels: volume.found.labels,
                 root_group: 0,
                 root_ids: Some(RootIds::of_volume(layout.root())?),
