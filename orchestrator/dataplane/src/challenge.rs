@@ -18,8 +18,8 @@ use nix::sys::socket::{
 use orch_ebpf_common::headers::{TCP, TcpHeader};
 use orch_ebpf_common::{Address, Be16, Be32, checksum};
 
-use crate::probe::ip_header;
 use crate::sockets::Connection;
+use crate::system::ip_header::ip_header;
 
 /// Segments that are sent before a pause, which makes at most 100,000 per second.
 const BURST: usize = 1000;

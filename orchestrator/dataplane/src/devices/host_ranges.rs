@@ -2,8 +2,9 @@
 
 use ipnet::IpNet;
 
+use crate::devices;
+use crate::error::Error;
 use crate::netlink::Netlink;
-use crate::{Error, devices};
 
 /// Ranges in which this host has an address, or to which one of its routing tables has a route,
 /// through devices that are not orchd's. Reads the network namespace of the calling thread.

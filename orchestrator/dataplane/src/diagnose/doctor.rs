@@ -22,11 +22,13 @@ use aya::util::KernelVersion;
 use ipnet::IpNet;
 use rtnetlink::LinkVeth;
 
+use crate::devices;
 use crate::devices::outside;
+use crate::error::Error;
 use crate::netlink::{DeviceKind, Netlink};
+use crate::programs;
 use crate::programs::links;
 use crate::system::mounts;
-use crate::{Error, devices, programs};
 use owners::Transport;
 
 pub use docker_user::docker_user;

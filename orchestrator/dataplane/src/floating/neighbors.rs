@@ -10,7 +10,8 @@ use orch_ebpf_common::headers::{
 };
 
 use crate::netlink::Group;
-use crate::probe::{ip_header, sum};
+use crate::probe::sum;
+use crate::system::ip_header::ip_header;
 use crate::system::packets::PacketSocket;
 
 type Mac = [u8; 6];

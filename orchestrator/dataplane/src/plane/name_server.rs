@@ -11,10 +11,11 @@ use orch_core::network;
 use orch_ebpf_common::{Address, Vni, dns};
 
 use super::DataPlane;
+use crate::attachment::Attachment;
 use crate::devices::has_ipv6;
+use crate::error::Error;
 use crate::netlink::Table;
 use crate::sandbox::Namespace;
-use crate::{Attachment, Error};
 
 /// Takes the place of an endpoint's id. No engine uses it.
 const ENDPOINT: &str = "00000000053";

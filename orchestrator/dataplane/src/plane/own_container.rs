@@ -5,10 +5,11 @@ use rtnetlink::LinkUnspec;
 use tokio::runtime::Handle;
 
 use super::DataPlane;
+use crate::attachment::Attachment;
 use crate::devices::Sysctl;
+use crate::error::Error;
 use crate::netlink::{Device, Netlink};
 use crate::sandbox::Namespace;
-use crate::{Attachment, Error};
 
 impl DataPlane {
     /// Attaches a namespace, which replaces an earlier attachment of the same endpoint. Returns a

@@ -14,9 +14,10 @@ use orch_core::network::{
 };
 
 use super::DataPlane;
+use crate::attachment::Attachment;
+use crate::error::Error;
 use crate::netlink::Table;
 use crate::sandbox::Namespace;
-use crate::{Attachment, Error};
 
 /// Its network, below [`Vni::MIN`] and next to that of the name server.
 const VNI: Vni = Vni(orch_ebpf_common::Vni::TRIAL.get());

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 pub use echo::answers_ping;
 pub use encrypted::EncryptedProber;
-pub(crate) use frame::{ASKER, ip_header, sum};
+pub(crate) use frame::{ASKER, sum};
 use frame::{Frame, Nonce};
 use orch_ebpf_common::floating::CLAIM_PORT;
 

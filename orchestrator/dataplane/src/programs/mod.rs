@@ -18,12 +18,13 @@ use aya_obj::generated::bpf_map_type;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
+use crate::config::TableSizes;
+use crate::error::Error;
 use crate::maps::migrate;
 use crate::maps::pins::Pins;
 use crate::netlink::Device;
 use crate::programs::links::Links;
 use crate::system::mounts;
-use crate::{Error, TableSizes};
 
 /// The compiled programs.
 static OBJECT: &[u8] = aya::include_bytes_aligned!(env!("ORCH_BPF_OBJECT"));

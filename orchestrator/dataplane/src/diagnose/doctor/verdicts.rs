@@ -10,7 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use std::{fs, io, process};
 
 use super::{Check, text};
-use crate::{Error, programs};
+use crate::error::Error;
+use crate::programs;
 
 /// The names of the programs that the verifier has accepted; empty until then.
 static ACCEPTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
