@@ -7,15 +7,16 @@
 //! [`access`] checks callers, [`audit`] records what they
 //! do, [`handlers`] serve the cluster's resources and [`engine`] everything else. [`wire`] and
 //! [`convert`] parse and render.
-//! [`remote`] reaches the containers of other nodes, and [`bulk`] relays images and files between
-//! them. [`cluster_backup`] saves both, with the state, in a restic repository.
+//! [`peers`] reaches the containers of other nodes, and relays images and files between them.
+//! [`cluster_backup`] saves both, with the state, in a restic repository. [`context`] is what all
+//! requests share.
 //! [`metrics`] and [`page`] have listeners of their own.
 
+mod accept;
 mod access;
 mod audit;
-mod bulk;
-mod call;
 mod cluster_backup;
+mod context;
 mod convert;
 mod engine;
 mod error;
@@ -23,132 +24,32 @@ mod handlers;
 mod listeners;
 mod metrics;
 mod page;
-mod remote;
+mod peers;
+mod redact;
 mod routes;
+mod secret;
 mod server;
 mod wire;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use http::StatusCode;
-use orch_core::objects::token::{RemoteApi, Role};
-use orchd_cluster::rpc::control::Control;
-use orchd_daemon::{Daemon, LifecycleError, Member, Membership};
-use orchd_node::engine::Engine;
+use orch_core::objects::token::Role;
+use orchd_daemon::{Daemon, Membership};
 use orchd_node::sockets::Socket;
-use orchd_trust::seal::SealError;
-use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use access::identify::Attempts;
-use audit::AuditLog;
-use engine::upstream::Upstream;
-use engine::{descriptions, execs};
-use error::ApiError;
-use handlers::event_log::EventLog;
+use context::Api;
 use handlers::events;
 use listeners::listening::Listening;
-use server::connections::{Limits, Places};
+use peers::{bulk, remote};
 use server::threads::Threads;
-use wire::encoded::Encoded;
 
 /// Longest time that the first requests after a restart wait until this host has found its swarm
 /// again.
 const START_PATIENCE: Duration = Duration::from_secs(10);
 /// Longest time that a shutdown waits for the audit log, and for the web UI's events, to be saved.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
-
-type ListenerStatus = Option<(RemoteApi, Result<(), String>)>;
-
-#[derive(Clone)]
-struct Api {
-    daemon: Daemon,
-    upstream: Upstream,
-    descriptions: Arc<descriptions::Descriptions>,
-    execs: Arc<execs::Execs>,
-    events: EventLog,
-    encoded: Arc<Encoded>,
-    places: Places,
-    requests: metrics::Requests,
-    shells: remote::Shells,
-    images: remote::Images,
-    logins: page::Logins,
-    recorded: page::Recorded,
-    audit: AuditLog,
-    attempts: Arc<Attempts>,
-    /// One permit, for the restore from a repository that is in progress.
-    restores: Arc<Semaphore>,
-    /// The settings of the API over TLS that this manager follows, and why it cannot listen.
-    remote_listener: watch::Sender<ListenerStatus>,
-}
-
-impl Api {
-    /// An API that is never shut down.
-    #[cfg(test)]
-    fn new(daemon: Daemon) -> Self {
-        Self::until(daemon, CancellationToken::new())
-    }
-
-    fn until(daemon: Daemon, shutdown: CancellationToken) -> Self {
-        let upstream = Upstream::new(&daemon.options().engine_socket);
-        let markers = daemon.options().run_dir.join("execs");
-        Self {
-            execs: execs::Execs::new(upstream.clone(), markers, shutdown),
-            upstream,
-            descriptions: Arc::default(),
-            events: EventLog::default(),
-            encoded: Arc::default(),
-            places: Places::new(Limits::default()),
-            requests: metrics::Requests::default(),
-            shells: remote::Shells::default(),
-            images: remote::Images::default(),
-            logins: page::Logins::default(),
-            recorded: page::Recorded::default(),
-            audit: AuditLog::open(daemon.options().state_dir.join("audit")),
-            attempts: Arc::default(),
-            restores: Arc::new(Semaphore::new(1)),
-            remote_listener: watch::Sender::default(),
-            daemon,
-        }
-    }
-
-    /// This node's blobs.
-    fn store(&self) -> orch_content::Store {
-        orchd_node::artifacts::store(self.daemon.options())
-    }
-
-    /// This node's engine, as the agent uses it.
-    fn engine(&self) -> Engine {
-        Engine::new(&self.daemon.options().engine_socket)
-    }
-
-    /// The cluster's state and control, or Docker's message why this host has none.
-    fn manager(&self) -> Result<Control, ApiError> {
-        Ok(self.managing_member()?.1)
-    }
-
-    /// Like [`Api::manager`], with this host's membership.
-    fn managing_member(&self) -> Result<(Member, Control), ApiError> {
-        match self.daemon.membership() {
-            Membership::Member(member) => match member.manager.clone() {
-                Some(manager) => Ok((*member, manager)),
-                None => Err(ApiError::not_a_manager()),
-            },
-            Membership::Inactive => Err(ApiError::not_in_swarm()),
-            Membership::Locked => Err(LifecycleError::Seal(SealError::Locked).into()),
-            Membership::Pending => Err(ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "This node is starting or joining its swarm. Try again in a moment.",
-            )),
-            Membership::Error(reason) => Err(ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("This node cannot take part in its swarm: {reason}"),
-            )),
-        }
-    }
-}
 
 /// Serves the API on its `socket`, on those of the `roles`, and over TCP if that is asked for,
 /// until `shutdown`.
@@ -177,7 +78,11 @@ async fn answer(
     let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
     let recording = tokio::spawn(page::record(api.clone(), shutdown.clone()));
-    tokio::spawn(remote::answer_managers(api.clone(), shutdown.clone()));
+    tokio::spawn(remote::answer_managers(
+        api.clone(),
+        routes::node::router(api.clone()),
+        shutdown.clone(),
+    ));
     tokio::spawn(
         shutdown
             .clone()

@@ -9,8 +9,8 @@ use axum::response::Response;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 
-use crate::access::redact::{HIDDEN, hide_cause, hide_error};
 use crate::engine::proxy;
+use crate::redact::{HIDDEN, hide_cause, hide_error};
 
 /// The fields of a type, each with its own type.
 type Fields = HashMap<&'static str, &'static str>;

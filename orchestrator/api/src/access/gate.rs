@@ -15,12 +15,12 @@ use orch_core::control::{find_container, task_name};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt as _;
 
-use crate::Api;
 use crate::access::caller::Caller;
 use crate::access::identify::{Credentials, Entrance, identify, revocation};
 use crate::access::table::{self, Effect, Match, Target};
 use crate::access::{fields, target};
 use crate::audit::{AuditLog, Outcome};
+use crate::context::Api;
 use crate::error::{ApiError, RefusedField};
 use crate::server::client::Client;
 use crate::server::connections::UnderWay;

@@ -11,7 +11,7 @@ use http::header::HOST;
 use http::uri::Authority;
 use http::{Request, StatusCode};
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 
 pub async fn check(

@@ -1,7 +1,5 @@
 //! Checks the credentials of a request, and notices when they stop being valid.
 
-mod attempts;
-
 use std::future;
 
 use http::{HeaderMap, StatusCode};
@@ -13,13 +11,12 @@ use orch_core::store::State;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
-pub use attempts::Attempts;
-
-use crate::Api;
 use crate::access::identity::{Identity, Limit};
 use crate::access::token::{self, bearer};
 use crate::access::ui_login::Signer;
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::secret;
 use crate::server::client::{Client, ClientCertificate};
 
 /// A listener, which decides what counts as a credential.
@@ -76,7 +73,7 @@ pub async fn identify(
         }
         (Entrance::Remote, None) => {
             let id = token::id_in(secret).ok_or_else(|| unauthorized(token::MISSING))?;
-            let is_its = |token: &Token| token.secret == token::hash(secret.as_bytes());
+            let is_its = |token: &Token| token.secret == secret::hash(secret.as_bytes());
             of_token(api, given.client, &id, is_its).await
         }
         (Entrance::WebUi, _) => of_browser(api, given.client, secret).await,

@@ -6,7 +6,6 @@ pub mod gate;
 pub mod host_header;
 pub mod identify;
 pub mod identity;
-pub mod redact;
 pub mod table;
 pub mod target;
 pub mod token;

@@ -9,9 +9,9 @@ use orch_core::control::{find_container, find_file, find_network, find_service, 
 use orch_core::store::State;
 use serde_json::{Map, Value};
 
-use crate::Api;
 use crate::access::caller::Caller;
 use crate::access::table::{Action, Effect, Match, Target};
+use crate::context::Api;
 use crate::convert::network::{is_bridge, is_host};
 use crate::engine::proxy;
 use crate::engine::upstream::DESCRIPTION_LIMIT;

@@ -13,9 +13,9 @@ use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, Request, StatusCode};
 use orch_core::ids::TokenId;
 use orch_units::Digest;
-use ring::digest::{SHA256, digest};
 
 use crate::error::ApiError;
+use crate::secret::hash;
 
 /// The refusal of a request without a valid token.
 pub const MISSING: &str =
@@ -64,13 +64,6 @@ impl Token {
     pub fn is(&self, sent: &str) -> bool {
         hash(sent.as_bytes()) == self.0
     }
-}
-
-/// What is stored in place of a secret. A fast hash is enough, because secrets are random.
-pub fn hash(secret: &[u8]) -> Digest {
-    let mut hash = Digest::LOWEST;
-    hash.0.copy_from_slice(digest(&SHA256, secret).as_ref());
-    hash
 }
 
 /// A new secret for a token of the cluster: `orchd_ID_RANDOM`. The prefix lets scanners find one

@@ -8,28 +8,16 @@ use std::sync::Mutex;
 use std::{fs, io};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
-use orch_core::ids::TokenId;
 use orch_core::time::Timestamp;
 use orchd_trust::durable;
 use ring::hmac;
-use serde::{Deserialize, Serialize};
 
-use crate::Api;
+use crate::context::Api;
+use crate::context::logins::Login;
 use crate::error::ApiError;
 
 /// The file in the state folder with the key that signs tokens. Removing it ends all logins.
 const KEY_FILE: &str = "page.key";
-
-/// Whose login it is. The default is a login of an earlier release, which reads everything.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Login {
-    /// The caller that asked for the link.
-    pub name: String,
-    /// Its API token, whose rights the login has and with which it ends; `None` for an admin.
-    pub token: Option<TokenId>,
-    /// Whether it may change anything.
-    pub may_act: bool,
-}
 
 /// Signs logins.
 pub struct Signer(hmac::Key);

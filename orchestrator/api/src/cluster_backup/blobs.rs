@@ -15,7 +15,7 @@ use orchd_node::artifacts::BLOBS_PATH;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::call;
+use crate::peers::call;
 
 /// How long a holder may be silent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

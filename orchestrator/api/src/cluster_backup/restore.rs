@@ -18,7 +18,7 @@ use orchd_node::restic::{IfMissing, Restic};
 use tokio::task::spawn_blocking;
 
 use super::staging::Staging;
-use crate::Api;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 

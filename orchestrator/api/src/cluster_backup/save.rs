@@ -17,7 +17,7 @@ use orchd_node::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic};
 
 use super::blobs::Collector;
 use super::staging::Staging;
-use crate::Api;
+use crate::context::Api;
 
 /// How long retention waits for the backup of another cluster. The next backup tries again.
 const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);

@@ -64,6 +64,11 @@ pub fn object(id: &str, meta: &Meta, fields: Value) -> Value {
     object
 }
 
+/// A time as JavaScript has it.
+pub fn millis(time: Timestamp) -> u64 {
+    time.as_nanos() / 1_000_000
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

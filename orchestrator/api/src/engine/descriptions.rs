@@ -8,9 +8,8 @@ use std::time::Duration;
 use orchd_daemon::Membership;
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::engine::proxy;
-use crate::engine::upstream::{DESCRIPTION_LIMIT, UpstreamError};
+use crate::engine::upstream::{DESCRIPTION_LIMIT, Upstream, UpstreamError};
 use crate::wire::version::ApiVersion;
 
 /// Time that the engine has to describe itself, if there is an earlier answer to fall back on.
@@ -28,20 +27,17 @@ impl Descriptions {
 
 /// The engine's answer for `path`. In an outage, its last one or an empty object, with the error.
 pub async fn get(
-    api: &Api,
+    upstream: &Upstream,
+    descriptions: &Descriptions,
+    membership: &Membership,
     version: Option<ApiVersion>,
     path: &'static str,
 ) -> Result<(Value, Option<UpstreamError>), UpstreamError> {
-    let Api {
-        upstream,
-        descriptions,
-        ..
-    } = api;
     let describe = async {
         let path = proxy::engine_path(upstream, version, path).await?;
         upstream.get_within(&path, DESCRIPTION_LIMIT).await
     };
-    if matches!(api.daemon.membership(), Membership::Inactive) {
+    if matches!(membership, Membership::Inactive) {
         return Ok((describe.await?, None));
     }
     let limit = match descriptions.last().contains_key(path) {

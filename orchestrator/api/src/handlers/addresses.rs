@@ -16,8 +16,8 @@ use orch_core::store::State as Store;
 use orch_dataplane::Check;
 use orchd_cluster::rpc::control::Control;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::address::render;
 use crate::error::ApiError;
 use crate::wire::extract::{JsonBody, Params, Path};

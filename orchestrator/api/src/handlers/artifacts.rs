@@ -15,11 +15,11 @@ use orch_core::objects::artifact::{CopyState, Platform};
 use orch_core::store::State as Store;
 use tokio::task::spawn_blocking;
 
-use crate::Api;
 use crate::access::caller::Caller;
-use crate::bulk::source;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
+use crate::peers::bulk::source;
 use crate::wire::extract::{JsonBody, Params, Path};
 
 /// `POST /orch/blobs/missing`: those of the posted digests that this manager lacks.

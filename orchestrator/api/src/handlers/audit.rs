@@ -12,9 +12,10 @@ use orch_core::objects::Node;
 use orch_core::time::Timestamp;
 
 use crate::audit::{self, Filter, Outcome};
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::wire::extract::Params;
-use crate::{Api, call};
 
 /// A node's route, which only managers can call.
 pub const NODE_PATH: &str = "/orch/audit-log";

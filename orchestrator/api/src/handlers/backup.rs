@@ -16,9 +16,10 @@ use orchd_trust::seal::UnlockKey;
 use serde::Deserialize;
 
 use super::backup_schedule::{decode_repository, render_snapshot};
+use crate::cluster_backup;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{JsonBody, parse, read_within};
-use crate::{Api, cluster_backup};
 
 /// Largest request body in bytes: a snapshot of raft, at most 1 GiB, in base 64.
 const BODY_LIMIT: usize = (1 << 30) / 3 * 4;

@@ -20,8 +20,8 @@ use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use tokio::time::timeout;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::wire::extract::JsonBody;

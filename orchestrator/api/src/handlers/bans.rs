@@ -14,8 +14,8 @@ use orch_units::{parse_ban_range, show_range};
 use orchd_cluster::manager::now;
 use serde_json::Value;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::server::turns::Turns;

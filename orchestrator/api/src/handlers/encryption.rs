@@ -13,8 +13,8 @@ use orch_core::control::{
 use orch_core::ids::NetworkId;
 use orchd_cluster::rpc::control::{Control, Freshness};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::engine::engine_networks::{engine_network_path, is_engines_own};
 use crate::error::ApiError;
 use crate::wire::extract::{self, Path};

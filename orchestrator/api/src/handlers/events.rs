@@ -17,13 +17,13 @@ use orchd_daemon::{Daemon, Membership};
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
+use crate::context::event_log::{EventLog, Missed, Reader};
 use crate::convert::event::{ClusterEvent, between};
 use crate::engine::proxy;
 use crate::engine::upstream::UpstreamError;
 use crate::error::ApiError;
-use crate::handlers::event_log::{EventLog, Missed, Reader};
 use crate::wire::extract::Params;
 use crate::wire::filters::Filters;
 use crate::wire::version::ClientVersion;

@@ -12,8 +12,8 @@ use orch_core::control::{Command, ControlError, find_file};
 use orch_core::objects::{FileKind, StoredFile};
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::file;
 use crate::error::ApiError;
 use crate::server::turns::Turns;

@@ -11,7 +11,7 @@ use orch_core::store::State;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
-use crate::Api;
+use crate::context::Api;
 use crate::engine::registry;
 use crate::engine::upstream::Upstream;
 

@@ -12,7 +12,7 @@ use orch_core::control::{find_service, find_task};
 use orch_proto::{LogOptions, LogText, ReadLogsRequest};
 use orchd_cluster::rpc::log_reader::TaskLines;
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 use crate::wire::truncated;

@@ -1,4 +1,4 @@
-//! Handlers of the cluster's routes, one file for each resource.
+//! Handlers of the routes, one file for each resource.
 
 pub mod addresses;
 pub mod artifacts;
@@ -6,11 +6,12 @@ pub mod audit;
 pub mod backup;
 pub mod backup_schedule;
 pub mod bans;
+pub mod containers;
 pub mod encryption;
-pub mod event_log;
 pub mod events;
 pub mod files;
 pub mod images;
+pub mod known_networks;
 pub mod logs;
 pub mod net;
 pub mod networks;

@@ -21,18 +21,18 @@ use orchd_node::engine::{DRIVER as ENGINE_DRIVER, NETWORK_ID_OPTION};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::ignored;
 use crate::convert::network as convert;
 use crate::engine::engine_networks::{
     REACHING, engine_name, engine_network_path, is_engines_own, reach_engine, until_engine_has,
 };
-use crate::engine::known_networks::Known;
 use crate::engine::proxy;
 use crate::engine::upstream::{OPTIONAL_TIMEOUT, Upstream, UpstreamError};
 use crate::error::ApiError;
 use crate::handlers::encryption;
+use crate::handlers::known_networks::Known;
 use crate::server::turns::Turns;
 use crate::wire::extract::{self, Params, Path};
 use crate::wire::filters::Filters;

@@ -16,8 +16,8 @@ use orch_core::orchestrate::drain_progress;
 use orch_core::store::State as Store;
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::cluster::Authorities;
 use crate::convert::node::Managers;
 use crate::convert::{node, words};

@@ -20,8 +20,8 @@ use orch_core::usage::{Demand, Usage};
 use orchd_cluster::manager::now;
 use serde_json::Value;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;

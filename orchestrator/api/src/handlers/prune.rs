@@ -15,8 +15,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::engine::engine_networks::{REACHING, is_engines_own, until_engine_has};
 use crate::engine::proxy;
 use crate::engine::upstream::{Upstream, UpstreamError};

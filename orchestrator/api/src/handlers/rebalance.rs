@@ -10,8 +10,8 @@ use orch_core::orchestrate::rebalance::why_fixed;
 use orch_core::store::State as Store;
 use serde_json::Value;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::JsonBody;
 

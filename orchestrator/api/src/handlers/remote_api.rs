@@ -15,9 +15,10 @@ use orchd_cluster::rpc::control::Control;
 use orchd_trust::pki;
 
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::wire::extract::JsonBody;
-use crate::{Api, call};
 
 /// A node's route, which only managers can call.
 pub const NODE_PATH: &str = "/orch/api-listener";

@@ -10,8 +10,8 @@ use orch_core::store::State as Store;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::wire::extract::Path;

@@ -19,8 +19,8 @@ use orch_core::task_state::TaskState;
 use orchd_node::templates;
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::{endpoint, history, ignored, mount, network, registry, service, task_spec};
 use crate::error::ApiError;
 use crate::handlers::images;

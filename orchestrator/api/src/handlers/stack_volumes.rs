@@ -18,10 +18,10 @@ use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::Api;
 use crate::access::caller::Caller;
-use crate::call;
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::wire::extract::{Params, Path};
 
 /// A node's route, which only managers can call.

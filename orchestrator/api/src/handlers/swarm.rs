@@ -20,8 +20,8 @@ use orchd_trust::seal::UnlockKey;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::cluster::SigningCa;
 use crate::convert::{ConvertError, cluster, history, lossless, words};
 use crate::error::ApiError;

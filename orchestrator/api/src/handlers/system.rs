@@ -22,9 +22,8 @@ use orchd_node::{agent, doctor};
 use orchd_trust::seal::SealError;
 use serde_json::{Value, json};
 
-use crate::Api;
+use crate::context::Api;
 use crate::convert::cluster;
-use crate::engine::descriptions;
 use crate::engine::upstream::OPTIONAL_TIMEOUT;
 use crate::error::ApiError;
 use crate::wire::extract::Params;
@@ -62,7 +61,7 @@ pub async fn ping(State(api): State<Api>) -> Response {
 
 /// `GET /version`: the engine's version, which scripts check, with orchd as a component.
 pub async fn version(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
-    let (engine, _) = descriptions::get(&api, None, "/version").await?;
+    let (engine, _) = api.describe_engine(None, "/version").await?;
     let newest = api.upstream.newest_version().await.to_string();
     let mut components = vec![json!({
         "Name": "orchd",
@@ -83,7 +82,7 @@ pub async fn version(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
 
 /// `GET /info`: the engine's answer, with this host's membership.
 pub async fn info(State(api): State<Api>, client: ClientVersion) -> Result<Json<Value>, ApiError> {
-    let (mut info, outage) = descriptions::get(&api, client.0, "/info").await?;
+    let (mut info, outage) = api.describe_engine(client.0, "/info").await?;
     let membership = api.daemon.membership();
     info["Swarm"] = swarm_info(&membership);
     let of_host = match outage {

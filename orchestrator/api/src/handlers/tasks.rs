@@ -13,11 +13,11 @@ use orch_core::objects::task::TaskOwner;
 use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State as Store;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::task;
-use crate::engine::known_networks::SHORT_ID;
 use crate::error::ApiError;
+use crate::handlers::known_networks::SHORT_ID;
 use crate::server::turns::Turns;
 use crate::wire::extract::{Params, Path};
 use crate::wire::filters::Filters;

@@ -13,12 +13,13 @@ use orch_core::objects::{Meta, Token};
 use orchd_cluster::manager::now;
 use orchd_trust::pki;
 
-use crate::Api;
 use crate::access::caller::Caller;
-use crate::access::token::{hash, new_secret};
+use crate::access::token::new_secret;
+use crate::context::Api;
 use crate::convert::token as convert;
 use crate::error::ApiError;
 use crate::handlers::remote_api;
+use crate::secret::hash;
 use crate::wire::extract::{JsonBody, Path};
 
 pub fn routes() -> Router<Api> {

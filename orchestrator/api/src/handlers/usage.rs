@@ -5,8 +5,8 @@ use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::control::find_service;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::usage::{is_running, summary_for, task};
 use crate::error::ApiError;
 use crate::wire::extract::Params;

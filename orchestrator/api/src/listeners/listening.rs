@@ -13,16 +13,19 @@ use orchd_node::sockets::Socket;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use crate::accept::Server;
 use crate::access::gate::guard;
 use crate::access::identify::Entrance;
 use crate::access::token::Token;
+use crate::context::Api;
 use crate::engine::engine_ports;
 use crate::engine::upstream::Upstream;
-use crate::listeners::accept::Server;
 use crate::listeners::remote_listener;
+use crate::metrics;
+use crate::page;
+use crate::routes;
 use crate::server::connections::Limits;
 use crate::server::listener::{Listener, acceptor};
-use crate::{Api, metrics, page, routes};
 
 /// Interval at which an address is tried again, and the engine's configuration is read. systemd
 /// retries a failed start of Docker at the same interval.

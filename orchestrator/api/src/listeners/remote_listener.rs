@@ -12,8 +12,8 @@ use orchd_trust::pki;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
-use crate::Api;
-use crate::listeners::accept::Server;
+use crate::accept::Server;
+use crate::context::Api;
 use crate::server::listener::{Listener, acceptor_of_cluster};
 
 /// Pause before a port that is taken is tried again.

@@ -10,7 +10,7 @@ use orchd_node::netplane::NetPlane;
 use orchd_node::panics;
 
 use super::sheet::{Sheet, label};
-use crate::Api;
+use crate::context::Api;
 
 /// Time that the engine and the data plane have to answer. One that hangs must not hide the other
 /// metrics.

@@ -5,7 +5,6 @@ mod addresses;
 mod backup;
 mod cluster;
 mod host;
-mod requests;
 mod sheet;
 mod usage;
 mod volumes;
@@ -22,12 +21,11 @@ use orchd_node::engine::latency::REQUEST_SECONDS;
 use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::registry::Registry;
 
-use crate::Api;
 use crate::access::host_header;
 use crate::access::token::{self, Token};
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
-pub use requests::{Requests, count};
 use sheet::Sheet;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -14,9 +14,9 @@ use orchd_cluster::manager::now;
 use serde::Deserialize;
 
 use super::login::is_from_the_page;
-use crate::Api;
 use crate::access::caller::Caller;
 use crate::access::identity::Limit;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{JsonBody, Path};
 

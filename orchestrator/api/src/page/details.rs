@@ -18,9 +18,11 @@ use orchd_cluster::manager::now;
 use serde::Serialize;
 
 use super::actions;
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
+use crate::convert::scalar::millis;
 use crate::error::ApiError;
+use crate::redact::plain_error;
 use crate::wire::extract::Path;
 
 /// Tasks that are listed.
@@ -110,7 +112,7 @@ async fn of_node(
 fn details(usage: &Usage, meta: &Meta, mut settings: Settings, tasks: &[&Task]) -> Details {
     settings.retain(|(_, values)| !values.is_empty());
     Details {
-        created: super::millis(meta.created_at),
+        created: millis(meta.created_at),
         actions: Vec::new(),
         warnings: Vec::new(),
         revision: meta.version,
@@ -149,8 +151,8 @@ fn row(usage: &Usage, task: &Task) -> TaskRow {
             false if task.is_serving() => "good",
             false => "busy",
         },
-        since: super::millis(task.status.since),
-        error: super::plain_error(&task.status.error, &task.spec.container.image),
+        since: millis(task.status.since),
+        error: plain_error(&task.status.error, &task.spec.container.image),
         cpu: sample.cpu,
         memory: sample.memory,
     }

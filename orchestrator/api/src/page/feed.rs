@@ -12,8 +12,9 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::traffic;
 use super::view::{self, View};
-use super::{Recorded, traffic};
+use crate::context::recorded::Recorded;
 use crate::convert::usage::summary_for;
 
 /// Shortest pause between two views.

@@ -1,83 +1,31 @@
 //! Logging in to the page. A client of the API gets a link with a key that works once, and the
 //! browser exchanges the key for a token.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, Request};
 use orch_api_types::orch;
 use orch_core::objects::token::Role;
 use orchd_cluster::manager::now;
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use crate::Api;
 use crate::access::caller::Caller;
-use crate::access::ui_login::{Login, Signer};
+use crate::access::ui_login::Signer;
+use crate::context::Api;
+use crate::context::logins::{LINK_LIFE, Login};
 use crate::error::ApiError;
 use crate::server::connections::UnderWay;
 use crate::wire::extract::{self, JsonBody};
 
-/// Time in which a link has to be used.
-const LINK_LIFE: Duration = Duration::from_secs(60);
-/// Unused links that are kept. A further one replaces the oldest.
-const LINKS: usize = 100;
 /// Length of a login without `--days`.
 const SHORT_LOGIN: Duration = Duration::from_secs(12 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const MOST_DAYS: u32 = 365;
-
-/// The links that have not been used. Clones share them.
-#[derive(Clone, Default)]
-pub struct Logins(Arc<Mutex<VecDeque<Link>>>);
-
-struct Link {
-    /// The hash of its key.
-    hash: Vec<u8>,
-    made: Instant,
-    /// Length of the login.
-    length: Duration,
-    login: Login,
-}
-
-impl Logins {
-    fn add(&self, (login, length): (Login, Duration), made: Instant) -> String {
-        let key = BASE64.encode(rand::random::<[u8; 24]>());
-        let mut links = self.links();
-        links.truncate(LINKS - 1);
-        let hash = hash(&key);
-        links.push_front(Link {
-            hash,
-            made,
-            length,
-            login,
-        });
-        key
-    }
-
-    /// Uses a key up, and returns its login with the length.
-    fn take(&self, key: &str, now: Instant) -> Option<(Login, Duration)> {
-        let (hash, mut links) = (hash(key), self.links());
-        let place = links.iter().position(|link| link.hash == hash)?;
-        let link = links.remove(place)?;
-        (now.duration_since(link.made) < LINK_LIFE).then_some((link.login, link.length))
-    }
-
-    fn links(&self) -> MutexGuard<'_, VecDeque<Link>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn hash(key: &str) -> Vec<u8> {
-    digest(&SHA256, key.as_bytes()).as_ref().to_vec()
-}
 
 /// `POST /orch/page/links` on the API.
 pub async fn link(
@@ -183,23 +131,4 @@ pub fn is_from_the_page(headers: &HeaderMap) -> bool {
     }
     let origin = text(ORIGIN.as_str()).and_then(|origin| origin.split_once("://"));
     origin.is_some_and(|(_, host)| Some(host) == text(HOST.as_str()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn link_works_once_and_only_for_a_minute() {
-        let (logins, start) = (Logins::default(), Instant::now());
-        let login = (Login::default(), DAY);
-        let (key, late) = (
-            logins.add(login.clone(), start),
-            logins.add(login.clone(), start),
-        );
-        assert_eq!(logins.take("", start), None);
-        assert_eq!(logins.take(&key, start), Some(login));
-        assert_eq!(logins.take(&key, start), None);
-        assert_eq!(logins.take(&late, start + LINK_LIFE), None);
-    }
 }

@@ -4,19 +4,16 @@
 //! |---|---|
 //! | `assets` | the files that the browser runs |
 //! | `login` | links that work once |
-//! | `view`, `details`, `events`, `traffic` | what is shown |
-//! | `recorder`, `journal`, `curves` | what is remembered: events, and the last hour's usage |
+//! | `view`, `details`, `traffic` | what is shown |
+//! | `recorder` | records events, and the last hour's usage |
 //! | `feed` | keeps that current while a page is open |
 //! | `streams` | sends it, and logs |
 //! | `actions` | what a login may change |
 
 mod actions;
 mod assets;
-mod curves;
 mod details;
-mod events;
 mod feed;
-mod journal;
 mod login;
 mod recorder;
 mod streams;
@@ -33,16 +30,14 @@ use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderValue, Request, StatusCode};
-use orch_api_types::failure::in_short;
-use orch_core::time::Timestamp;
 use tower::ServiceExt as _;
 
-use crate::Api;
 use crate::access::gate::guard;
 use crate::access::identify::Entrance;
-use crate::access::{host_header, redact, table};
-pub use login::{Logins, link};
-pub use recorder::{Recorded, record};
+use crate::access::{host_header, table};
+use crate::context::Api;
+pub use login::link;
+pub use recorder::record;
 
 /// The page loads only its own files, and no other site may show it in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -89,19 +84,4 @@ fn protect(mut response: Response) -> Response {
             .insert(name, HeaderValue::from_static(value));
     }
     response
-}
-
-/// A task's error for a sentence that names the task already.
-fn plain_error(error: &str, image: &str) -> String {
-    const MAX_LENGTH: usize = 200;
-    in_short(
-        &redact::mask_error(error.strip_prefix("task: ").unwrap_or(error)),
-        image,
-        MAX_LENGTH,
-    )
-}
-
-/// A time as JavaScript has it.
-fn millis(time: Timestamp) -> u64 {
-    time.as_nanos() / 1_000_000
 }

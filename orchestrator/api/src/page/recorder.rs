@@ -6,28 +6,19 @@ use std::time::Duration;
 
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::Membership;
-use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::curves::{self, Curves};
-use super::events;
-use super::journal::Journal;
-use crate::Api;
+use crate::context::Api;
+use crate::context::event_log::EventLog;
+use crate::context::recorded::journal::Journal;
+use crate::context::recorded::{Recorded, curves, events};
 use crate::convert::usage::summary;
-use crate::handlers::event_log::EventLog;
 
 /// In the state directory.
 const FILE: &str = "events.json";
 /// Least time between two writes of the file. A crash loses the events of this time.
 const SAVE_PAUSE: Duration = Duration::from_secs(30);
-
-/// What was recorded. Clones share it.
-#[derive(Clone, Default)]
-pub struct Recorded {
-    pub(super) journal: watch::Sender<Arc<Journal>>,
-    pub(super) curves: watch::Sender<Arc<Curves>>,
-}
 
 /// Records whenever this host is a manager. Saves the events at `shutdown`.
 pub async fn record(api: Api, shutdown: CancellationToken) {

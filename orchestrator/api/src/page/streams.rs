@@ -25,8 +25,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::feed::{Feed, Feeds};
 use super::view::View;
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 

@@ -16,9 +16,10 @@ use orchd_cluster::manager::now;
 use orchd_node::engine::labels::STACK;
 use serde_json::{Value, json};
 
-use super::millis;
 use crate::access::caller::stack_of_task;
+use crate::convert::scalar::millis;
 use crate::convert::words::{self, AVAILABILITIES, NODE_STATES, PROTOCOLS, ROLES};
+use crate::redact::plain_error;
 
 use crate::convert::address;
 
@@ -124,7 +125,7 @@ fn why(state: &State, service: &Service, health: &Health<'_>) -> Option<String> 
         .update_status
         .as_ref()
         .filter(|_| service.is_updating());
-    let update = update.map(|status| super::plain_error(&status.message, ""));
+    let update = update.map(|status| plain_error(&status.message, ""));
     let why = health
         .error
         .map(|error| explain(state, service, error))
@@ -137,7 +138,7 @@ fn why(state: &State, service: &Service, health: &Health<'_>) -> Option<String> 
 fn explain(state: &State, service: &Service, error: &str) -> String {
     let task = &service.spec.task;
     if !error.contains("scheduling constraints not satisfied") {
-        return super::plain_error(error, &task.container.image);
+        return plain_error(error, &task.container.image);
     }
     let constraints = &task.placement.constraints;
     let unmet = constraints.iter().zip(&constraints.options().0);

@@ -8,7 +8,7 @@ use orch_core::volume_lifecycle::backup_deadline;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
-use super::millis;
+use crate::convert::scalar::millis;
 use crate::convert::volume;
 
 pub fn parts(state: &State, scope: &Scope) -> impl Iterator<Item = (String, Value)> {

@@ -10,7 +10,7 @@ use orchd_trust::pki;
 use rustls::pki_types::CertificateDer;
 use tokio::net::UnixStream;
 
-use crate::access::token::hash;
+use crate::secret::hash;
 
 /// A client's certificate, which TLS has verified.
 #[derive(Debug, Clone)]

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::listeners::accept::tests::{Setup, is_closed, read_until, write};
+use crate::accept::tests::{Setup, is_closed, read_until, write};
 use crate::server::connections::Limits;
 
 const PING: &str = "GET /_ping HTTP/1.1\r\nHost: d\r\n\r\n";

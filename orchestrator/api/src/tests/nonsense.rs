@@ -10,6 +10,7 @@ use orch_core::objects::node::Role;
 use orch_core::store::State as Store;
 use orchd_cluster::manager::fixtures::{MANAGER, TestManager};
 use orchd_cluster::rpc::control::Control;
+use orchd_daemon::Member;
 use orchd_node::sockets::Sockets;
 use orchd_trust::fixtures::cluster;
 use orchd_trust::pki::RootCertificate;

@@ -13,8 +13,10 @@ use super::nonsense::Host;
 use crate::access::gate::guard;
 use crate::access::identify::Entrance;
 use crate::access::table::{self, Route};
+use crate::context::Api;
+use crate::page;
+use crate::routes;
 use crate::wire::version::ClientVersion;
-use crate::{Api, page, routes};
 
 /// `METHOD PATH` of each route. axum has no list of them, except in its debug output.
 fn patterns(router: &dyn std::fmt::Debug) -> BTreeSet<String> {

@@ -4,14 +4,11 @@ use std::convert::Infallible;
 use std::fmt;
 
 use axum::body::Body;
-use axum::extract::{FromRequestParts, State};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::extract::FromRequestParts;
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, Request, Uri};
+use http::{HeaderName, Request, Uri};
 
-use crate::Api;
 use crate::error::ApiError;
 
 /// The header that names the newest version to clients.
@@ -106,25 +103,6 @@ impl<S: Send + Sync> FromRequestParts<S> for ClientVersion {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         Ok(parts.extensions.get().copied().unwrap_or(Self(None)))
     }
-}
-
-/// Names the newest version in each answer, and refuses clients that want a newer one.
-pub async fn announce(
-    State(api): State<Api>,
-    client: ClientVersion,
-    request: Request<Body>,
-    next: Next,
-) -> Response {
-    let newest = api.upstream.newest_version().await;
-    let checked = client.0.map_or(Ok(()), |version| version.check(newest));
-    let mut response = match checked {
-        Ok(()) => next.run(request).await,
-        Err(words) => ApiError::bad_request(words).into_response(),
-    };
-    if let Ok(newest) = HeaderValue::from_str(&newest.to_string()) {
-        response.headers_mut().insert(API_VERSION, newest);
-    }
-    response
 }
 
 /// Splits `/v1.51/info` into its version and `/info`; other paths have no version. Everything that

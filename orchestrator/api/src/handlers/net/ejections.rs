@@ -21,9 +21,9 @@ use orchd_cluster::rpc::control::Control;
 use orchd_node::netplane::NetPlane;
 use serde::{Deserialize, Serialize};
 
-use crate::Api;
-use crate::call;
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::call;
 
 /// The node's route, which only managers can call.
 pub const PATH: &str = "/orch/ejections";

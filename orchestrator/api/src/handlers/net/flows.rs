@@ -24,7 +24,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::server::turns::{TableTurn, Turns};
 use crate::wire::extract::Params;

@@ -18,7 +18,7 @@ use orchd_daemon::Membership;
 use orchd_node::netplane::{self, NetPlane};
 use orchd_trust::seal::SealError;
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::Params;
 

@@ -24,10 +24,11 @@ use orchd_node::netplane::NetPlane;
 
 use super::target::Target;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::server::turns::Turns;
 use crate::wire::extract::{JsonBody, Params, Path};
-use crate::{Api, call};
 
 /// The route at which managers get a node's observations.
 pub const NODE_PATH: &str = "/orch/policy/observed";

@@ -17,7 +17,7 @@ use orch_dataplane::trace::{self, Cluster, Hop, Host, Packet, Sender};
 use orchd_daemon::Membership;
 
 use super::target::Target;
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
 use crate::wire::extract::Params;

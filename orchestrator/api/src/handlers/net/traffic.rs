@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::ejections::{self, Ejection};
 use super::{flows, policy};
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
 

@@ -6,8 +6,8 @@ use orch_core::objects::Service;
 use orch_core::store::State as Store;
 use orch_core::volume_binding;
 
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 

@@ -16,13 +16,13 @@ use orchd_node::volumes::{Layout, disk_usage};
 use serde::{Deserialize, Serialize};
 
 use super::snapshots;
-use crate::Api;
+use crate::context::Api;
 use crate::engine::proxy;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 
 /// `GET` and `DELETE` with `name=NAME`. Only managers can call it.
-pub(super) const PATH: &str = crate::bulk::evidence::NODE_VOLUMES_PATH;
+pub(super) const PATH: &str = crate::peers::bulk::evidence::NODE_VOLUMES_PATH;
 /// Time for adding up the files of all copies. Sizes that take longer stay unknown.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -25,10 +25,11 @@ pub use claims::switches;
 pub use here::{node_routes, refuse_removal};
 
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::convert::volume as convert;
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::wire::extract::{Params, Path};
-use crate::{Api, call};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);

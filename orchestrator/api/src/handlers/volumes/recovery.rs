@@ -14,7 +14,7 @@ use orch_core::volume_lifecycle::default_repository;
 use orch_core::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
 
 use super::snapshots;
-use crate::Api;
+use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::wire::extract::Params;

@@ -18,10 +18,11 @@ use orchd_node::restic::{Failure, Restic};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::context::Api;
 use crate::convert::snapshots::{self as convert, Contents};
 use crate::error::ApiError;
+use crate::peers::call;
 use crate::wire::extract::Params;
-use crate::{Api, call};
 
 /// `POST` with the repository's variables. Only managers can call it.
 pub(super) const NODE_PATH: &str = "/orch/node-snapshots";

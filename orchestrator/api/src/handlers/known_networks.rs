@@ -7,7 +7,7 @@ use orch_core::store::State as Store;
 use orchd_daemon::Membership;
 use orchd_node::engine::substitute_name;
 
-use crate::Api;
+use crate::context::Api;
 
 /// Number of characters of an id that Docker's lists show.
 pub const SHORT_ID: usize = 12;

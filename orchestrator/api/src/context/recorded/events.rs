@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::convert::event::ClusterEvent;
+use crate::convert::scalar::millis;
+use crate::redact::plain_error;
 
 /// A line of the list: an event, or the latest of several that are alike.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +42,8 @@ pub fn show(event: &ClusterEvent) -> Option<Line> {
         (kind, "remove") => (format!("{kind} removed"), "idle"),
         (kind, _) => change(kind, event),
     };
-    let error = super::plain_error(attribute("error").unwrap_or_default(), "");
-    let time = super::millis(event.at);
+    let error = plain_error(attribute("error").unwrap_or_default(), "");
+    let time = millis(event.at);
     let name = attribute("name").unwrap_or_default();
     let group = match attribute("service") {
         Some(id) => [id, attribute("state.new").unwrap_or_default(), &error],
@@ -72,7 +74,7 @@ fn of_task(state: &str, host: Option<&str>, error: Option<&str>) -> Option<(Stri
     };
     let host = host.map(|host| format!(" on {host}")).unwrap_or_default();
     let error = error
-        .map(|error| format!(": {}", super::plain_error(error, "")))
+        .map(|error| format!(": {}", plain_error(error, "")))
         .unwrap_or_default();
     Some((format!("{verb}{host}{error}"), tone))
 }

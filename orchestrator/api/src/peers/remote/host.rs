@@ -4,9 +4,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use axum::routing::get;
 use http::{Request, StatusCode};
 use orchd_daemon::Membership;
 use orchd_link::call_back::CallBack;
@@ -18,25 +16,25 @@ use tokio_util::sync::CancellationToken;
 
 use super::action::{Action, Asked, is_id};
 use super::audit::{self, Parties};
+use crate::accept::Server;
+use crate::context::Api;
+use crate::engine::proxy;
 use crate::engine::upstream::DESCRIPTION_LIMIT;
-use crate::engine::{containers, execs, proxy};
 use crate::error::ApiError;
-use crate::handlers::{audit as audit_log, net, remote_api, stack_volumes, volumes};
-use crate::listeners::accept::Server;
+use crate::handlers::containers;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::version::set_path;
-use crate::{Api, bulk};
 
 /// Answers the managers until `shutdown`.
-pub async fn answer_managers(api: Api, shutdown: CancellationToken) {
+pub async fn answer_managers(api: Api, router: Router, shutdown: CancellationToken) {
     let mut call_backs = api.daemon.call_backs();
     // The managers count as one client, which may have half of the places.
     let limits = Limits {
         connections: 2 * Limits::default().connections,
         ..Limits::default()
     };
-    let server = Server::new(router(api), Places::new(limits), limits);
+    let server = Server::new(router, Places::new(limits), limits);
     while let Some(next) = shutdown.run_until_cancelled(call_backs.recv()).await {
         match next {
             Ok(call_back) => {
@@ -68,24 +66,11 @@ async fn call(server: Server, call_back: CallBack) {
     }
 }
 
-pub(super) fn router(api: Api) -> Router {
-    let router = Router::new()
-        .route(net::traffic::PATH, get(net::traffic::report))
-        .route(net::ejections::PATH, get(net::ejections::report))
-        .route(net::policy::NODE_PATH, get(net::policy::observed))
-        .route(audit_log::NODE_PATH, get(audit_log::read_here))
-        .route(remote_api::NODE_PATH, get(remote_api::check_listener))
-        .route(
-            stack_volumes::NODE_PATH,
-            get(stack_volumes::list_here).delete(stack_volumes::remove_here),
-        )
-        .merge(volumes::node_routes())
-        .merge(bulk::source::routes());
-    let track = from_fn_with_state(api.execs.clone(), execs::track);
-    router.fallback(answer).with_state(api).layer(track)
-}
-
-async fn answer(State(api): State<Api>, mut request: Request<Body>) -> Result<Response, ApiError> {
+/// Answers a request about one of this node's tasks.
+pub async fn answer(
+    State(api): State<Api>,
+    mut request: Request<Body>,
+) -> Result<Response, ApiError> {
     let host = orchd_node::host::name();
     if api.daemon.options().no_remote_exec {
         return Err(ApiError::forbidden(format!(

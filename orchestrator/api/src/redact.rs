@@ -1,6 +1,7 @@
 //! Keeps passwords out of error messages. The engine quotes commands and the options of mounts and
 //! log drivers in its errors.
 
+use orch_api_types::failure::in_short;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -49,6 +50,16 @@ pub fn mask_error(error: &str) -> String {
             .replace_all(&error, format!("${{1}}{HIDDEN}${{2}}"))
             .into_owned()
     })
+}
+
+/// A task's error for a sentence that names the task already.
+pub fn plain_error(error: &str, image: &str) -> String {
+    const MAX_LENGTH: usize = 200;
+    in_short(
+        &mask_error(error.strip_prefix("task: ").unwrap_or(error)),
+        image,
+        MAX_LENGTH,
+    )
 }
 
 #[cfg(test)]

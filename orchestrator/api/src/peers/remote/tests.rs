@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::net::UnixListener;
 use tower::ServiceExt as _;
 
-use crate::Api;
+use crate::context::Api;
 
 const NODE: u128 = 7;
 
@@ -61,7 +61,7 @@ async fn status(no_remote_exec: bool, method: &str, path: &str) -> StatusCode {
     let api = Api::new(Daemon::fixed(options, Membership::Member(Box::new(member))));
     let request = Request::builder().method(method).uri(path);
     let request = request.header("host", "d").body(Body::empty()).unwrap();
-    let Ok(answer) = super::host::router(api).oneshot(request).await;
+    let Ok(answer) = crate::routes::node::router(api).oneshot(request).await;
     answer.status()
 }
 

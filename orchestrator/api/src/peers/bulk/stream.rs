@@ -12,7 +12,7 @@ use orchd_cluster::rpc::control::Control;
 use orchd_node::volumes::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
 use tokio::io::copy_bidirectional_with_sizes;
 
-use crate::Api;
+use crate::context::Api;
 use crate::engine::upstream::exchange;
 use crate::error::ApiError;
 use crate::server::connections::UnderWay;

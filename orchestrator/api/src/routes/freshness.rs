@@ -10,7 +10,7 @@ use http::header::WARNING;
 use http::{HeaderValue, Request, StatusCode};
 use orchd_cluster::rpc::control::Freshness;
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 
 /// Header of an answer that may be old (RFC 7234 section 5.5.1, which caches and clients know).

@@ -25,10 +25,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rand::seq::SliceRandom as _;
 
 use super::source;
-use crate::Api;
-use crate::call;
+use crate::accept::Server;
+use crate::context::Api;
 use crate::error::ApiError;
-use crate::listeners::accept::Server;
+use crate::peers::call;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::extract::{Params, Path};

@@ -14,7 +14,7 @@ use orchd_node::volumes::OPERATIONS_PATH;
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
 
-use crate::Api;
+use crate::context::Api;
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};
 

@@ -6,7 +6,7 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `action` | the requests that are carried |
-//! | `manager`, `ending`, `input`, `images` | the side of the manager that a client has asked |
+//! | `manager`, `ending`, `input` | the side of the manager that a client has asked |
 //! | `host` | the side of the task's host |
 //! | `audit` | the lines in the logs of both |
 //! | `find` | the names that orchctl accepts |
@@ -16,16 +16,14 @@ mod audit;
 mod ending;
 mod find;
 mod host;
-mod images;
 mod input;
 mod manager;
 #[cfg(test)]
 mod tests;
 
 pub use find::find;
-pub use host::answer_managers;
-pub use images::Images;
-pub use manager::{Shells, divert};
+pub use host::{answer, answer_managers};
+pub use manager::divert;
 
 /// Time in which a manager's own engine has to say whether it has a container or an image. If it
 /// hangs, the containers of other hosts can still be reached.

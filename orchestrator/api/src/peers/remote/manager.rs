@@ -1,7 +1,5 @@
 //! A manager's side: finds the host of a container, and carries the request there.
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::Next;
@@ -18,7 +16,6 @@ use orchd_cluster::rpc::call_back::lost;
 use orchd_cluster::rpc::control::Control;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::GLANCE;
@@ -26,8 +23,8 @@ use super::action::{Action, Asked, exec_id};
 use super::audit::{self, Parties};
 use super::ending::{Breaks, Form, with_reason};
 use super::input::Lingering;
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::engine::hijack::{Duplex, Hijack};
 use crate::engine::proxy::{self, Upgrade};
 use crate::engine::upstream::exchange;
@@ -36,37 +33,8 @@ use crate::server::connections::UnderWay;
 use crate::wire::extract;
 use crate::wire::version::{ClientVersion, set_path};
 
-/// Streams of exec and attach to other hosts that a manager carries at the same time. They do not
-/// count among the API's connections.
-const SHELLS: usize = 200;
 /// Bytes that are read from another host at once.
 const READ: usize = 32 << 10;
-
-/// The places for shells. Clones share them.
-#[derive(Clone)]
-pub struct Shells(Arc<Semaphore>);
-
-impl Default for Shells {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(SHELLS)))
-    }
-}
-
-impl Shells {
-    /// The number of open shells.
-    pub fn count(&self) -> usize {
-        SHELLS - self.0.available_permits()
-    }
-
-    fn take(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
-            ApiError::unavailable(format!(
-                "this manager has reached its limit of {SHELLS} remote shells: close one, or use \
-                 another manager"
-            ))
-        })
-    }
-}
 
 /// The container that a request is about.
 struct Target {

@@ -12,7 +12,7 @@ use orchd_cluster::rpc::control::Control;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use crate::call;
+use crate::peers::call;
 
 /// `GET` with `name=NAME`: the copies on a node. Only managers can call it.
 pub const NODE_VOLUMES_PATH: &str = "/orch/node-volumes";

@@ -12,16 +12,16 @@ use http_body_util::BodyExt;
 use orch_core::objects::Network;
 use serde_json::{Map, Value, json};
 
-use crate::Api;
+use crate::context::Api;
 use crate::engine::container_ports::{self, ContainerPorts};
 use crate::engine::engine_networks::{
     EngineNetworks, STARTING, engine_network_path, reach_engine, until_engine_has,
 };
-use crate::engine::known_networks::Known;
 use crate::engine::port_filter::PortFilter;
 use crate::engine::proxy;
 use crate::engine::upstream::Upstream;
 use crate::error::ApiError;
+use crate::handlers::known_networks::Known;
 use crate::wire::extract::{self, Params};
 
 /// The minor API version since which a container can be created on several networks.

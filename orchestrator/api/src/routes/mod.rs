@@ -1,5 +1,9 @@
 //! Which request goes to which handler. `access::table` says who may send it.
 
+mod freshness;
+pub mod node;
+mod version;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -10,17 +14,17 @@ use http::{Method, Request, StatusCode};
 use orch_core::objects::FileKind;
 use percent_encoding::percent_decode_str;
 
-use crate::engine::{containers, execs, proxy, registry};
+use crate::context::{Api, requests};
+use crate::engine::{execs, proxy, registry};
 use crate::error::ApiError;
 use crate::handlers::{
     addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
     nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
     tokens, usage, volumes,
 };
-use crate::handlers::{backup_schedule, bans, prune};
-use crate::listeners::freshness;
-use crate::wire::version;
-use crate::{Api, metrics, page, remote};
+use crate::handlers::{backup_schedule, bans, containers, prune};
+use crate::page;
+use crate::peers::remote;
 
 /// All routes. Other requests go to the engine.
 pub fn router(api: Api) -> Router {
@@ -35,7 +39,7 @@ pub fn router(api: Api) -> Router {
         .layer(from_fn_with_state(api.execs.clone(), execs::track))
         .layer(from_fn_with_state(api.clone(), version::announce))
         .layer(from_fn(contain_panic))
-        .layer(from_fn_with_state(api.requests, metrics::count))
+        .layer(from_fn_with_state(api.requests, requests::count))
 }
 
 /// A panic fails its request with a response, and leaves the connection to the next one.

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 pub struct Requests(Family<[(&'static str, String); 2], Counter>);
 
 impl Requests {
-    pub(super) fn register(&self, registry: &mut Registry) {
+    pub fn register(&self, registry: &mut Registry) {
         let help = "API requests handled";
         registry.register("orchd_api_requests", help, self.0.clone());
     }

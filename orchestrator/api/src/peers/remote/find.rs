@@ -14,8 +14,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::GLANCE;
-use crate::Api;
 use crate::access::caller::Caller;
+use crate::context::Api;
 use crate::engine::upstream::{DESCRIPTION_LIMIT, UpstreamError};
 use crate::error::ApiError;
 use crate::wire::extract::{Params, Path};

@@ -1,0 +1,5 @@
+//! HTTP between nodes.
+
+pub mod bulk;
+pub mod call;
+pub mod remote;

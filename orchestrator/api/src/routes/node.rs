@@ -1,0 +1,27 @@
+//! What a node answers to managers, on the connections that it opens for them.
+
+use axum::Router;
+use axum::middleware::from_fn_with_state;
+use axum::routing::get;
+
+use crate::context::Api;
+use crate::engine::execs;
+use crate::handlers::{audit as audit_log, net, remote_api, stack_volumes, volumes};
+use crate::peers::{bulk, remote};
+
+pub fn router(api: Api) -> Router {
+    let router = Router::new()
+        .route(net::traffic::PATH, get(net::traffic::report))
+        .route(net::ejections::PATH, get(net::ejections::report))
+        .route(net::policy::NODE_PATH, get(net::policy::observed))
+        .route(audit_log::NODE_PATH, get(audit_log::read_here))
+        .route(remote_api::NODE_PATH, get(remote_api::check_listener))
+        .route(
+            stack_volumes::NODE_PATH,
+            get(stack_volumes::list_here).delete(stack_volumes::remove_here),
+        )
+        .merge(volumes::node_routes())
+        .merge(bulk::source::routes());
+    let track = from_fn_with_state(api.execs.clone(), execs::track);
+    router.fallback(remote::answer).with_state(api).layer(track)
+}
