@@ -27,6 +27,8 @@ pub type Statuses = BTreeMap<&'static str, Status>;
 /// The status of a loop.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Status {
+    /// The time between its rounds; `None` if it waits for events by itself.
+    pub period: Option<Duration>,
     /// How often it was started again after a panic.
     pub restarts: u64,
     /// Its panics since it last recovered.
@@ -157,8 +159,10 @@ impl Loops {
     }
 
     /// Starts a periodic loop. Its first round is after one period, or when it is woken.
-    pub fn repeat(&mut self, name: &'static str, state: impl Periodic) {
+    pub fn repeat<P: Periodic>(&mut self, name: &'static str, state: P) {
         self.start(name, Timed(state));
+        self.statuses
+            .send_modify(|all| all.entry(name).or_default().period = Some(P::PERIOD));
     }
 
     /// Starts a loop without which the agent cannot continue.
@@ -251,6 +255,10 @@ mod tests {
         loops.repeat("rounds", Rounds(0, sender));
         assert_eq!(rounds.recv().await, Some(2));
         assert_eq!(loops.statuses().borrow()["rounds"].restarts, 1);
+        assert_eq!(
+            loops.statuses().borrow()["rounds"].period,
+            Some(Rounds::PERIOD)
+        );
         loops.keep("ends", (), async |()| {});
         loops.essential("owner", async { panic!("half changed") });
         assert_eq!(loops.failure().await, "owner");

@@ -59,6 +59,10 @@ fn loops(statuses: &Statuses, sheet: &mut Sheet) {
     let restarts = each().map(|(name, status)| (name, status.restarts));
     let help = "Times that a loop of the agent was started again after a panic.";
     sheet.counter("orchd_loop_restarts", help, restarts);
+    let periods = each()
+        .filter_map(|(name, status)| Some((name, u64::try_from(status.period?.as_nanos()).ok()?)));
+    let help = "Time between the rounds of a periodic loop of the agent.";
+    sheet.fraction("orchd_loop_period_seconds", help, periods);
     let failing = each().map(|(name, status)| (name, u64::from(status.failing_for(now).is_some())));
     sheet.gauge(
         "orchd_loop_failing",

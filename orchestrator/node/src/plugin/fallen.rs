@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::ledger::Records;
 use super::{Node, PluginError};
 use crate::engine::{Engine, FallenContainer, Inspected};
+use crate::loops::Periodic;
 
 /// Pause between two looks at the engine's containers, and before a container's second attempt.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -21,24 +22,49 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of containers that start at the same time.
 const AT_ONCE: usize = 8;
 
-/// Starts the engine's containers that have failed because orchd did not answer. Never ends by
-/// itself.
-pub async fn restart_fallen(node: Arc<Node>, engine: Engine) {
-    let retries = Retries::default();
-    let mut inspected = Inspected::default();
-    loop {
+/// Starts the engine's containers that have failed because orchd did not answer.
+pub struct Restarter {
+    node: Arc<Node>,
+    retries: Retries,
+    inspected: Inspected,
+    has_run: bool,
+}
+
+impl Restarter {
+    pub fn new(node: Arc<Node>) -> Self {
+        Self {
+            node,
+            retries: Retries::default(),
+            inspected: Inspected::default(),
+            has_run: false,
+        }
+    }
+}
+
+impl Periodic for Restarter {
+    const PERIOD: Duration = PAUSE;
+
+    async fn round(&mut self) {
+        self.has_run = true;
+        let (node, retries) = (&self.node, &self.retries);
         // Endpoints that are recorded later belong to containers that a user has started.
         let before = node.ledger.records();
-        match engine.fallen_containers(&mut inspected).await {
+        match node.engine.fallen_containers(&mut self.inspected).await {
             Ok(fallen) => {
-                let start = |container| restart(&node, &engine, &before, &retries, container);
+                let start = |container| restart(node, &node.engine, &before, retries, container);
                 stream::iter(retries.due(fallen, Instant::now()))
                     .for_each_concurrent(AT_ONCE, start)
                     .await;
             }
             Err(error) => tracing::debug!(%error, "cannot look for containers that did not start"),
         }
-        tokio::time::sleep(PAUSE).await;
+    }
+
+    /// The first round is due at once.
+    async fn woken(&mut self) {
+        if self.has_run {
+            std::future::pending().await
+        }
     }
 }
 

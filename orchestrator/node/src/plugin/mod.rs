@@ -209,9 +209,10 @@ impl Node {
         loops.keep("leftover endpoints", handles(), |(node, engine)| {
             leftovers::remove_leftovers(node, engine)
         });
-        loops.keep("container restarts", handles(), |(node, engine)| {
-            fallen::restart_fallen(node, engine)
-        });
+        loops.repeat(
+            "container restarts",
+            fallen::Restarter::new(Arc::clone(self)),
+        );
     }
 
     async fn carry_out(&self, call: Call) -> Result<Value, PluginError> {
