@@ -10,7 +10,7 @@ use crate::network::is_on_down_node;
 use crate::objects::encryption::EncryptedOption;
 use crate::objects::net::overlap;
 use crate::objects::task::TaskOwner;
-use crate::objects::{Meta, Network, NetworkSpec, Node, Service, Task};
+use crate::objects::{Network, NetworkSpec, Node, Service, Task};
 use crate::store::{ObjectKey, State, Tx};
 use crate::validate;
 
@@ -39,16 +39,7 @@ pub fn create_network(tx: &mut Tx<'_>, mut spec: NetworkSpec) -> Result<NetworkI
     let random = tx.random();
     let vni = allocate::free_vni(tx, random)?;
     let id = NetworkId::from_random(tx.random());
-    tx.put(Network {
-        id: id.clone(),
-        meta: Meta::default(),
-        spec,
-        vni,
-        subnets,
-        last_address: None,
-        last_address_v6: None,
-        is_prepared: false,
-    });
+    tx.put(Network::new(id.clone(), spec, vni, subnets));
     Ok(id)
 }
 

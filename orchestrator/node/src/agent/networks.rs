@@ -221,7 +221,6 @@ fn obsolete<'a>(existing: &'a [EngineNetwork], wanted: &[Arc<Network>]) -> Vec<&
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::path::Path;
     use std::sync::Mutex;
 
@@ -229,7 +228,6 @@ mod tests {
     use axum::http::{Method, StatusCode, Uri};
     use axum::{Json, Router};
     use orch_core::network::Vni;
-    use orch_core::objects::Meta;
     use orch_core::objects::network::NetworkSpec;
     use serde_json::{Value, json};
     use tokio::net::UnixListener;
@@ -238,26 +236,16 @@ mod tests {
     use crate::engine::substitute_name;
 
     fn wanted(number: u128) -> Network {
-        Network {
-            id: NetworkId::from_random(number),
-            meta: Meta::default(),
-            spec: NetworkSpec {
+        Network::new(
+            NetworkId::from_random(number),
+            NetworkSpec {
                 name: format!("net{number}"),
-                labels: BTreeMap::new(),
                 attachable: true,
-                internal: false,
-                ingress: false,
-                ipv6: false,
-                ipam: Vec::new(),
-                mtu: None,
-                encrypted: None,
+                ..NetworkSpec::default()
             },
-            vni: Vni::MIN,
-            subnets: Vec::new(),
-            last_address: None,
-            last_address_v6: None,
-            is_prepared: false,
-        }
+            Vni::MIN,
+            Vec::new(),
+        )
     }
 
     fn existing(id: &str, cluster: Option<u128>) -> EngineNetwork {

@@ -228,33 +228,23 @@ mod tests {
 
     use orch_core::ids::NetworkId;
     use orch_core::network::Vni;
-    use orch_core::objects::Meta;
     use orch_core::objects::network::NetworkSpec;
 
     use super::*;
 
     fn network(name: &str) -> Network {
         let alias = ("com.orchd.adopt.aliases.shop_web", "www");
-        Network {
-            id: NetworkId::from_random(1),
-            meta: Meta::default(),
-            spec: NetworkSpec {
+        Network::new(
+            NetworkId::from_random(1),
+            NetworkSpec {
                 name: name.to_owned(),
                 labels: BTreeMap::from([(alias.0.to_owned(), alias.1.to_owned())]),
                 attachable: true,
-                internal: false,
-                ingress: false,
-                ipv6: false,
-                ipam: Vec::new(),
-                mtu: None,
-                encrypted: None,
+                ..NetworkSpec::default()
             },
-            vni: Vni::MIN,
-            subnets: Vec::new(),
-            last_address: None,
-            last_address_v6: None,
-            is_prepared: false,
-        }
+            Vni::MIN,
+            Vec::new(),
+        )
     }
 
     fn container(has_started: bool, networks: &[&str]) -> SwarmContainer {

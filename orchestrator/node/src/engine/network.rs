@@ -168,35 +168,26 @@ mod tests {
     use std::collections::BTreeMap;
 
     use orch_core::network::Vni;
-    use orch_core::objects::Meta;
     use orch_core::objects::network::NetworkSpec;
 
     use super::*;
 
     fn network() -> Network {
-        Network {
-            id: NetworkId::from_random(5),
-            meta: Meta::default(),
-            spec: NetworkSpec {
+        Network::new(
+            NetworkId::from_random(5),
+            NetworkSpec {
                 name: "sandbox".to_owned(),
                 labels: BTreeMap::from([("team".to_owned(), "a".to_owned())]),
                 attachable: true,
                 internal: true,
-                ingress: false,
-                ipv6: false,
-                ipam: Vec::new(),
-                mtu: None,
-                encrypted: None,
+                ..NetworkSpec::default()
             },
-            vni: Vni::MIN,
-            subnets: vec![Subnet {
+            Vni::MIN,
+            vec![Subnet {
                 range: "10.0.10.0/24".parse().unwrap(),
                 gateway: "10.0.10.1".parse().unwrap(),
             }],
-            last_address: None,
-            last_address_v6: None,
-            is_prepared: false,
-        }
+        )
     }
 
     #[test]

@@ -296,9 +296,9 @@ fn addresses_in<'a>(task: &'a Task, network: &'a NetworkId) -> impl Iterator<Ite
 mod tests {
     use orch_core::ids::{NodeId, ServiceId, TaskId};
     use orch_core::network::{Subnet, Vni};
+    use orch_core::objects::SlotId;
     use orch_core::objects::network::NetworkSpec;
     use orch_core::objects::task::{NetworkAttachment, TaskOwner, TaskSpec, TaskStatus};
-    use orch_core::objects::{Meta, SlotId};
     use orch_core::task_state::TaskState;
     use orch_core::time::Timestamp;
 
@@ -306,22 +306,15 @@ mod tests {
     use super::*;
 
     fn network(attachable: bool) -> Network {
-        Network {
-            id: NetworkId::from_random(1),
-            meta: Meta::default(),
-            spec: NetworkSpec {
+        Network::new(
+            NetworkId::from_random(1),
+            NetworkSpec {
                 name: "sandbox".to_owned(),
-                labels: BTreeMap::new(),
                 attachable,
-                internal: false,
-                ingress: false,
-                ipv6: false,
-                ipam: Vec::new(),
-                mtu: None,
-                encrypted: None,
+                ..NetworkSpec::default()
             },
-            vni: Vni::MIN,
-            subnets: [
+            Vni::MIN,
+            [
                 ("10.0.10.0/24", "10.0.10.1"),
                 ("fd00:10::/64", "fd00:10::1"),
             ]
@@ -330,10 +323,7 @@ mod tests {
                 gateway: gateway.parse().unwrap(),
             })
             .to_vec(),
-            last_address: None,
-            last_address_v6: None,
-            is_prepared: false,
-        }
+        )
     }
 
     fn task() -> Arc<Task> {

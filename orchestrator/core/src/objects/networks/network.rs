@@ -48,6 +48,20 @@ pub struct Network {
 }
 
 impl Network {
+    /// A network from which no address has been taken yet.
+    pub fn new(id: NetworkId, spec: NetworkSpec, vni: Vni, subnets: Vec<Subnet>) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            spec,
+            vni,
+            subnets,
+            last_address: None,
+            last_address_v6: None,
+            is_prepared: false,
+        }
+    }
+
     /// How its packets travel between hosts.
     pub fn encryption(&self) -> Encryption {
         match (self.spec.is_encrypted(), self.is_prepared) {
@@ -65,7 +79,7 @@ impl Network {
 }
 
 /// What the user asked for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
     /// Unique name.
     pub name: String,

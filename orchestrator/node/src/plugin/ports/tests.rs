@@ -2,7 +2,6 @@
 
 use orch_core::ids::NetworkId;
 use orch_core::network::Vni;
-use orch_core::objects::Meta;
 use orch_core::objects::network::NetworkSpec;
 
 use super::super::protocol::Call;
@@ -22,26 +21,16 @@ fn records() -> Records {
         of_swarm: false,
     };
     let mut records = Records::default();
-    let described = Network {
-        id: network.clone(),
-        meta: Meta::default(),
-        spec: NetworkSpec {
+    let described = Network::new(
+        network.clone(),
+        NetworkSpec {
             name: "sandbox".to_owned(),
-            labels: BTreeMap::new(),
             attachable: true,
-            internal: false,
-            ingress: false,
-            ipv6: false,
-            ipam: Vec::new(),
-            mtu: None,
-            encrypted: None,
+            ..NetworkSpec::default()
         },
-        vni: Vni::MIN,
-        subnets: Vec::new(),
-        last_address: None,
-        last_address_v6: None,
-        is_prepared: false,
-    };
+        Vni::MIN,
+        Vec::new(),
+    );
     records.described.insert(network.clone(), described);
     let both = endpoint("10.0.0.5/24", Some("fd00::5/64"), "both");
     records.endpoints.insert("a".to_owned(), both);
