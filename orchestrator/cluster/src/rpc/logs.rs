@@ -10,13 +10,14 @@
 //! the reader's manager after a change of the leader. No line is missing or comes twice. The lines
 //! of one task are in order; those of several are in the order in which they arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use orch_core::ids::{NodeId, ServiceId, TaskId};
 use orch_core::objects::Task;
 use orch_core::store::State;
+use orch_core::task_state::TaskState;
 use orch_proto::{LogLine, LogOptions, LogRequest, ReadLogsRequest};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -34,6 +35,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 const PATIENCE_TO_CONTINUE: Duration = Duration::from_secs(30);
 /// Pause after an answer that broke off before its first line.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Pause before a followed log is requested again whose task may still write to it.
+const PAUSE_AFTER_END: Duration = Duration::from_millis(200);
 
 /// The nodes that can be asked, and the requests without an answer. Clones share the data.
 #[derive(Clone, Default)]
@@ -128,14 +132,27 @@ impl Logs {
         let mut seen = State::default();
         let mut known = read_before(&wanted);
         let mut reading = JoinSet::new();
+        // A task that starts later has only new lines, so it gets no `tail`.
+        let mut for_later_tasks = wanted.clone();
+        for_later_tasks.options.get_or_insert_default().tail = "all".to_owned();
+        let mut first_tasks = None;
         loop {
             let state = states.borrow_and_update().clone();
-            for log in to_read(&wanted, &seen, &state, &known) {
+            let logs = to_read(&wanted, &seen, &state, &known);
+            let first_tasks = first_tasks.get_or_insert_with(|| {
+                BTreeSet::from_iter(logs.iter().map(|log| log.task.clone()))
+            });
+            for log in logs {
                 let delivered = match known.insert(log.task.clone(), Progress::Reading) {
-                    Some(Progress::Interrupted(delivered)) => delivered,
+                    Some(Progress::Interrupted(delivered) | Progress::Idle(delivered)) => delivered,
                     _ => Delivered::default(),
                 };
-                reading.spawn(log.read(self.clone(), wanted.clone(), delivered, out.clone()));
+                let request = if first_tasks.contains(&log.task) {
+                    &wanted
+                } else {
+                    &for_later_tasks
+                };
+                reading.spawn(log.read(self.clone(), request.clone(), delivered, out.clone()));
             }
             let follow = wanted.options.as_ref().is_some_and(|o| o.follow);
             if reading.is_empty() && (!follow || is_complete(&wanted, &state, &known)) {
@@ -219,7 +236,7 @@ fn to_read(
     let changed = state.changed_tasks(seen).filter_map(|change| change.new);
     let changed = changed.filter(|task| is_wanted(wanted, task) && !known.contains_key(&task.id));
     let interrupted = known.iter().filter_map(|(id, progress)| {
-        let Progress::Interrupted(delivered) = progress else {
+        let (Progress::Interrupted(delivered) | Progress::Idle(delivered)) = progress else {
             return None;
         };
         let log = TaskLog::of(state, state.task(id)?)?;
@@ -239,7 +256,7 @@ async fn finish(
         Progress::Cut => true,
         // The task was removed before its log could go on.
         Progress::Interrupted(delivered) => delivered.until.is_some(),
-        Progress::Reading | Progress::Read => false,
+        Progress::Reading | Progress::Idle(_) | Progress::Read => false,
     };
     let cut = known.iter().filter(|(_, progress)| is_cut(progress));
     let cut: Vec<&str> = cut.map(|(task, _)| task.as_str()).collect();
@@ -266,7 +283,10 @@ fn is_complete(
         (None, _) | (Some(_), Some(Progress::Read)) => true,
         // It ended before it had a container.
         (Some(task), None) => task.status.state.is_terminal(),
-        (Some(_), Some(Progress::Reading | Progress::Interrupted(_) | Progress::Cut)) => false,
+        (
+            Some(_),
+            Some(Progress::Reading | Progress::Idle(_) | Progress::Interrupted(_) | Progress::Cut),
+        ) => false,
     }
 }
 
@@ -282,6 +302,9 @@ struct Delivered {
 /// How far the log of a task was read.
 enum Progress {
     Reading,
+    /// The engine has ended a followed log, as it does while a container does not run, and the
+    /// task had not ended when it was requested.
+    Idle(Delivered),
     /// The node was lost, and may come back.
     Interrupted(Delivered),
     /// The node was lost in the middle, and the reader does not wait for it.
@@ -313,14 +336,16 @@ struct TaskLog {
     service: Option<ServiceId>,
     node: NodeId,
     container: String,
+    has_ended: bool,
     /// Why its node is not asked, if it is not.
     missing: Option<&'static str>,
 }
 
 impl TaskLog {
-    /// `None` until the task has a container.
+    /// `None` until the task starts its container.
     fn of(state: &State, task: &Task) -> Option<Self> {
-        let node = task.node.clone()?;
+        let has_started = task.status.state >= TaskState::Starting;
+        let node = task.node.clone().filter(|_| has_started)?;
         let missing = match state.node(&node) {
             Some(node) if node.may_serve() => None,
             Some(_) => Some("its node is down"),
@@ -330,6 +355,7 @@ impl TaskLog {
             task: task.id.clone(),
             service: task.service().cloned(),
             container: task.status.container.as_ref()?.id.clone(),
+            has_ended: task.status.state.is_terminal(),
             node,
             missing,
         })
@@ -379,9 +405,15 @@ impl TaskLog {
             }
         };
         let mut repeated = Repeated(begun);
+        // The node says so if the log cannot be read. Asking again would only repeat that.
+        let mut has_notice = false;
         loop {
             let message = match answer.next().await {
                 Ok(Some(message)) => message,
+                Ok(None) if follow && !self.has_ended && !has_notice => {
+                    tokio::time::sleep(PAUSE_AFTER_END).await;
+                    return (self.task, Progress::Idle(delivered));
+                }
                 Ok(None) => return (self.task, Progress::Read),
                 Err(error) => {
                     tracing::debug!(task = %self.task, %error, "a log broke off");
@@ -391,6 +423,7 @@ impl TaskLog {
                     return (self.task, Progress::Interrupted(delivered));
                 }
             };
+            has_notice |= message.notice;
             if repeated.has(&message) {
                 continue;
             }

@@ -37,3 +37,29 @@ fn followed_log_of_a_task_ends_when_fully_read_and_that_of_a_service_never_ends(
     assert!(!is_complete(&of_task, &ended, &known(lost)));
     assert!(!is_complete(&of_service, &ended, &known(Progress::Read)));
 }
+
+#[test]
+fn log_is_requested_when_its_task_starts_and_again_if_it_ends_before_its_task() {
+    let web = service(1, "web");
+    let wanted = ReadLogsRequest {
+        service_id: web.id.to_string(),
+        ..ReadLogsRequest::default()
+    };
+    let requested = |status, progress: Option<Progress>| {
+        let mut task = replica(10, &web, DesiredState::Running);
+        task.status.state = status;
+        task.status.container.get_or_insert_default();
+        task.node.get_or_insert(NodeId::from_random(1));
+        let known = BTreeMap::from_iter(progress.map(|progress| (task.id.clone(), progress)));
+        let mut state = State::default();
+        state.apply(1, vec![Change::Put(task.into())]).unwrap();
+        let logs = to_read(&wanted, &State::default(), &state, &known);
+        Vec::from_iter(logs.iter().map(|log| log.has_ended))
+    };
+    let idle = || Some(Progress::Idle(Delivered::default()));
+    assert!(requested(TaskState::Ready, None).is_empty());
+    assert_eq!(requested(TaskState::Starting, None), [false]);
+    assert_eq!(requested(TaskState::Running, idle()), [false]);
+    assert_eq!(requested(TaskState::Complete, idle()), [true]);
+    assert!(requested(TaskState::Complete, Some(Progress::Read)).is_empty());
+}
