@@ -30,14 +30,10 @@ pub struct LocalImage {
 impl Engine {
     /// Inspects an image, if the engine has it.
     pub async fn image(&self, reference: &str) -> Result<Option<LocalImage>, EngineError> {
-        let image = self.docker(CALL_TIMEOUT)?.inspect_image(reference).await;
-        Ok(found(image.map_err(self.error()))?.map(|image| {
-            let layers = image
-                .root_fs
-                .and_then(|root| root.layers)
-                .unwrap_or_default();
+        Ok(self.inspect_image(reference).await?.map(|image| {
+            let layers = image.root_fs.layers.unwrap_or_default();
             LocalImage {
-                id: image.id.unwrap_or_default(),
+                id: image.id,
                 tags: image.repo_tags.unwrap_or_default(),
                 layers: layers
                     .iter()

@@ -12,7 +12,6 @@ use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::{Cause, Problem};
 use orch_core::objects::{ImageRef, PullPolicy, RegistryCredentials};
 
-use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError, PULL_TIMEOUT};
 
 /// How long a pull may be silent. The engine waits forever for a registry that stalls.
@@ -87,9 +86,9 @@ impl Engine {
 
     /// `None` if the engine does not have the image.
     async fn origin(&self, reference: &str) -> Result<Option<Origin>, EngineError> {
-        let local = self.docker(CALL_TIMEOUT)?.inspect_image(reference).await;
+        let local = self.inspect_image(reference).await?;
         let repository = ImageRef::parse(reference).repository;
-        Ok(found(local.map_err(self.error()))?.map(|image| {
+        Ok(local.map(|image| {
             let mut digests = image.repo_digests.iter().flatten();
             match digests.any(|known| ImageRef::parse(known).repository == repository) {
                 true => Origin::Registry,

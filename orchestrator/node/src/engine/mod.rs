@@ -10,6 +10,7 @@ mod events;
 mod fallen;
 mod host_config;
 mod image;
+mod image_inspection;
 mod info;
 mod inspect;
 mod inspections;
