@@ -28,6 +28,8 @@ pub enum Cause {
     WaitsForRoom,
     /// The node of a tracked volume cannot provide it now.
     WaitsForVolume,
+    /// A move, backup or restore of its tracked volume is in progress.
+    WaitsForOperation,
     /// It does not fit on the target of its volume's move.
     RefusedByTarget,
     /// Its image is being pulled from a registry.
@@ -69,7 +71,9 @@ impl Cause {
         let text = match self {
             Self::WaitsForRecovery => format!("{WAITS_FOR_RECOVERY} {detail}"),
             Self::WaitsForRoom => format!("{WAITS_FOR_ROOM} {detail}"),
-            Self::WaitsForVolume | Self::RefusedByTarget => format!("{WAITS_FOR_VOLUME}{detail}"),
+            Self::WaitsForVolume | Self::WaitsForOperation | Self::RefusedByTarget => {
+                format!("{WAITS_FOR_VOLUME}{detail}")
+            }
             Self::Pulling => format!("{PULLING}{detail}"),
             Self::NeverHealthy | Self::Unhealthy => UNHEALTHY.to_owned(),
             Self::Unschedulable

@@ -121,6 +121,10 @@ pub mod container {
     pub const ATTACHED: &str = "orch.attached";
     /// Whether the container has only a loopback interface.
     pub const NO_NETWORK: &str = "orch.no-network";
+    /// What a failed health check does: `replace` the task, or only `report` it.
+    pub const HEALTH: &str = "orch.health";
+    /// Names that lead to the task's own address in its `/etc/hosts`, separated by commas.
+    pub const OWN_NAMES: &str = "orch.own-names";
     /// The role of the socket that a container gets where it mounts the engine's.
     pub const API_ROLE: &str = "orch.api-role";
 }

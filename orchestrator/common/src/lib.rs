@@ -1,6 +1,8 @@
 //! What orchd and orchctl must spell alike.
 
 pub mod cause;
+mod check;
 pub mod labels;
 
 pub use cause::{Cause, Problem};
+pub use check::Check;

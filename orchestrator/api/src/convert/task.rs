@@ -8,9 +8,9 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use ipnet::IpNet;
 use orch_api_types::{GenericResource, Port, TaskSpec};
-use orch_core::objects::Cause;
 use orch_core::objects::service::PublishMode;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
+use orch_core::objects::{Cause, Check};
 use orch_core::objects::{Network, SlotId, Task};
 use orch_core::store::State;
 use orch_core::task_state::{DesiredState, TaskState};
@@ -102,6 +102,9 @@ struct ContainerStatus<'a> {
     pid: i64,
     #[serde(rename = "ExitCode")]
     exit_code: i64,
+    /// Only orchd has this field.
+    #[serde(rename = "Health", skip_serializing_if = "Option::is_none")]
+    check: Option<Check>,
 }
 
 #[derive(Debug, Serialize)]
@@ -232,6 +235,9 @@ fn container_status(status: &TaskStatus) -> Option<ContainerStatus<'_>> {
             0 if has_failed => NOT_STARTED,
             exit_code => exit_code,
         },
+        check: container
+            .and_then(|container| container.check)
+            .filter(|_| !status.state.is_terminal()),
     };
     (has_failed || container.is_some()).then_some(shown)
 }

@@ -12,7 +12,7 @@ pub use orch_common::cause::Exit;
 
 use crate::objects::mount::MountSource;
 use crate::objects::task::{ContainerStatus, TaskOwner, TaskStatus};
-use crate::objects::{Cause, Problem, Task};
+use crate::objects::{Cause, Check, Problem, Task};
 use crate::planted::{self, Fault};
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
@@ -85,6 +85,17 @@ impl Health {
     pub fn serves(self) -> bool {
         matches!(self, Self::Unchecked | Self::Healthy)
     }
+
+    /// The state that a task with this health has reached, and its message.
+    fn status(self) -> (TaskState, &'static str) {
+        match self {
+            Self::Unchecked | Self::Healthy => (TaskState::Running, "started"),
+            Self::Starting => (TaskState::Starting, "starting"),
+            Self::Unhealthy => (TaskState::Starting, "unhealthy"),
+            Self::Paused => (TaskState::Starting, "paused by a user"),
+            Self::Ending => (TaskState::Starting, "ending"),
+        }
+    }
 }
 
 /// An action on the engine.
@@ -142,8 +153,33 @@ pub fn next(task: Option<&Task>, status: &TaskStatus, container: Option<&Contain
         DesiredState::Shutdown | DesiredState::Remove => {
             report(TaskState::Shutdown, "shutdown", container)
         }
-        DesiredState::Ready | DesiredState::Running => forward(task.desired, status, container),
+        DesiredState::Ready | DesiredState::Running => container
+            .filter(|_| task.spec.container.options().only_reports_health)
+            .and_then(|container| report_health(status, container))
+            .unwrap_or_else(|| forward(task.desired, status, container)),
     }
+}
+
+/// The next step of a task whose health check only reports; `None` unless its container runs. Like
+/// any other task, it reaches the state `Running` when it is healthy for the first time.
+fn report_health(status: &TaskStatus, container: &Container) -> Option<Step> {
+    let ContainerState::Running { health, .. } = container.state else {
+        return None;
+    };
+    let (state, message) = health.status();
+    let mut seen = observed(status.state.max(state), message, Some(container));
+    seen.container.as_mut()?.check = match health {
+        Health::Starting => Some(Check::Starting),
+        Health::Healthy => Some(Check::Healthy),
+        Health::Unhealthy => Some(Check::Unhealthy),
+        Health::Unchecked | Health::Paused | Health::Ending => None,
+    };
+    let is_known = (seen.state, &seen.container) == (status.state, &status.container);
+    Some(if is_known {
+        Step::Wait
+    } else {
+        Step::Report(seen)
+    })
 }
 
 /// The next step of a task that is wanted and has not finished.
@@ -182,14 +218,12 @@ fn forward(desired: DesiredState, status: &TaskStatus, container: Option<&Contai
             report(TaskState::Starting, "starting", Some(container))
         }
         ContainerState::Created => Step::Act(Action::Start),
+        ContainerState::Running {
+            health: Health::Unhealthy,
+            ..
+        } => unhealthy(status, container),
         ContainerState::Running { health, .. } => {
-            let (state, message) = match health {
-                Health::Unchecked | Health::Healthy => (TaskState::Running, "started"),
-                Health::Starting => (TaskState::Starting, "starting"),
-                Health::Paused => (TaskState::Starting, "paused by a user"),
-                Health::Ending => (TaskState::Starting, "ending"),
-                Health::Unhealthy => return unhealthy(status, container),
-            };
+            let (state, message) = health.status();
             let is_away = state < TaskState::Running;
             let was_away = status.container.as_ref().is_some_and(|known| known.is_away);
             // A task that has run stays in that state, and says whether it serves clients.
@@ -337,5 +371,6 @@ fn container_status(container: &Container) -> ContainerStatus {
         exit_code,
         hostname: container.hostname.clone(),
         is_away,
+        check: None,
     }
 }

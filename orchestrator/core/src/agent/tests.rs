@@ -63,6 +63,37 @@ fn reported(step: &Step) -> Option<TaskState> {
 }
 
 #[test]
+fn check_that_only_reports_never_stops_a_task_and_is_reported_once_for_each_change() {
+    let mut task = task(DesiredState::Running);
+    let label = (
+        orch_common::labels::container::HEALTH.to_owned(),
+        "report".to_owned(),
+    );
+    Arc::make_mut(&mut task.spec).container.labels = Labels::from([label]).into();
+    task.status = at(TaskState::Starting);
+    for (health, state, is_serving, is_fallback) in [
+        (Health::Starting, TaskState::Starting, false, true),
+        (Health::Unhealthy, TaskState::Starting, false, true),
+        (Health::Healthy, TaskState::Running, true, false),
+        (Health::Unhealthy, TaskState::Running, false, true),
+        (Health::Paused, TaskState::Running, false, false),
+        (Health::Healthy, TaskState::Running, true, false),
+    ] {
+        let container = running(health);
+        let Step::Report(status) = next(Some(&task), &task.status, Some(&container)) else {
+            panic!("{health:?} was not reported");
+        };
+        task.status = status;
+        let seen = (task.status.state, task.is_serving(), task.is_fallback());
+        assert_eq!(seen, (state, is_serving, is_fallback), "{health:?}");
+        assert_eq!(
+            next(Some(&task), &task.status, Some(&container)),
+            Step::Wait
+        );
+    }
+}
+
+#[test]
 fn agent_brings_a_task_from_assigned_to_running_and_reports_its_end() {
     use TaskState as S;
     let starting = Some(running(Health::Starting));
@@ -239,6 +270,7 @@ fn container_that_ran_out_of_memory_is_reported_with_this_reason() {
         exit_code: Some(137),
         hostname: "kafka-1".to_owned(),
         is_away: false,
+        check: None,
     };
     assert_eq!(status.container, Some(container));
 }

@@ -10,7 +10,9 @@ use super::{AddressCommand, Command, ControlError, VolumeCommand, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
-use crate::objects::options::container::{API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, NO_NETWORK};
+use crate::objects::options::container::{
+    API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES,
+};
 use crate::objects::options::cron::has_options;
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
@@ -113,13 +115,9 @@ const FEATURES: &[Feature] = &[
         )
     }),
     fourth(volumes::POLICY, |_, command| asks_for_volumes(command)),
-    Feature {
-        name: "queueing an operation",
-        level: Level::FIFTH,
-        version: "0.5.0",
-        is_used: |_, command| matches!(command, Command::Volume(VolumeCommand::Enqueue(_))),
-        concerns_all_nodes: false,
-    },
+    fifth("queueing an operation", |_, command| {
+        matches!(command, Command::Volume(VolumeCommand::Enqueue(_)))
+    }),
     fourth("storing images and files in the cluster", |_, command| {
         matches!(command, Command::PutArtifact(_) | Command::RemoveImage(_))
     }),
@@ -146,13 +144,13 @@ const FEATURES: &[Feature] = &[
             matches!(command, Command::Ban(_)) || ports.any(|port| port.sources.rate.is_some())
         })
     },
-    Feature {
-        name: "a backup schedule",
-        level: Level::FIFTH,
-        version: "0.5.0",
-        is_used: |_, command| matches!(command, Command::Backup(_)),
-        concerns_all_nodes: false,
-    },
+    fifth("a backup schedule", |_, command| {
+        matches!(command, Command::Backup(_))
+    }),
+    fifth(HEALTH, |_, command| has_container_label(command, HEALTH)),
+    fifth(OWN_NAMES, |_, command| {
+        has_container_label(command, OWN_NAMES)
+    }),
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),
@@ -183,6 +181,15 @@ const fn fourth(name: &'static str, is_used: fn(&State, &Command) -> bool) -> Fe
         version: "0.4.0",
         is_used,
         concerns_all_nodes: false,
+    }
+}
+
+/// A feature of version 0.5.0.
+const fn fifth(name: &'static str, is_used: fn(&State, &Command) -> bool) -> Feature {
+    Feature {
+        level: Level::FIFTH,
+        version: "0.5.0",
+        ..fourth(name, is_used)
     }
 }
 

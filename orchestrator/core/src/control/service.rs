@@ -137,9 +137,14 @@ pub fn is_unchanged(state: &State, service: &Service, spec: &ServiceSpec) -> boo
 }
 
 /// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
-/// wait for their client to attach.
+/// wait for their client to attach. A paused update continues.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
-    let service = get(tx, id)?;
+    let mut service = get(tx, id)?;
+    let is_paused =
+        |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
+    if service.update_status.take_if(is_paused).is_some() {
+        tx.put(service.clone());
+    }
     if !service.runs_once() {
         orchestrate::start_ended(tx, &service);
     }

@@ -107,18 +107,24 @@ pub(crate) fn is_on_down_node(task: &Task, state: &State) -> bool {
 }
 
 /// The tasks that serve clients, by service: they are running and wanted, on a node that is not
-/// down.
+/// down. A service without such a task is served by its [fallbacks](Task::is_fallback).
 fn serving_tasks<'a>(
     tasks: impl Iterator<Item = &'a Arc<Task>>,
     state: &State,
 ) -> BTreeMap<&'a ServiceId, Vec<&'a Arc<Task>>> {
-    let mut serving = BTreeMap::<_, Vec<_>>::new();
-    for task in tasks.filter(|t| t.is_serving() && is_on_living_node(t, state)) {
-        if let Some(service) = task.service() {
-            serving.entry(service).or_default().push(task);
+    let (mut serving, mut fallbacks) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for task in tasks {
+        let chosen = match (task.is_serving(), task.is_fallback()) {
+            (true, _) => &mut serving,
+            (false, true) => &mut fallbacks,
+            (false, false) => continue,
+        };
+        if let Some(service) = task.service().filter(|_| is_on_living_node(task, state)) {
+            chosen.entry(service).or_default().push(task);
         }
     }
-    serving
+    fallbacks.append(&mut serving);
+    fallbacks
 }
 
 fn is_on_living_node(task: &Task, state: &State) -> bool {

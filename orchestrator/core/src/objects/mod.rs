@@ -63,7 +63,7 @@ pub use options::container::ContainerOptions;
 pub use options::endpoint::EndpointOptions;
 pub use options::node::NodeOptions;
 pub use options::service::ServiceOptions;
-pub use orch_common::{Cause, Problem};
+pub use orch_common::{Cause, Check, Problem};
 pub use replacement::{Reason, Replacement, Takeover};
 pub use repository::Repository;
 pub use service::{Service, ServiceSpec};

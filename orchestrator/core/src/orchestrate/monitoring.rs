@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::predicates::is_up_to_date;
 use super::slots::Slot;
 use crate::objects::service::{UpdateConfig, UpdateState};
+use crate::objects::task::RestartCondition;
 use crate::objects::{Service, Task};
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
@@ -49,11 +50,16 @@ fn is_failure(service: &Service, task: &Task) -> bool {
     let Some(since) = rolling_since(service) else {
         return false;
     };
+    // As under Compose, such a task has done its work when it exits with 0.
+    let may_finish = service.spec.options().always_fails_over
+        && task
+            .spec
+            .restart
+            .as_ref()
+            .is_some_and(|policy| policy.condition != RestartCondition::Any);
     let ended = task.is_unhealthy()
-        || matches!(
-            task.status.state,
-            TaskState::Failed | TaskState::Rejected | TaskState::Complete
-        );
+        || matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        || (task.status.state == TaskState::Complete && !may_finish);
     let early = task
         .running_since
         .is_none_or(|start| task.status.since.since(start) <= monitor(&config(service)));

@@ -54,7 +54,8 @@ pub(super) fn destination(
             };
         }
         if operation.kind() != OperationKind::Backup || operation.excludes_tasks() {
-            return wait(binding.describe(tx).unwrap_or_default(), None);
+            let why = binding.describe(tx).unwrap_or_default();
+            return Destination::Wait(Cause::WaitsForOperation.with(&why), None);
         }
     }
     if let Some(obstacle) = binding.obstacle(tx) {

@@ -174,6 +174,13 @@ pub fn new_container(
         // them.
         host_config.dns = gateway(task, networks).map(|gateway| vec![gateway.to_string()]);
     }
+    let own_hosts = own_hosts(task);
+    if !own_hosts.is_empty() {
+        host_config
+            .extra_hosts
+            .get_or_insert_default()
+            .extend(own_hosts);
+    }
     host_config.network_mode = Some(network_mode);
     host_config.log_config = task.log_driver().map(|driver| HostConfigLogConfig {
         typ: Some(driver.name.clone()),
@@ -192,6 +199,29 @@ pub fn new_container(
         body,
         further_networks: endpoints.collect(),
     })
+}
+
+/// The entries for `/etc/hosts` that lead a task's own names to its first address. A name that the
+/// spec has an entry for keeps that.
+fn own_hosts(task: &Task) -> Vec<String> {
+    let spec = &task.spec.container;
+    let mut addresses = task
+        .attachments
+        .iter()
+        .flat_map(|attachment| task.addresses_of(attachment));
+    let Some(address) = addresses.next() else {
+        return Vec::new();
+    };
+    let is_given = |name: &String| {
+        let mut words = spec.hosts.iter().flat_map(|line| line.split_whitespace());
+        words.any(|word| word == name)
+    };
+    let names = spec
+        .options()
+        .own_names
+        .iter()
+        .filter(|name| !is_given(name));
+    names.map(|name| format!("{name}:{address}")).collect()
 }
 
 /// What the container runs, without the parts for its host and its networks.

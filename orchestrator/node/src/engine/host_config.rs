@@ -105,6 +105,9 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         gpus,
         // In `new_container`.
         attached: _,
+        own_names: _,
+        // The agent decides that.
+        only_reports_health: _,
         // The task has no attachments.
         no_network: _,
     } = &options;

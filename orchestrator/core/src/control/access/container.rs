@@ -245,6 +245,8 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         shm_size: _,
         attached: _,
         no_network: _,
+        only_reports_health: _,
+        own_names: _,
     } = parsed.map_err(|error| ControlError::invalid(error.to_string()))?;
     let is_stricter = |option: &String| {
         matches!(

@@ -77,10 +77,18 @@ impl Actor {
         self.as_deployer(state, |deployer| deployer.check_command(command))
     }
 
-    /// Fails if the caller could not deploy a spec, whatever its networks.
+    /// Fails if the caller could not deploy a spec. A draft lists only the networks that exist
+    /// already, so one without any is not taken to be on `ingress`.
     pub fn authorize_draft(&self, state: &State, spec: &ServiceSpec) -> Verdict {
         self.as_deployer(state, |deployer| {
-            deployer.of(&spec.labels)?.check_draft(spec)
+            let stack = deployer.of(&spec.labels)?;
+            stack.check_draft(spec)?;
+            if spec.networks().is_empty() {
+                return Ok(());
+            }
+            stack.check_networks(spec)?;
+            let old = state.service_by_name(&spec.name);
+            stack.check_new_aliases(old.map(AsRef::as_ref), spec)
         })
     }
 

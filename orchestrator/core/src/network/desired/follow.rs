@@ -375,7 +375,14 @@ fn task_looks_alike(a: &Task, b: &Task) -> bool {
         let is_starting = state == TaskState::Starting;
         (PLACED.contains(&state), is_starting, task.holds_addresses())
     };
-    let serves = |task: &Task| (task.is_serving(), task.is_leaving(), task.is_wanted());
+    let serves = |task: &Task| {
+        (
+            task.is_serving(),
+            task.is_fallback(),
+            task.is_leaving(),
+            task.is_wanted(),
+        )
+    };
     looks(a) == looks(b)
         && serves(a) == serves(b)
         && names::container_of(a) == names::container_of(b)

@@ -71,3 +71,30 @@ fn address_of_a_global_task_on_a_lost_host_leads_to_others_only_by_a_label() {
         assert_eq!(backends(&at(&bench, 0), lost).is_some(), is_led);
     }
 }
+
+#[test]
+fn unhealthy_tasks_get_clients_only_while_none_is_healthy() {
+    let (mut bench, network, id) = world();
+    let vips = bench.service(&id).endpoint.vips;
+    let vip = vips.iter().find(|vip| vip.network == network).unwrap();
+    let vni = bench.state.network(&network).unwrap().vni;
+    let frontend = Frontend::Vip {
+        vni,
+        address: vip.address.addr(),
+    };
+    let tasks = bench.tasks(&id);
+    let mut served_after_failure = |task: &Task| {
+        let mut task = task.clone();
+        let container = task.status.container.get_or_insert_default();
+        (container.is_away, container.check) = (true, Some(crate::objects::Check::Unhealthy));
+        bench
+            .write(|tx| {
+                tx.put(task);
+                Ok(())
+            })
+            .unwrap();
+        at(&bench, 0).frontends[&frontend].backends.len()
+    };
+    assert_eq!(served_after_failure(&tasks[0]), 1);
+    assert_eq!(served_after_failure(&tasks[1]), 2);
+}

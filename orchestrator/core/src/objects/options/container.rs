@@ -4,8 +4,8 @@
 //! that host's permission (`orchd --allow-privileges`).
 
 pub use orch_common::labels::container::{
-    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, NO_NETWORK, PRIVILEGED, SECURITY_OPT,
-    SHM_SIZE,
+    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, PRIVILEGED,
+    SECURITY_OPT, SHM_SIZE,
 };
 
 use super::{Errors, Labels, OptionError, Parse, options_of};
@@ -30,6 +30,10 @@ pub struct ContainerOptions {
     pub attached: bool,
     /// See [`NO_NETWORK`].
     pub no_network: bool,
+    /// Whether [`HEALTH`] is `report`.
+    pub only_reports_health: bool,
+    /// See [`OWN_NAMES`].
+    pub own_names: Vec<String>,
     /// See [`API_ROLE`].
     pub api_role: Option<Role>,
 }
@@ -87,6 +91,14 @@ impl ContainerOptions {
                 ENGINE_SOCKET => options.engine_socket = yes()?,
                 ATTACHED => options.attached = yes()?,
                 NO_NETWORK => options.no_network = yes()?,
+                HEALTH if ["report", "replace"].contains(&value.as_str()) => {
+                    options.only_reports_health = value == "report";
+                }
+                HEALTH => return Err(refuse("\"report\" or \"replace\"")),
+                OWN_NAMES if list().all(is_host_name) => {
+                    options.own_names = list().map(str::to_owned).collect();
+                }
+                OWN_NAMES => return Err(refuse("a list of host names")),
                 API_ROLE if labels.get(ENGINE_SOCKET).is_some_and(|on| on == "true") => {
                     return Err(refuse(
                         "possible with the engine's own socket, which has no roles",
@@ -135,6 +147,11 @@ fn is_for_all(option: &str) -> bool {
         ("seccomp" | "label", _) | ("apparmor", "unconfined") => true,
         (_, _) => false,
     }
+}
+
+fn is_host_name(name: &str) -> bool {
+    name.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 fn parse_gpus(text: &str) -> Option<Gpus> {
@@ -201,6 +218,13 @@ mod tests {
             );
         }
         assert!(parsed(SHM_SIZE, "99999999999999g").is_err());
+        assert!(parsed(HEALTH, "report").unwrap().only_reports_health);
+        assert!(!parsed(HEALTH, "replace").unwrap().only_reports_health);
+        assert_eq!(
+            parsed(OWN_NAMES, "db, a.b").unwrap().own_names,
+            ["db", "a.b"]
+        );
+        assert!(parsed(HEALTH, "kill").is_err() && parsed(OWN_NAMES, "db:10.0.0.1").is_err());
         assert_eq!(parsed("app", "web"), Ok(ContainerOptions::default()));
         let wants = |value| parsed(SECURITY_OPT, value).unwrap().need_permission();
         assert!(!wants(

@@ -1,6 +1,6 @@
 //! The observed state of a task, and its cause.
 
-use orch_common::{Cause, Problem};
+use orch_common::{Cause, Check, Problem};
 use serde::{Deserialize, Serialize};
 
 use crate::task_state::TaskState;
@@ -113,6 +113,9 @@ pub struct ContainerStatus {
     /// restarted it and its health is not known yet.
     #[serde(default)]
     pub is_away: bool,
+    /// Its health while it runs, if its check only reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<Check>,
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use orch_common::Check;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NetworkId, NodeId, ServiceId, TaskId};
@@ -185,6 +186,19 @@ impl Task {
         self.is_wanted()
             && self.status.state == TaskState::Running
             && !container.is_some_and(|container| container.is_away)
+    }
+
+    /// Whether it serves clients while no task of its service is healthy: it runs, and its check
+    /// only reports.
+    pub fn is_fallback(&self) -> bool {
+        let check = self
+            .status
+            .container
+            .as_ref()
+            .and_then(|container| container.check);
+        self.is_wanted()
+            && !self.status.state.is_terminal()
+            && matches!(check, Some(Check::Starting | Check::Unhealthy))
     }
 
     /// Whether it served clients until it was asked to stop, and has not stopped yet.

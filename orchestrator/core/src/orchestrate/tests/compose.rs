@@ -141,3 +141,41 @@ fn leaving_unchanged_files_is_not_a_switch_unless_a_late_report_shows_a_write() 
     report(&mut bench, false);
     assert_eq!(switches(&bench), 1);
 }
+
+/// Three replicas that are not restarted, the first of which ends in this state after an update.
+fn updated_until(end: TaskState) -> (Bench, ServiceId) {
+    let mut spec = with_labels(
+        with_restart(RestartCondition::None, 0),
+        &[(FAILOVER, "always")],
+    );
+    spec.mode = ServiceMode::Replicated { replicas: 3 };
+    let (mut bench, id) = running(1, spec);
+    bench.update(&id, new_image).unwrap();
+    bench.simulate_nodes();
+    let is_new = |task: &Arc<Task>| task.spec.container.image == "image:2";
+    let first = bench.wanted(&id).into_iter().find(is_new).unwrap();
+    bench.report(&first, end);
+    (bench, id)
+}
+
+#[test]
+fn exit_with_zero_does_not_pause_an_update_and_a_start_continues_a_paused_one() {
+    let (bench, id) = updated_until(TaskState::Complete);
+    assert_eq!(update_state(&bench, &id), Some(UpdateState::Updating));
+    let (mut bench, id) = updated_until(TaskState::Failed);
+    assert_eq!(update_state(&bench, &id), Some(UpdateState::Paused));
+    bench.write(|tx| control::start_service(tx, &id)).unwrap();
+    bench.run_for(60);
+    assert_ne!(update_state(&bench, &id), Some(UpdateState::Paused));
+    let images = bench
+        .wanted(&id)
+        .into_iter()
+        .map(|task| task.spec.container.image.clone());
+    assert_eq!(Vec::from_iter(images), ["image:2"; 3]);
+    assert!(
+        bench
+            .service(&id)
+            .previous_spec
+            .is_some_and(|spec| spec.task.container.image != "image:2")
+    );
+}

@@ -8,7 +8,7 @@ use orch_core::objects::task::{
     DnsConfig, LogDriver, NetworkAttachmentConfig, ResourceAmounts, Resources, TaskSpec,
     TaskStatus, Ulimit,
 };
-use orch_core::objects::{GenericAmounts, Meta, SlotId};
+use orch_core::objects::{GenericAmounts, SlotId};
 use orch_core::task_state::TaskState;
 use orch_core::time::Timestamp;
 
@@ -18,29 +18,18 @@ mod mount;
 
 fn network(number: u128, name: &str, subnet: &str) -> Network {
     let range: IpNet = subnet.parse().unwrap();
-    Network {
-        id: NetworkId::from_random(number),
-        meta: Meta::default(),
-        spec: NetworkSpec {
+    Network::new(
+        NetworkId::from_random(number),
+        NetworkSpec {
             name: name.to_owned(),
-            labels: BTreeMap::new(),
-            attachable: false,
-            internal: false,
-            ingress: false,
-            ipv6: false,
-            ipam: Vec::new(),
-            mtu: None,
-            encrypted: None,
+            ..NetworkSpec::default()
         },
-        vni: Vni::MIN,
-        subnets: vec![Subnet {
+        Vni::MIN,
+        vec![Subnet {
             range,
             gateway: range.hosts().next().unwrap(),
         }],
-        last_address: None,
-        last_address_v6: None,
-        is_prepared: false,
-    }
+    )
 }
 
 fn attachment(network: u128, address: &str) -> NetworkAttachment {
@@ -413,4 +402,18 @@ fn dns_server_of_a_task_is_its_gateway_unless_others_are_given() {
     };
     assert_eq!(servers(&[]), Some(strings(&["10.0.1.1"])));
     assert_eq!(servers(&["9.9.9.9"]), Some(strings(&["9.9.9.9"])));
+}
+
+#[test]
+fn own_names_lead_to_the_first_address_unless_the_spec_has_an_entry() {
+    let container = ContainerSpec {
+        labels: pairs(&[("orch.own-names", "cache,db")]).into(),
+        hosts: strings(&["192.0.2.1 db"]),
+        ..ContainerSpec::default()
+    };
+    let host_config = of_container(container).unwrap().body.host_config.unwrap();
+    assert_eq!(
+        host_config.extra_hosts.unwrap(),
+        ["db:192.0.2.1", "cache:10.0.1.5"]
+    );
 }
