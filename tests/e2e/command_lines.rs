@@ -5,7 +5,7 @@ mod swarm;
 
 use anyhow::{Result, anyhow, ensure};
 use orch_lab::lab::{self, Daemon, Host};
-use orch_lab::story::stage::Stage;
+use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Output;
 
 use crate::harness::in_swarm;
@@ -112,6 +112,13 @@ fn orchctl_prints_at_least_what_docker_prints_for_a_list_of_commands() -> Result
         stage.orchctl(n1, "secret create --label a=1 key /etc/hostname")?;
         stage.orchctl(n1, "config create --label a=1 settings /etc/hostname")?;
         stage.orchctl(n1, "node update --label-add zone=a --label-add ssd n2")?;
+        // An engine lists the network plugin once it has used it, and its node reports that later.
+        stage.orchctl_until(
+            n1,
+            "node inspect --pretty n2",
+            "n2 lists the plugin",
+            |text| contains(text, &["orchd, overlay"]),
+        )?;
         for words in SAME_OUTPUT {
             same(stage, n1, words, |output| {
                 (output.code, output.stdout.clone())
