@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::predicates::{is_drained, is_settled, node_of, replacement};
+use super::relocate;
 use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor, Wish};
 use crate::objects::node::Availability;
@@ -25,7 +26,9 @@ fn options(state: &State, task: &Task) -> NodeOptions {
 /// task continues until the new one serves. A task that must not be replaced runs to its end.
 pub(super) fn wish(tx: &Tx<'_>, id: &SlotId, slot: &Slot, missing: &BTreeSet<SlotId>) -> Wish {
     let mut leaving = staying(tx, slot);
-    leaving.retain(|task| may_leave(&options(tx, task), id, missing));
+    leaving.retain(|task| {
+        may_leave(&options(tx, task), id, missing) && relocate::hold(tx, task) == Wish::Keep
+    });
     if leaving.is_empty() {
         return Wish::Keep;
     }

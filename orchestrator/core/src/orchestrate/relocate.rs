@@ -29,6 +29,11 @@ pub(super) fn wish(tx: &Tx<'_>, slot: &Slot, task: &Arc<Task>) -> Wish {
         return Wish::Keep;
     }
     let is_alone = slot.wanted().all(|other| other.id == task.id);
+    let is_precopying = operation.is_some_and(|operation| operation.phase == Phase::Preparing);
+    if is_prepared_only && is_alone && is_precopying && !must_leave {
+        // Its predecessor has been stopped, so only this task can serve during the pre-copy.
+        return Wish::Keep;
+    }
     let time = task.waits(tx.now()).unwrap_or(tx.now());
     let request = Request::new(Reason::Move, Some(task))
         .with(is_alone.then_some(Successor::TakesOver(time, Takeover::Move)));
@@ -45,7 +50,7 @@ pub(super) fn wish(tx: &Tx<'_>, slot: &Slot, task: &Arc<Task>) -> Wish {
 /// A task stays on its node while its volumes have yet to move.
 pub(super) fn hold(state: &State, task: &Task) -> Wish {
     match task.occupies_node() && Binding::of(state, task).keeps(task) {
-        true => Wish::Hold,
+        true => Wish::Hold(task.id.clone()),
         false => Wish::Keep,
     }
 }

@@ -12,8 +12,8 @@ use crate::time::Timestamp;
 pub(super) enum Wish {
     /// It has no reason for a change.
     Keep,
-    /// The slot's task may not be sent off its node yet.
-    Hold,
+    /// This task may not be sent off its node yet.
+    Hold(TaskId),
     /// A task should stop, or get a successor, or both.
     Replace(Request),
 }
@@ -82,13 +82,20 @@ impl From<Request> for Wish {
 }
 
 /// The request to carry out first. Of equal reasons, that is the earlier one.
-pub(super) fn rank(wishes: Vec<Wish>) -> Option<Request> {
-    let is_held = wishes.contains(&Wish::Hold);
-    let requests = wishes.into_iter().filter_map(|wish| match wish {
+pub(super) fn rank(wishes: &[Wish]) -> Option<Request> {
+    let is_held = |request: &Request| {
+        matches!(request.reason, Reason::Eviction | Reason::Drain)
+            && request
+                .old
+                .clone()
+                .is_some_and(|old| wishes.contains(&Wish::Hold(old)))
+    };
+    let requests = wishes.iter().filter_map(|wish| match wish {
         Wish::Replace(request) => Some(request),
-        Wish::Keep | Wish::Hold => None,
+        Wish::Keep | Wish::Hold(_) => None,
     });
     requests
-        .filter(|request| !(is_held && matches!(request.reason, Reason::Eviction | Reason::Drain)))
+        .filter(|request| !is_held(request))
         .min_by_key(|request| request.reason)
+        .cloned()
 }

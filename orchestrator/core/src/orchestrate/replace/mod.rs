@@ -39,7 +39,7 @@ pub(super) fn decide(
     // Each request ends a task, or gives one its successor. Anything beyond that waits for the next
     // pass, so that this one ends whatever the modules wish.
     for _ in 0..=slot.wanted().count() {
-        let Some(request) = wish::rank(wishes(tx, pass, slot)) else {
+        let Some(request) = wish::rank(&wishes(tx, pass, slot)) else {
             break;
         };
         carry_out(tx, pass.service, id, slot, request);
@@ -50,7 +50,7 @@ pub(super) fn decide(
     };
     let mut all = wishes(tx, pass, slot);
     all.push(Wish::Replace(paced.clone()));
-    let request = wish::rank(all).filter(|first| *first == paced)?;
+    let request = wish::rank(&all).filter(|first| *first == paced)?;
     carry_out(tx, pass.service, id, slot, request)
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fixture::with_labels;
+use crate::ids::TaskId;
 use crate::objects::options::update::CANARY;
 use crate::objects::{Reason, Replacement};
 use crate::orchestrate::restart_slot;
@@ -22,25 +23,35 @@ const REASONS: [Reason; 9] = [
 
 fn wish(reason: Reason) -> Wish {
     let successor = Successor::After(Timestamp::default());
-    Request::new(reason, None).with(Some(successor)).into()
+    let request = Request {
+        old: Some(TaskId::from_random(1)),
+        ..Request::new(reason, None)
+    };
+    request.with(Some(successor)).into()
 }
 
-fn winner(wishes: Vec<Wish>) -> Option<Reason> {
+fn winner(wishes: &[Wish]) -> Option<Reason> {
     rank(wishes).map(|request| request.reason)
 }
 
 #[test]
 fn more_urgent_reason_wins_in_either_order_and_a_hold_stops_only_drains_and_evictions() {
+    let hold = |number| Wish::Hold(TaskId::from_random(number));
     for (index, urgent) in REASONS.into_iter().enumerate() {
         for other in REASONS.into_iter().skip(index) {
-            assert_eq!(winner(vec![wish(urgent), wish(other)]), Some(urgent));
-            assert_eq!(winner(vec![wish(other), wish(urgent)]), Some(urgent));
+            assert_eq!(winner(&[wish(urgent), wish(other)]), Some(urgent));
+            assert_eq!(winner(&[wish(other), wish(urgent)]), Some(urgent));
         }
         let is_held = [Reason::Eviction, Reason::Drain].contains(&urgent);
-        let held = winner(vec![wish(urgent), Wish::Keep, Wish::Hold]);
+        let held = winner(&[wish(urgent), Wish::Keep, hold(1)]);
         assert_eq!(held, Some(urgent).filter(|_| !is_held));
+        assert_eq!(
+            winner(&[wish(urgent), hold(2)]),
+            Some(urgent),
+            "another task is held"
+        );
     }
-    assert_eq!(winner(vec![Wish::Keep, Wish::Hold]), None);
+    assert_eq!(winner(&[Wish::Keep, hold(1)]), None);
 }
 
 /// Gives the cluster a reason to replace `old`, which is on the first node. Moves meet the other

@@ -327,3 +327,24 @@ fn rollback_during_a_move_never_starts_the_bad_spec_on_the_moved_data() {
     let has_moved = |task: &Arc<Task>| task.is_serving() && task.node != old.node;
     assert!(tasks.iter().any(has_moved), "{tasks:#?}");
 }
+
+#[test]
+fn replacement_whose_predecessor_is_stopping_runs_on_the_source_during_the_precopy() {
+    let (mut bench, id) = Bench::tracking(db("move"));
+    let old = bench.serving(&id);
+    bench
+        .update(&id, |spec| spec.task.force_update += 1)
+        .unwrap();
+    let new = bench
+        .wanted(&id)
+        .into_iter()
+        .find(|task| task.id != old.id)
+        .unwrap();
+    bench.report(&new, TaskState::Ready);
+    assert!(!bench.task(&old.id).is_wanted());
+    bench.move_to("data", 1).unwrap();
+    assert_eq!(bench.operation().phase, Phase::Preparing);
+    assert_eq!(bench.serving(&id).id, new.id);
+    bench.copy_all();
+    assert_eq!(bench.serving(&id).node, Some(bench.node(1)));
+}
