@@ -260,8 +260,8 @@ fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_task
             })
         };
 
-        for host in all {
-            restart_with(host, &["ORCHD_BROKEN_LOOP=DNS".to_owned()])?;
+        for (host, name) in all.into_iter().zip(["DNS", "DNS", "fitness report"]) {
+            restart_with(host, &[format!("ORCHD_BROKEN_LOOP={name}")])?;
         }
         await_unfit(3)?;
         let doctor = stage.refused(n1, "doctor")?;

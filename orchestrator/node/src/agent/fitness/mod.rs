@@ -27,6 +27,8 @@ pub use check::Status;
 pub use disk::disk_fault;
 pub use engine::EngineInfo;
 
+const REPORT_LOOP: &str = "fitness report";
+
 /// Time after which a probe that has not returned is a fault: 200 ticks, but at least 10 s.
 pub fn probe_timeout(options: &Options) -> Duration {
     (options.tick * 200).max(Duration::from_secs(10))
@@ -63,7 +65,12 @@ pub(super) fn monitor(
         client: client.clone(),
         logged: None,
     };
-    loops.repeat("fitness report", report);
+    loops.repeat(REPORT_LOOP, report);
+    let fallback = FallbackReport {
+        loops: loops.statuses(),
+        client: client.clone(),
+    };
+    loops.repeat("fallback fitness report", fallback);
 
     let (described, info) = watch::channel(None);
     let engine = Engine::new(&options.engine_socket);
@@ -147,6 +154,31 @@ impl Periodic for Report {
         self.reported
             .send("this node's fitness", report, send)
             .await;
+    }
+}
+
+/// Tells the leader that [`Report`] keeps panicking, which that cannot do itself.
+struct FallbackReport {
+    loops: watch::Receiver<loops::Statuses>,
+    client: ManagerClient,
+}
+
+impl Periodic for FallbackReport {
+    const PERIOD: Duration = Duration::from_secs(10);
+
+    async fn round(&mut self) {
+        let mut own = self.loops.borrow().clone();
+        own.retain(|name, _| *name == REPORT_LOOP);
+        let Some(fault) = loops::fault(&own, tokio::time::Instant::now()) else {
+            return;
+        };
+        let report = FitnessReport {
+            fault: Some(fault),
+            isolated_for: None,
+        };
+        if let Err(error) = self.client.report_fitness(&report).await {
+            tracing::debug!(%error, "cannot report this node's fitness");
+        }
     }
 }
 
