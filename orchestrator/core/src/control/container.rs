@@ -55,10 +55,10 @@ impl<'a> TaskContainer<'a> {
     /// A key that is largest for the container that a user most likely means.
     fn rank(&self, state: &State) -> impl Ord + use<> {
         let is_reached = state.node(self.node).is_some_and(|node| node.may_serve());
-        let runs = self.task.status.state == TaskState::Running;
+        let runs = self.task.status.state == TaskState::Running || self.task.is_fallback();
         let (is_wanted, created) = (self.task.is_wanted(), self.task.meta.created_at);
         // The replacement of a failed task has a container before it starts, but no log.
-        let has_started = self.task.status.state >= TaskState::Running;
+        let has_started = runs || self.task.status.state > TaskState::Running;
         (is_reached, runs, has_started, runs && is_wanted, created)
     }
 }
@@ -106,7 +106,9 @@ pub fn choose_container<'a>(
     near: &NodeId,
 ) -> Result<TaskContainer<'a>, ControlError> {
     if let Some(service) = state.service_by_name(text) {
-        let running = state.tasks_of(Some(&service.id)).filter(|t| t.is_serving());
+        let running = state
+            .tasks_of(Some(&service.id))
+            .filter(|task| task.is_active());
         let running = running.filter_map(TaskContainer::of);
         let chosen = running.max_by_key(|found| (found.node == near, found.rank(state)));
         return chosen.ok_or_else(|| {

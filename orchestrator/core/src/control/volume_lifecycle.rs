@@ -233,8 +233,7 @@ fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
     volume_lifecycle::abort_stuck(tx, name);
     let mut volume = find_idle(tx, name)?;
     let mut tasks = Group::of(tx, [&volume.name]).tasks(tx).into_iter();
-    if volume_binding::unavailability(tx, &volume).is_none() && tasks.any(|task| task.is_serving())
-    {
+    if volume_binding::unavailability(tx, &volume).is_none() && tasks.any(|task| task.is_active()) {
         return Err(ControlError::FailedPrecondition(format!(
             "volume {name} is in use and intact: scale its services to 0 before you give it up"
         )));

@@ -401,7 +401,7 @@ impl<'a> View<'a> {
             by_label.is_some() || task.slot().is_some_and(|slot| slot.number().is_some())
         };
         let is_lost = |task: &Task| {
-            let is_silent = task.is_serving() && !is_on_living_node(task, self.state);
+            let is_silent = task.is_active() && !is_on_living_node(task, self.state);
             (is_silent && is_replaceable(task)) || task.is_unhealthy()
         };
         for task in self.tasks.iter().filter(|t| t.holds_addresses()) {

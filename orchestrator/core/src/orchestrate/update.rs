@@ -345,7 +345,7 @@ fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot, order: UpdateOrder) -> Wish
     let stops_now = stop_first && tx.level() < Level::FOURTH;
     let (staying, stopping): (Vec<_>, Vec<_>) = slot
         .wanted()
-        .partition(|task| task.is_serving() && !stops_now);
+        .partition(|task| task.is_active() && !stops_now);
     let is_retry = slot
         .newest()
         .is_some_and(|task| is_up_to_date(service, task));

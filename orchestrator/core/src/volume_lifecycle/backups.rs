@@ -49,9 +49,14 @@ fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a A
 
 /// The method of the first user with a repository, or else of the first one with other options.
 fn method(state: &State, volume: &Volume) -> BackupMethod {
-    let options = users(state, volume).map(|of| &of.spec.options().volumes);
+    let options = users(state, volume).map(|service| &service.spec.options().volumes);
     let methods = options.map(|options| options.method.clone());
-    let rank = |of: &BackupMethod| (of.repository.is_empty(), *of == BackupMethod::default());
+    let rank = |method: &BackupMethod| {
+        (
+            method.repository.is_empty(),
+            *method == BackupMethod::default(),
+        )
+    };
     methods.min_by_key(rank).unwrap_or_default()
 }
 
@@ -178,7 +183,8 @@ fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, Str
     for service in volumes.flat_map(|volume| users(state, volume)) {
         if let Some(command) = service.spec.options().volumes.hook.clone() {
             let mut tasks = state.tasks_of(Some(&service.id));
-            let task = tasks.find(|of| of.is_serving() && !of.local_volumes().is_disjoint(names));
+            let task =
+                tasks.find(|task| task.is_active() && !task.local_volumes().is_disjoint(names));
             let name = &service.spec.name;
             let task = task.ok_or_else(|| format!("{name} has no running task for its hook"))?;
             hooks.insert(task.id.clone(), command);

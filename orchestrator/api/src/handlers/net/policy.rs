@@ -309,7 +309,7 @@ fn audited<'a>(state: &'a Store, stack: &str) -> Result<(Named<'a>, Vec<String>)
             .options()
             .policy
             .clone()
-            .is_some_and(|it| it.is_audit)
+            .is_some_and(|policy| policy.is_audit)
     });
     if audited.is_empty() {
         return Err(ApiError::new(

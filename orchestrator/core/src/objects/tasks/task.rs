@@ -201,6 +201,11 @@ impl Task {
             && matches!(check, Some(Check::Starting | Check::Unhealthy))
     }
 
+    /// Whether its process is at work: it serves clients, or would if no task were healthy.
+    pub fn is_active(&self) -> bool {
+        self.is_serving() || self.is_fallback()
+    }
+
     /// Whether it served clients until it was asked to stop, and has not stopped yet.
     pub fn is_leaving(&self) -> bool {
         !self.is_wanted() && self.status.state == TaskState::Running
