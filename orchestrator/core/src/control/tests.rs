@@ -18,6 +18,7 @@ use crate::store::Tx;
 use crate::task_state::{DesiredState, TaskState};
 
 mod containers;
+mod deployments;
 mod encryption;
 mod files;
 mod locking;

@@ -1,5 +1,6 @@
 //! Tracked volumes in the cluster under test. Its nodes copy only when a test lets them.
 
+mod admission;
 mod backups;
 mod moves;
 mod pairs;
