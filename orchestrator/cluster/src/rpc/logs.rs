@@ -373,7 +373,7 @@ impl TaskLog {
         mut delivered: Delivered,
         out: mpsc::Sender<Result<LogLine, Status>>,
     ) -> (TaskId, Progress) {
-        let mut options = wanted.options.unwrap_or_default();
+        let mut options = wanted.options.clone().unwrap_or_default();
         let mut patience = PATIENCE;
         let begun = delivered.until;
         if let Some(position) = begun {
@@ -390,8 +390,8 @@ impl TaskLog {
             }
             Some(reason) => Err(reason),
         };
-        let mut answer = match answer {
-            Ok(answer) => answer,
+        match answer {
+            Ok(answer) => self.pass_on(answer, &wanted, delivered, &out).await,
             Err(reason) => {
                 if !std::mem::replace(&mut delivered.noticed, true) {
                     drop(out.send(Ok(self.notice(reason))).await);
@@ -401,9 +401,24 @@ impl TaskLog {
                     (false, Some(_)) => Progress::Cut,
                     (false, None) => Progress::Read,
                 };
-                return (self.task, progress);
+                (self.task, progress)
             }
-        };
+        }
+    }
+
+    /// Sends the lines of a node's answer to the reader.
+    async fn pass_on(
+        self,
+        mut answer: Answer,
+        wanted: &ReadLogsRequest,
+        mut delivered: Delivered,
+        out: &mpsc::Sender<Result<LogLine, Status>>,
+    ) -> (TaskId, Progress) {
+        let follow = wanted
+            .options
+            .as_ref()
+            .is_some_and(|options| options.follow);
+        let begun = delivered.until;
         let mut repeated = Repeated(begun);
         // The node says so if the log cannot be read. Asking again would only repeat that.
         let mut has_notice = false;
