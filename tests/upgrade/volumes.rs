@@ -25,6 +25,8 @@ fn volume_moves_between_the_fourth_release_and_the_current_build_with_every_writ
     let lab = Lab::up(Options {
         kind: Kind::Full,
         engines_only: true,
+        // On a tmpfs, no file would be updated in place.
+        disk: Some(2048),
         ..Options::daemons(3)
     })?;
     let played = play(&Stage::new(lab.hosts()));

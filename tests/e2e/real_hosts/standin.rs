@@ -140,6 +140,8 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
         ..Options::swarm(4)
     };
     in_lab_with_faults(options, |stage| {
+        lab::expect_error("No space left on device")?;
+        lab::expect_error("membership.json is damaged")?;
         let n1 = stage.host(1)?;
         for network in ["net0", "net1", "net2"] {
             let create = format!("network create --driver overlay --attachable {network}");

@@ -82,7 +82,7 @@ pub struct Options {
     pub live_restore: bool,
     /// The memory limit of each thin host in MiB, for its daemons and containers together.
     pub memory: Option<u64>,
-    /// Whether the engine of each thin host has an ext4 disk of its own, of this size in MiB.
+    /// Whether the engine of each host has an ext4 disk of its own, of this size in MiB.
     pub disk: Option<u64>,
     /// Optional additions to the hosts, such as a second uplink, a VPN, a firewall or a resolver.
     pub environment: Environment,
@@ -224,6 +224,7 @@ impl Lab {
                 }
                 Kind::Full => {
                     full::install(host, &description)?;
+                    (options.disk).map_or(Ok(()), |size| full::add_disk(host, size))?;
                     full::boot(host)?;
                     options.environment.set_up(host)?;
                 }

@@ -43,6 +43,13 @@ pub fn use_old_rsync(host: Host) -> Result<()> {
     overlay_programs(host, &Path::new(rsync::ROOT).join("usr"))
 }
 
+/// The same for a full host, whose services would not see another mount.
+pub fn install_old_rsync(host: Host) -> Result<()> {
+    const PROGRAM: &str = "usr/bin/rsync";
+    let installed = host.path(&format!("/{PROGRAM}"))?;
+    Ok(fs::copy(Path::new(rsync::ROOT).join(PROGRAM), installed).map(drop)?)
+}
+
 /// Runs `work` while a thin host has the files of the directory `usr` in its `/usr`.
 pub fn with_programs(host: Host, usr: &Path, work: impl FnOnce() -> Result<()>) -> Result<()> {
     overlay_programs(host, usr)?;

@@ -25,6 +25,7 @@ fi
 root="$STATE/root"
 mkdir -p "$root" "$STATE/files" "$STATE/work" "$STATE/docker" "$STATE/containerd"
 mount -t overlay -o "lowerdir=$BASE,upperdir=$STATE/files,workdir=$STATE/work" "$NODE" "$root"
+[ ! -e "$STATE/docker.img" ] || mount -o loop,discard "$STATE/docker.img" "$STATE/docker"
 # Engines make overlays, which cannot be on another overlay.
 for engine in docker containerd; do
     mkdir -p "$root/var/lib/$engine"

@@ -8,6 +8,7 @@ mod disk;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use xtask_base::cmd::Cmd;
 use xtask_base::package::{self, Programs, Size};
 use xtask_base::wait::secs;
 use xtask_base::workspace;
@@ -31,6 +32,14 @@ fn package_file() -> PathBuf {
 /// Writes a host's own files. The host then has Debian and Docker Engine, but not yet orchd.
 pub fn install(host: Host, lab: &Description) -> Result<()> {
     disk::write(host, lab)
+}
+
+/// Makes an ext4 file system, which each boot mounts as the engine's directory.
+pub fn add_disk(host: Host, mebibytes: u64) -> Result<()> {
+    let image = Cmd::new("mkfs.ext4")
+        .words("-q -m 0")
+        .arg(host.state().join("docker.img"));
+    image.arg(format!("{mebibytes}M")).ok().map(drop)
 }
 
 /// Boots a host and waits until its Docker Engine answers. The host's network must exist already.
