@@ -10,8 +10,8 @@ use orch_units::Blob;
 use tar::{EntryType, Header};
 use walkdir::WalkDir;
 
+use crate::at;
 use crate::store::Hasher;
-use crate::{at, invalid};
 
 /// Limit of the files' total size.
 pub const MAX_BYTES: u64 = 1 << 30;
@@ -35,7 +35,8 @@ struct Entry {
 
 impl Tree {
     /// Lists the files of `root`, which may be missing. Leaves out sockets, pipes and devices, and
-    /// the contents of `excluded` directories. Fails as soon as a limit is exceeded.
+    /// the contents of `excluded` directories. Fails with `FileTooLarge` as soon as a limit is
+    /// exceeded.
     pub fn scan(root: &Path, excluded: &[PathBuf]) -> io::Result<Self> {
         let (mut tree, mut bytes) = (Self::default(), 0);
         if !root.try_exists().map_err(at(root))? {
@@ -72,7 +73,8 @@ impl Tree {
                     "the limit of {} GiB or {MAX_ENTRIES} files",
                     MAX_BYTES >> 30
                 );
-                return Err(invalid(format!("{} exceeds {limit}", root.display())));
+                let message = format!("{} exceeds {limit}", root.display());
+                return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
             }
         }
         Ok(tree)
@@ -89,6 +91,13 @@ impl Tree {
     pub fn files(&self) -> impl Iterator<Item = &Path> {
         let files = self.entries.iter().filter(|entry| !entry.metadata.is_dir());
         files.map(|entry| entry.path.as_path())
+    }
+
+    /// The same files without those of Git's directories; `None` if it has none.
+    pub fn without_git(&self) -> Option<Self> {
+        let is_own = |entry: &&Entry| entry.name.iter().all(|part| part != ".git");
+        let entries = Vec::from_iter(self.entries.iter().filter(is_own).cloned());
+        (entries.len() < self.entries.len()).then_some(Self { entries })
     }
 
     /// The digest and size of its archive.

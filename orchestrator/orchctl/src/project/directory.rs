@@ -11,6 +11,9 @@ use orch_common::labels::files::FILES_MODE as MODE;
 use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
 
+/// Label of a volume whose directory has `.git`: the digest of the other files.
+const CONTENT: &str = "orchctl.compose.content";
+
 /// A directory or file that services mount by a relative path.
 #[derive(Debug, Clone)]
 pub struct Directory {
@@ -22,7 +25,9 @@ pub struct Directory {
     pub must_exist: bool,
     /// What `x-orch` says that it is.
     pub stated: Option<Kind>,
-    /// Directories inside it that are mounted by themselves.
+    /// The path whose volume it has, if `x-orch` says that it was moved.
+    pub former: Option<PathBuf>,
+    /// Directories inside it that are mounted by themselves, or that other mounts hide.
     pub excluded: Vec<PathBuf>,
 }
 
@@ -60,8 +65,17 @@ const MODES: [(Mode, &str); 4] = [
 pub struct Version {
     /// The digest of its archive.
     pub archive: Digest,
+    /// The digest of an archive without its `.git`, if it has one.
+    pub content: Option<Digest>,
     /// Whether it is a single file.
     pub is_file: bool,
+}
+
+impl Version {
+    /// Whether they differ at most in `.git`.
+    pub fn has_same_files(self, other: Self) -> bool {
+        self == other || (self.content.is_some() && self.content == other.content)
+    }
 }
 
 /// What the mounts of a directory say.
@@ -107,14 +121,29 @@ impl Directory {
             is_writable: false,
             must_exist: false,
             stated: None,
+            former: None,
             excluded: Vec::new(),
+        }
+    }
+
+    /// Whether it is streamed into its volume when the cluster has none yet, instead of traveling
+    /// as an archive. Source code must not become data by its size alone.
+    pub fn is_imported(&self, is_too_large: bool, is_source_code: bool) -> bool {
+        match self.stated {
+            Some(kind) => kind == Kind::Data,
+            None => self.is_writable && is_too_large && !is_source_code,
         }
     }
 
     /// Decides what its mounts say from now on.
     pub fn decide(&self, facts: &Facts<'_>) -> Result<Shipment> {
         let local = facts.local.clone().map_err(|error| {
-            anyhow!("{error}: mount it by an absolute path to keep it on one node, or build it into an image")
+            anyhow!("{error}: build it into an image, or list it under x-orch.data if it is a data directory")
+        });
+        // Git writes to `.git` even for `git status`.
+        let local = local.map(|(version, is_empty)| match facts.running {
+            Some(running) if version.has_same_files(running.version) => (running.version, is_empty),
+            Some(_) | None => (version, is_empty),
         });
         let is_written = facts.copies.iter().any(|copy| !copy.unchanged);
         let running = facts
@@ -154,6 +183,7 @@ impl Directory {
                 Ok((version, _)) if version.is_file => data(version),
                 Ok(_) | Err(_) => data(Version {
                     archive: facts.empty,
+                    content: None,
                     is_file: false,
                 }),
             },
@@ -180,6 +210,11 @@ impl Shipment {
             (MODE.to_owned(), mode.to_owned()),
         ]);
         labels.extend((self.sync > 0).then(|| (SYNC.to_owned(), self.sync.to_string())));
+        labels.extend(
+            self.version
+                .content
+                .map(|digest| (CONTENT.to_owned(), digest.to_string())),
+        );
         labels
     }
 
@@ -190,6 +225,7 @@ impl Shipment {
         Some(Self {
             version: Version {
                 archive: labels.get(FILES)?.parse().ok()?,
+                content: labels.get(CONTENT).and_then(|digest| digest.parse().ok()),
                 is_file: !mount.volume_options.subpath.is_empty(),
             },
             mode: MODES.iter().find(|(_, name)| name == mode)?.0,

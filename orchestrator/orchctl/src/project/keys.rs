@@ -118,7 +118,9 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
                 .as_str()
                 .unwrap_or(&format!("{project}-{name}").to_lowercase()),
         ),
+        has_image_key: image.is_string(),
         is_built,
+        lowest_port: lowest_port(&keys),
         keys,
         ..Service::default()
     };
@@ -129,6 +131,13 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
     service.translate_platform();
     service.translate_process();
     service
+}
+
+fn lowest_port(keys: &Value) -> Option<u16> {
+    let exposed =
+        items(&keys["expose"]).filter_map(|port| text(port).split(['/', '-']).next()?.parse().ok());
+    let targets = items(&keys["ports"]).filter_map(|port| port["target"].as_u64()?.try_into().ok());
+    exposed.chain(targets).min()
 }
 
 impl Service {

@@ -6,7 +6,7 @@
 //! 1. [`Project::read`] replaces the keys that a stack lacks (`keys`, `network`), and finds the
 //!    project's directories among the mounts (`mounts`).
 //! 2. The caller makes a [`Plan`]: the images, and what each [`directory`] is.
-//! 3. [`Project::stack`] writes the file, with volumes and placement (`volumes`).
+//! 3. [`Project::stack`] writes the file, with its `volumes` and `placement`.
 //!
 //! Pure: files, images and the cluster's state come from the caller.
 
@@ -14,6 +14,10 @@ pub mod directory;
 mod keys;
 mod mounts;
 mod network;
+pub mod outline;
+mod placement;
+mod proxies;
+pub mod swaps;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -22,19 +26,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail, ensure};
+use jiff::Timestamp;
 pub use orch_common::labels::container::NO_NETWORK;
+use orch_common::labels::container::{HEALTH, OWN_NAMES};
 use orch_compose::{Document, Node, Options, Source};
 use serde_json::{Map, Value, json};
 
 pub use keys::PullPolicy;
 pub use mounts::normalized;
-pub use volumes::ANONYMOUS;
+pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, is_anonymous_of};
 
 use directory::{Directory, Shipment};
 use mounts::Mount;
 
 /// Label of a service: the ID of its image in the engine that it was pushed from.
 pub const IMAGE_ID: &str = "com.docker.compose.image";
+/// Label of a service: when its pushed image was built.
+pub const IMAGE_CREATED: &str = "orchctl.compose.image-created";
+/// Label of a service: the short IDs of the pushed images that it ran before, the newest first.
+pub const EARLIER_IMAGES: &str = "orchctl.compose.earlier-images";
+/// Longest name of a service, and of a DNS label.
+pub const MAX_NAME: usize = 63;
 /// Label of the services of `compose run`.
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// Label of a service whose name in the project differs from its [`stack_key`]: that name.
@@ -59,6 +71,8 @@ pub struct Project {
 pub struct Service {
     /// The name of its image, with a tag.
     pub image: String,
+    /// Whether the file names that image.
+    pub has_image_key: bool,
     /// Whether Compose can build that.
     pub is_built: bool,
     /// When the image is pulled or built.
@@ -68,6 +82,12 @@ pub struct Service {
     /// The keys that a stack reads, without `image` and `volumes`.
     keys: Value,
     mounts: Vec<Mount>,
+    /// The lowest port in `expose` and `ports`.
+    lowest_port: Option<u16>,
+    /// The names under which it finds itself.
+    own_names: Vec<String>,
+    /// Whether the project's own proxy looks for it among the containers of its node.
+    is_behind_proxy: bool,
     /// `volumes_from`: services, and whether their mounts become read-only.
     inherits: Vec<(String, bool)>,
     warnings: Vec<String>,
@@ -86,6 +106,10 @@ pub struct Plan {
     pub adopted: BTreeMap<(String, String), BTreeMap<u64, String>>,
     /// The node for services that depend on one host.
     pub home: Option<String>,
+    /// By service: what distinguishes its anonymous volumes from those of its removed predecessors.
+    pub generations: BTreeMap<String, String>,
+    /// Whether a node lacks feature level 5, and with it Compose's health checks.
+    pub is_below_level_5: bool,
 }
 
 /// The image that a service runs.
@@ -95,8 +119,26 @@ pub struct PinnedImage {
     pub reference: String,
     /// See [`IMAGE_ID`]; empty for an image from a registry.
     pub source_id: String,
+    /// See [`IMAGE_CREATED`].
+    pub created: Option<Timestamp>,
+    /// See [`EARLIER_IMAGES`].
+    pub earlier: Vec<String>,
     /// The paths of its `VOLUME` instructions.
     pub volumes: Vec<String>,
+}
+
+impl PinnedImage {
+    fn write_labels(&self, labels: &mut Value) {
+        let created = self.created.map(|time| time.to_string());
+        let all = [
+            (IMAGE_ID, self.source_id.clone()),
+            (IMAGE_CREATED, created.unwrap_or_default()),
+            (EARLIER_IMAGES, self.earlier.join(",")),
+        ];
+        for (key, value) in all.into_iter().filter(|(_, value)| !value.is_empty()) {
+            labels[key] = json!(value);
+        }
+    }
 }
 
 impl Project {
@@ -127,7 +169,10 @@ impl Project {
             );
         }
         project.inherit_mounts();
-        project.read_stated_kinds(written)?;
+        project.unify_spellings();
+        project.read_extension(written)?;
+        project.separate_directories();
+        project.connect_proxies();
         project.connect();
         Ok(project)
     }
@@ -189,21 +234,26 @@ impl Project {
             let mut keys = service.keys.clone();
             let image = plan.images.get(name);
             keys["image"] = json!(image.map_or(&service.image, |image| &image.reference));
-            if let Some(image) = image.filter(|image| !image.source_id.is_empty()) {
-                keys["deploy"]["labels"][IMAGE_ID] = json!(image.source_id);
+            if let Some(image) = image {
+                image.write_labels(&mut keys["deploy"]["labels"]);
+            }
+            if !plan.is_below_level_5 {
+                service.write_health(&mut keys["labels"]);
             }
             if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
                 let all = std::mem::take(needed).into_iter();
                 let kept = all.filter(|(name, _)| selected.contains(name));
-                needed.extend(kept.map(|(name, condition)| (stack_key(&name), condition)));
+                needed.extend(
+                    kept.map(|(name, condition)| (stack_key(&self.name, &name), condition)),
+                );
             }
-            if stack_key(name) != *name {
+            let key = stack_key(&self.name, name);
+            if key != *name {
                 keys["deploy"]["labels"][SERVICE] = json!(name);
             }
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
             volumes::move_by_default(&mut keys);
-            let key = stack_key(name);
             ensure!(
                 key == *name || !self.services.contains_key(&key),
                 "services {name} and {key} would have the same name on a cluster: rename one"
@@ -229,6 +279,30 @@ impl Project {
         })
     }
 
+    /// The name of one of its services in the cluster.
+    pub fn cluster_name(&self, service: &str) -> String {
+        cluster_name(&self.name, service)
+    }
+
+    /// The name in the files of a service with this name in the cluster.
+    pub fn name_of<'a>(&'a self, in_cluster: &'a str) -> &'a str {
+        let mut names = self.services.keys();
+        names
+            .find(|name| self.cluster_name(name) == in_cluster)
+            .map_or(in_cluster, String::as_str)
+    }
+
+    /// Overrides the number of a service's replicas.
+    pub fn scale(&mut self, name: &str, replicas: u64) -> Result<()> {
+        let service = self.services.get_mut(name);
+        let keys = &mut service
+            .ok_or_else(|| anyhow!("no such service: {name}"))?
+            .keys;
+        take(keys, "scale");
+        keys["deploy"]["replicas"] = json!(replicas);
+        Ok(())
+    }
+
     /// The top-level volumes by their names in the cluster, with whether they are external.
     pub fn volumes(&self) -> impl Iterator<Item = (&str, bool)> {
         let declared = self.sections.get("volumes").into_iter().flat_map(entries);
@@ -236,9 +310,42 @@ impl Project {
     }
 }
 
+impl Service {
+    /// As under Compose, a check only reports, and may use the service's own name.
+    fn write_health(&self, labels: &mut Value) {
+        if labels[HEALTH].is_null() {
+            labels[HEALTH] = json!("report");
+        }
+        if labels[OWN_NAMES].is_null() && !self.own_names.is_empty() {
+            labels[OWN_NAMES] = json!(self.own_names.join(","));
+        }
+    }
+}
+
+/// A service's name in the cluster.
+pub fn cluster_name(project: &str, service: &str) -> String {
+    crate::stack::full_name(project, &stack_key(project, service))
+}
+
 /// A service's name in the stack. It cannot have dots there, because they separate a task's slot.
-pub fn stack_key(service: &str) -> String {
-    service.replace('.', "-")
+/// If it is too long, a digest replaces its end.
+fn stack_key(project: &str, service: &str) -> String {
+    let (key, room) = (
+        service.replace('.', "-"),
+        MAX_NAME.saturating_sub(project.len() + 1),
+    );
+    if key.len() <= room {
+        return key;
+    }
+    let digest = short_digest(service);
+    let kept = key.chars().take(room.saturating_sub(digest.len()));
+    kept.chain(digest.chars()).collect()
+}
+
+/// Eight hexadecimal digits that differ for different texts.
+fn short_digest(text: &str) -> String {
+    let digest = orch_content::digest_of(&mut text.as_bytes()).map(|blob| blob.digest.short());
+    digest.unwrap_or_default().chars().take(8).collect()
 }
 
 /// A template for exactly this text. A cluster expands `{{...}}` in variables; Compose does not.

@@ -1,9 +1,9 @@
 //! Reads the mounts of services, and finds the project's directories among them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use orch_compose::Node;
 use serde_json::{Value, json};
 
@@ -11,6 +11,8 @@ use super::directory::{Directory, Kind};
 use super::{Project, Service, items, take, text};
 
 const EXTENSION: &str = "x-orch";
+pub(super) const SOCKET_WARNING: &str = "volumes has Docker's socket, which shows only the containers \
+    of the task's own node; on a manager, a program's Swarm mode shows all services";
 
 /// A mount of a service.
 #[derive(Debug, Clone)]
@@ -101,16 +103,18 @@ impl Service {
                 }
             };
             if matches!(&source, Source::Host(path) if path.ends_with("docker.sock")) {
-                self.warnings.push(
-                    "volumes has Docker's socket, which shows only the containers of the task's own node; \
-                     on a manager, a program's Swarm mode shows all services".to_owned(),
-                );
+                self.warnings.push(SOCKET_WARNING.to_owned());
+            }
+            let mut keys = keys.clone();
+            if keys["type"] == "volume" {
+                // For `:z`, Compose writes `bind.selinux`. The engine labels volumes anyway.
+                take(&mut keys, "bind");
             }
             self.mounts.push(Mount {
                 source,
                 target: text(&keys["target"]).to_owned(),
                 read_only,
-                keys: keys.clone(),
+                keys,
             });
         }
     }
@@ -123,6 +127,67 @@ pub(super) fn creates_source(mount: &Value) -> bool {
 }
 
 impl Project {
+    /// Adds a mount to a service, from `[SOURCE:]TARGET[:ro]`. A relative source is below `base`.
+    pub fn mount(&mut self, service: &str, text: &str, base: &Path) -> Result<()> {
+        let (source, target, mode) = match text.split(':').collect::<Vec<_>>()[..] {
+            [target] => ("", target, "rw"),
+            [source, target] => (source, target, "rw"),
+            [source, target, mode @ ("ro" | "rw")] => (source, target, mode),
+            _ => bail!("--volume {text}: expected [SOURCE:]TARGET[:ro]"),
+        };
+        let read_only = mode == "ro";
+        let mut keys = json!({"type": "volume", "source": source, "target": target});
+        let source = match source.chars().next() {
+            None => Source::Anonymous(service.to_owned()),
+            Some('/') => {
+                (keys["type"], keys["bind"]) = (json!("bind"), json!({}));
+                Source::Host(source.into())
+            }
+            Some('.') => {
+                let path = normalized(&base.join(source));
+                let known = self
+                    .directories
+                    .iter()
+                    .find(|(_, known)| known.path == path);
+                let key =
+                    known.map_or_else(|| normalized(Path::new(source)), |(key, _)| key.clone());
+                let directory = self
+                    .directories
+                    .entry(key.clone())
+                    .or_insert_with(|| Directory::at(path.clone()));
+                ensure!(
+                    directory.path == path,
+                    "--volume {text}: the project mounts another directory by that path"
+                );
+                directory.is_writable |= !read_only;
+                Source::Directory(key)
+            }
+            Some(_) => {
+                let declared = self.sections.entry("volumes").or_insert(json!({}));
+                if declared[source].is_null() {
+                    declared[source] = json!({"name": source});
+                }
+                Source::Volume(source.to_owned())
+            }
+        };
+        let mounts = &mut self
+            .services
+            .get_mut(service)
+            .ok_or_else(|| anyhow!("no such service: {service}"))?
+            .mounts;
+        // The first mount of a target counts.
+        mounts.insert(
+            0,
+            Mount {
+                source,
+                target: target.to_owned(),
+                read_only,
+                keys,
+            },
+        );
+        Ok(())
+    }
+
     /// Applies `volumes_from`.
     pub(super) fn inherit_mounts(&mut self) {
         let sources: Vec<(String, Value)> = self
@@ -181,13 +246,50 @@ impl Project {
                     keys: Value::Null,
                 }),
         );
-        let mut targets = std::collections::BTreeSet::new();
+        let mut targets = BTreeSet::new();
         all.retain(|mount| targets.insert(PathBuf::from(&mount.target)));
         all
     }
 
-    /// Reads `x-orch: {files: [PATH...], data: [PATH...]}`, and separates nested directories.
-    pub(super) fn read_stated_kinds(&mut self, written: &Node) -> Result<()> {
+    /// Gives all mounts of one directory the same key: the shortest of its relative paths.
+    pub(super) fn unify_spellings(&mut self) {
+        let mut spellings = Vec::from_iter(std::mem::take(&mut self.directories));
+        spellings.sort_by_key(|(key, _)| key.components().count());
+        let mut keys: BTreeMap<PathBuf, PathBuf> = BTreeMap::new();
+        let mut renamed = BTreeMap::new();
+        for (spelling, directory) in spellings {
+            let key = keys
+                .entry(normalized(&directory.path))
+                .or_insert(spelling.clone());
+            let unified = self
+                .directories
+                .entry(key.clone())
+                .or_insert(directory.clone());
+            unified.is_writable |= directory.is_writable;
+            unified.must_exist |= directory.must_exist;
+            renamed.insert(spelling, key.clone());
+        }
+        for mount in self
+            .services
+            .values_mut()
+            .flat_map(|service| &mut service.mounts)
+        {
+            let key = match &mount.source {
+                Source::Directory(spelling) => renamed.get(spelling),
+                Source::Host(path) => keys.get(&normalized(path)),
+                Source::Volume(_) | Source::Anonymous(_) | Source::Memory => None,
+            };
+            if let Some((key, directory)) =
+                key.and_then(|key| Some((key, self.directories.get_mut(key)?)))
+            {
+                directory.is_writable |= !mount.read_only;
+                mount.source = Source::Directory(key.clone());
+            }
+        }
+    }
+
+    /// Reads `x-orch: {files: [PATH...], data: [PATH...], moved: {PATH: FORMER}}`.
+    pub(super) fn read_extension(&mut self, written: &Node) -> Result<()> {
         let extension = written.get(EXTENSION);
         if extension.is_some_and(|node| node.as_map().is_none()) {
             bail!("{EXTENSION} must be a map with the lists \"files\" and \"data\"");
@@ -196,7 +298,13 @@ impl Project {
             let kind = match key.as_str() {
                 "files" => Kind::Files,
                 "data" => Kind::Data,
-                _ => bail!("{EXTENSION}.{key} is not a known key: use \"files\" or \"data\""),
+                "moved" => {
+                    self.read_moves(paths)?;
+                    continue;
+                }
+                _ => bail!(
+                    "{EXTENSION}.{key} is not a known key: use \"files\", \"data\" or \"moved\""
+                ),
             };
             for path in paths
                 .items()
@@ -215,14 +323,54 @@ impl Project {
                 }
             }
         }
-        self.separate_directories();
         Ok(())
     }
 
+    fn read_moves(&mut self, moves: &Node) -> Result<()> {
+        let invalid =
+            || anyhow!("{EXTENSION}.moved must be a map from paths to their former paths");
+        for (path, former) in moves.as_map().ok_or_else(invalid)? {
+            let former = normalized(Path::new(former.as_text().ok_or_else(invalid)?));
+            match self.directories.get_mut(&normalized(Path::new(path))) {
+                Some(directory) => directory.former = Some(former),
+                None => self.warnings.push(format!(
+                    "{EXTENSION}.moved has {path}, which no enabled service mounts"
+                )),
+            }
+        }
+        Ok(())
+    }
+
+    /// The paths inside a directory that other mounts hide in every service that mounts it.
+    fn hidden_in(&self, key: &Path) -> BTreeSet<PathBuf> {
+        let mut views = Vec::new();
+        for name in self.services.keys() {
+            let mounts = self.mounts_of(name, &|_| Vec::new());
+            let is_own =
+                |mount: &&Mount| matches!(&mount.source, Source::Directory(own) if own == key);
+            for outer in mounts.iter().filter(is_own) {
+                let inside = mounts
+                    .iter()
+                    .filter_map(|inner| Path::new(&inner.target).strip_prefix(&outer.target).ok());
+                let inside = inside.filter(|path| !path.as_os_str().is_empty());
+                views.push(BTreeSet::from_iter(inside.map(Path::to_owned)));
+            }
+        }
+        views
+            .into_iter()
+            .reduce(|hidden, view| &hidden & &view)
+            .unwrap_or_default()
+    }
+
     /// A writable directory is left out of those that contain it: it may be a database.
-    fn separate_directories(&mut self) {
+    /// So is what no task can see.
+    pub(super) fn separate_directories(&mut self) {
         let all = self.directories.clone();
-        for (key, outer) in &mut self.directories {
+        let hidden = Vec::from_iter(all.keys().map(|key| self.hidden_in(key)));
+        for ((key, outer), hidden) in self.directories.iter_mut().zip(hidden) {
+            outer
+                .excluded
+                .extend(hidden.iter().map(|path| outer.path.join(path)));
             let inside = all
                 .iter()
                 .filter(|(other, inner)| *other != key && inner.path.starts_with(&outer.path));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
-use super::{NO_NETWORK, Project, Service, entries, items, push, stack_key, take, text};
+use super::{MAX_NAME, NO_NETWORK, Project, Service, entries, items, push, stack_key, take, text};
 
 /// The name of the host's network in the stack file.
 const HOST_NETWORK: &str = "orch-host";
@@ -59,6 +59,8 @@ impl Project {
                     .as_str()
                     .map_or_else(|| format!("{}-{name}-1", self.name), str::to_owned),
             );
+            let own_names = [name.as_str()].into_iter().chain(container.as_str());
+            service.own_names = own_names.map(str::to_owned).collect();
             aliases.extend(
                 service.keys["hostname"]
                     .as_str()
@@ -66,7 +68,8 @@ impl Project {
                     .map(str::to_owned),
             );
             aliases.push(name.clone());
-            aliases.retain(|alias| *alias != stack_key(name));
+            let is_dns_name = |alias: &str| alias.split('.').all(|label| label.len() <= MAX_NAME);
+            aliases.retain(|alias| *alias != stack_key(&self.name, name) && is_dns_name(alias));
             service.translate_ports();
             service.translate_networks(&aliases, &mut networks);
         }

@@ -107,7 +107,10 @@ pub enum Condition {
 pub struct Dependency {
     /// What the other service waits for.
     pub condition: Condition,
-    pub(super) required: bool,
+    /// Whether the other service restarts with this one. Only `orchctl compose` does that.
+    pub restart: bool,
+    /// Whether the other service fails if this one does, or is missing.
+    pub required: bool,
 }
 
 /// A service, as the cluster should have it.
@@ -394,10 +397,11 @@ fn depends_on(fields: &mut Fields<'_>) -> Result<BTreeMap<String, Dependency>, D
             _ => Condition::Started,
         };
         let required = fields.flag("required")?.unwrap_or(true);
-        fields.skip(&["restart"]);
+        let restart = fields.flag("restart")?.unwrap_or(false);
         fields.end()?;
         let dependency = Dependency {
             condition,
+            restart,
             required,
         };
         needed.insert(name.to_owned(), dependency);

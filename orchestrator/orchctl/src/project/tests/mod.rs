@@ -7,9 +7,12 @@ use orch_content::Digest;
 use super::directory::{Facts, Kind, Mode, Version};
 use super::*;
 
+mod compose_habits;
+
 fn version(number: u8) -> Version {
     Version {
         archive: Digest([number; 32]),
+        content: None,
         is_file: false,
     }
 }
@@ -24,21 +27,28 @@ fn facts(number: u8) -> Facts<'static> {
     }
 }
 
-/// The specs for services as Compose prints them, with relative paths below `/p`.
-fn translate(services: &Value) -> Result<BTreeMap<String, ServiceSpec>> {
-    let mut config = json!({"name": "p", "services": services, "volumes": {"a": {"name": "p_a"}, "b": {"name": "p_b"}}});
+/// A project of services as Compose prints them, in the directory `/p`.
+fn project(services: &Value, extension: &Value) -> Result<Project> {
+    let volumes = json!({"a": {"name": "p_a"}, "b": {"name": "p_b"}, "bound": {"name": "p_bound", "driver_opts": {"device": "/srv"}}});
+    let mut config =
+        json!({"name": "p", "services": services, "volumes": volumes, "x-orch": extension});
     for service in config["services"].as_object_mut().unwrap().values_mut() {
-        service["image"] = json!("x");
+        service["image"] = json!(service["image"].as_str().unwrap_or("x"));
     }
     let text = config.to_string();
     let written = orch_compose::parse(Source {
         name: "",
         bytes: text.as_bytes(),
     })?;
-    let project = Project::read(
-        serde_json::from_str(&text.replace("\"./", "\"/p/"))?,
-        &written,
-    )?;
+    let resolved = text.replace("\"./", "\"/p/").replace("\"../", "\"/");
+    Project::read(serde_json::from_str(&resolved)?, &written)
+}
+
+fn translate(services: &Value) -> Result<BTreeMap<String, ServiceSpec>> {
+    specs_of(&project(services, &json!({}))?)
+}
+
+fn specs_of(project: &Project) -> Result<BTreeMap<String, ServiceSpec>> {
     let all = project.select(&[], true)?;
     project.check(&all)?;
     let directories = project
@@ -167,7 +177,11 @@ fn services_that_are_connected_by_data_share_a_group_and_its_constraints() {
         ["left", "middle", "right"].map(group),
         ["p_a"; 3].map(|name| Some(name.to_owned()))
     );
-    assert!(group("php").is_some() && group("php") == group("nginx") && group("clock").is_none());
+    assert!(group("php").is_some() && group("php") == group("nginx"));
+    assert!(
+        group("clock").is_some() && group("clock") != group("php"),
+        "it can write to ./conf"
+    );
     assert_eq!(
         ["left", "log-reader", "clock", "php"].map(is_pinned),
         [true, true, false, false]

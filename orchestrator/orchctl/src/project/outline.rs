@@ -1,0 +1,91 @@
+//! What the cluster gives a project: which services can run anywhere, and which data has no backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_api_types::{Mount, ServiceSpec};
+use orch_common::labels::placement::GROUP;
+use orch_common::labels::volumes::BACKUP;
+
+use super::directory::{Mode, Shipment};
+use super::{ANONYMOUS, DIRECTORY};
+
+/// What ties a service to a node, and its data.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Ties<'a> {
+    is_global: bool,
+    has_group: bool,
+    constraints: &'a [String],
+    /// Its writable volumes and directories, as the Compose file calls them.
+    data: BTreeSet<&'a str>,
+    has_backup: bool,
+}
+
+impl<'a> Ties<'a> {
+    /// Those of a service with this spec.
+    pub fn of(spec: &'a ServiceSpec) -> Self {
+        let mounts = spec.task_template.container_spec.mounts.iter();
+        Self {
+            is_global: spec.mode.global.is_some() || spec.mode.global_job.is_some(),
+            has_group: spec.labels.contains_key(GROUP),
+            constraints: &spec.task_template.placement.constraints,
+            data: mounts.filter_map(data_name).collect(),
+            has_backup: spec.labels.contains_key(BACKUP),
+        }
+    }
+
+    /// Why it cannot run on any node; `None` if it can.
+    fn cause(&self) -> Option<String> {
+        let data = Vec::from_iter(self.data.iter().copied()).join(", ");
+        match self {
+            Self {
+                is_global: true, ..
+            } => Some("deploy.mode: global".to_owned()),
+            _ if !data.is_empty() => Some(format!("volumes: {data}")),
+            _ if !self.constraints.is_empty() => Some(self.constraints.join(", ")),
+            _ => self
+                .has_group
+                .then(|| "its proxy, or the volumes that it reads".to_owned()),
+        }
+    }
+}
+
+fn data_name(mount: &Mount) -> Option<&str> {
+    let labels = &mount.volume_options.labels;
+    let is_files =
+        Shipment::of(mount).is_some_and(|files| matches!(files.mode, Mode::ReadOnly | Mode::Files));
+    let name = match labels.get(DIRECTORY) {
+        Some(path) => path,
+        None if labels.contains_key(ANONYMOUS) => &mount.target,
+        None => &mount.source,
+    };
+    (mount.kind == "volume" && !mount.read_only && !is_files).then_some(name)
+}
+
+/// A few lines about these services. `bound` says why some of them stay on the node `home`.
+pub fn lines(
+    services: &BTreeMap<&str, Ties<'_>>,
+    bound: &BTreeMap<&String, String>,
+    home: &str,
+) -> Vec<String> {
+    let (mut free, mut tied, mut unsaved) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (name, ties) in services {
+        match (bound.get(&(*name).to_owned()), ties.cause()) {
+            (Some(cause), _) => tied.push(format!("{name} is kept on node {home}, for {cause}")),
+            (None, Some(cause)) => tied.push(format!("{name} is placed by {cause}")),
+            (None, None) => free.push(*name),
+        }
+        unsaved.extend(ties.data.iter().copied().filter(|_| !ties.has_backup));
+    }
+    let list = |title: &str, names: Vec<&str>| {
+        (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
+    };
+    let unsaved = list(
+        "Without a backup (see the label orch.volumes.backup)",
+        Vec::from_iter(unsaved),
+    );
+    list("Can run on any node", free)
+        .into_iter()
+        .chain(tied)
+        .chain(unsaved)
+        .collect()
+}

@@ -1,0 +1,185 @@
+//! Keeps the services that share data on one node, and those that need a host's paths on that host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use orch_common::labels::placement::GROUP;
+use serde_json::{Value, json};
+
+use super::directory::Mode;
+use super::mounts::{Mount, Source};
+use super::{Plan, Project, items, push, text};
+
+/// Paths that every node has, with all that is below them.
+const ON_EVERY_NODE: &[&str] = &[
+    "/dev",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs",
+    "/etc/timezone",
+    "/lib/modules",
+    "/proc",
+    "/run/dbus",
+    "/run/udev",
+    "/sys",
+    "/usr/share/zoneinfo",
+    "/var/run/dbus",
+];
+
+/// Where a service may run.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Placement {
+    group: Option<String>,
+    constraints: BTreeSet<String>,
+}
+
+impl Placement {
+    pub(super) fn write(&self, deploy: &mut Value) {
+        for constraint in &self.constraints {
+            push(&mut deploy["placement"]["constraints"], constraint.as_str());
+        }
+        if let Some(group) = &self.group {
+            deploy["labels"][GROUP] = json!(group);
+        }
+    }
+}
+
+/// Whether a mount of a host's path means the same on every node.
+fn is_on_every_node(path: &Path, read_only: bool) -> bool {
+    path.ends_with("docker.sock")
+        || ON_EVERY_NODE.iter().any(|common| path.starts_with(common))
+        || (read_only && path == Path::new("/"))
+}
+
+impl Project {
+    /// The services that stay on the project's home node, each with the cause: a path of the host
+    /// that it mounts, or its anonymous volumes there from Compose.
+    pub fn bound_to_host(&self, plan: &Plan) -> BTreeMap<&String, String> {
+        let bound = self.services.iter().filter_map(|(name, service)| {
+            if plan.adopted.keys().any(|(owner, _)| owner == name) {
+                return Some((name, "its anonymous volumes from Docker Compose".to_owned()));
+            }
+            let is_placed = items(&service.keys["deploy"]["placement"]["constraints"])
+                .any(|constraint| !text(constraint).starts_with("node.platform."));
+            let mounts = self.planned_mounts(name, plan);
+            let path = mounts.iter().find_map(|mount| self.host_path(mount));
+            Some((
+                name,
+                format!("the host path {}", path.filter(|_| !is_placed)?.display()),
+            ))
+        });
+        bound.filter(|(name, _)| !self.is_global(name)).collect()
+    }
+
+    /// The path that a mount needs on its host, unless every node has it.
+    fn host_path<'a>(&'a self, mount: &'a Mount) -> Option<&'a Path> {
+        let path = match &mount.source {
+            Source::Host(path) => path.as_path(),
+            Source::Volume(key) => {
+                let device = text(&self.sections.get("volumes")?[key]["driver_opts"]["device"]);
+                let is_local = device.starts_with('/') && !device.starts_with("//");
+                // Every node has `/dev`, but not this disk.
+                return is_local.then_some(Path::new(device));
+            }
+            Source::Anonymous(_) | Source::Directory(_) | Source::Memory => return None,
+        };
+        (!is_on_every_node(path, mount.read_only)).then_some(path)
+    }
+
+    /// Whether a global service mounts a directory, so that every node needs its files.
+    pub fn is_needed_everywhere(&self, directory: &Path) -> bool {
+        let global = self.services.keys().filter(|name| self.is_global(name));
+        self.directories_of(&global.cloned().collect())
+            .contains(directory)
+    }
+
+    fn is_global(&self, service: &str) -> bool {
+        text(&self.services[service].keys["deploy"]["mode"]).starts_with("global")
+    }
+
+    /// Each set of services that are connected by local data is a placement group, and has the
+    /// constraints of all its members.
+    pub(super) fn placements(&self, plan: &Plan) -> BTreeMap<&String, Placement> {
+        let mut groups: Vec<(BTreeSet<String>, BTreeSet<&String>)> = Vec::new();
+        for name in self.services.keys() {
+            let (mut data, mut members) = (self.local_data(name, plan), BTreeSet::from([name]));
+            for (other_data, others) in
+                Vec::from_iter(groups.extract_if(.., |(other, _)| !other.is_disjoint(&data)))
+            {
+                data.extend(other_data);
+                members.extend(others);
+            }
+            groups.push((data, members));
+        }
+        let bound = self.bound_to_host(plan);
+        let mut placements = BTreeMap::new();
+        for (data, members) in groups {
+            let own = members.iter().flat_map(|name| {
+                items(&self.services[*name].keys["deploy"]["placement"]["constraints"])
+            });
+            let home = plan
+                .home
+                .iter()
+                .filter(|_| members.iter().any(|name| bound.contains_key(name)))
+                .map(|node| format!("node.id=={node}"));
+            let constraints = own
+                .map(|constraint| text(constraint).to_owned())
+                .chain(home)
+                .collect();
+            let placement = Placement {
+                group: data.first().cloned(),
+                constraints,
+            };
+            placements.extend(members.into_iter().map(|name| (name, placement.clone())));
+        }
+        placements
+    }
+
+    /// The names of a service's volumes that all of its users must see on the same node.
+    fn local_data(&self, service: &str, plan: &Plan) -> BTreeSet<String> {
+        let is_shared = |mount: &Mount| {
+            let mut others = self
+                .services
+                .keys()
+                .filter(|other| *other != service)
+                .flat_map(|other| self.planned_mounts(other, plan));
+            others.any(|other| {
+                other.source == mount.source
+                    && (other.target == mount.target
+                        || !matches!(mount.source, Source::Anonymous(_)))
+            })
+        };
+        let mounts = self
+            .planned_mounts(service, plan)
+            .into_iter()
+            .filter(|_| !self.is_global(service));
+        let names = mounts.filter_map(|mount| match &mount.source {
+            Source::Volume(key) => {
+                let volume = &self.sections.get("volumes")?[key];
+                let device = text(&volume["driver_opts"]["device"]);
+                let is_remote =
+                    !device.is_empty() && (!device.starts_with('/') || device.starts_with("//"));
+                let is_local = ["", "local"].contains(&text(&volume["driver"]))
+                    && (!is_remote || device == "tmpfs");
+                is_local.then(|| text(&volume["name"]).to_owned())
+            }
+            Source::Anonymous(owner) => is_shared(&mount).then(|| format!("{}_{owner}", self.name)),
+            Source::Directory(path) => {
+                let shipment = plan.directories.get(path)?;
+                // A task may write to it at any time, and `scale` may add replicas.
+                (shipment.is_data || shipment.mode == Mode::Auto).then(|| self.volume_of(path))
+            }
+            Source::Host(_) | Source::Memory => None,
+        });
+        let proxy = self.services[service].is_behind_proxy && !self.is_global(service);
+        names
+            .chain(proxy.then(|| format!("{}_proxy", self.name)))
+            .collect()
+    }
+}

@@ -1,0 +1,87 @@
+//! Reverse proxies that find their routes in the labels of containers.
+//!
+//! A project's own proxy sees only the containers of its node, so its services stay beside it. The
+//! cluster's Traefik reads the labels of services, so `traefik.*` labels are copied there.
+
+use serde_json::json;
+
+use super::mounts::{SOCKET_WARNING, Source};
+use super::{Project, Service, entries, text};
+
+/// Parts of the names of images that read routes from Docker's socket.
+const PROXIES: [&str; 4] = ["traefik", "nginx-proxy", "docker-gen", "caddy-docker-proxy"];
+const TRAEFIK: &str = "traefik.";
+
+impl Service {
+    fn mounts_socket(&self) -> bool {
+        let mut sources = self.mounts.iter().map(|mount| &mount.source);
+        sources.any(|source| matches!(source, Source::Host(path) if path.ends_with("docker.sock")))
+    }
+
+    fn is_proxy(&self) -> bool {
+        let repository = self.image.rsplit('/').next().unwrap_or_default();
+        let name = repository.split([':', '@']).next().unwrap_or_default();
+        PROXIES.contains(&name)
+    }
+
+    /// Whether its flags or variables turn on Traefik's Swarm provider.
+    fn reads_services(&self) -> bool {
+        let settings = format!("{}{}", self.keys["command"], self.keys["environment"]);
+        let settings = settings.to_lowercase().replace('_', ".");
+        settings.contains("providers.swarm") || settings.contains("swarmmode")
+    }
+
+    fn has_routes(&self) -> bool {
+        let mut labels = entries(&self.keys["labels"]).map(|(key, _)| key);
+        labels.any(|key| key.starts_with(TRAEFIK) || key.starts_with("caddy"))
+            || self.keys["environment"].get("VIRTUAL_HOST").is_some()
+    }
+
+    /// Copies `traefik.*` from `labels` to `deploy.labels`, unless those have their own. `name` is
+    /// what Traefik's Docker provider would call the service.
+    fn copy_traefik_labels(&mut self, name: &str) {
+        let of_traefik = |labels| {
+            let own = entries(labels).filter(|(key, _)| key.starts_with(TRAEFIK));
+            Vec::from_iter(own.map(|(key, value)| (key.clone(), value.clone())))
+        };
+        let labels = of_traefik(&self.keys["labels"]);
+        if labels.is_empty() || !of_traefik(&self.keys["deploy"]["labels"]).is_empty() {
+            return;
+        }
+        let has_port = labels
+            .iter()
+            .any(|(key, _)| key.to_lowercase().ends_with(".server.port"));
+        let is_enabled = text(&self.keys["labels"]["traefik.enable"]) != "false";
+        for (key, value) in labels {
+            let key = key.replace("traefik.docker.", "traefik.swarm.");
+            self.keys["deploy"]["labels"][key] = value;
+        }
+        if has_port || !is_enabled {
+            return;
+        }
+        // Traefik takes a container's port from the engine, but must be told a service's.
+        let key = format!("traefik.http.services.{name}.loadbalancer.server.port");
+        match self.lowest_port {
+            Some(port) => self.keys["deploy"]["labels"][key] = json!(port.to_string()),
+            None => self.warnings.push(format!(
+                "labels has no port for Traefik: add the label {key}, or the key expose"
+            )),
+        }
+    }
+}
+
+impl Project {
+    pub(super) fn connect_proxies(&mut self) {
+        let has_socket = self.services.values().any(Service::mounts_socket);
+        let reads_containers = |service: &Service| service.is_proxy() && !service.reads_services();
+        let has_own_proxy = has_socket && self.services.values().any(reads_containers);
+        for (name, service) in &mut self.services {
+            if !has_own_proxy {
+                service.copy_traefik_labels(&format!("{name}-{}", self.name).replace('.', "-"));
+            } else if service.is_proxy() || service.mounts_socket() || service.has_routes() {
+                service.is_behind_proxy = true;
+                service.warnings.retain(|warning| warning != SOCKET_WARNING);
+            }
+        }
+    }
+}

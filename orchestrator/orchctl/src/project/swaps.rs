@@ -1,0 +1,101 @@
+//! Finds the changes that would start a service on another copy of a written data directory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use orch_api_types::ServiceSpec;
+use orch_api_types::orch::NodeVolume;
+
+use super::directory::shown;
+use super::mounts::Source;
+use super::{DIRECTORY, Project};
+
+impl Project {
+    /// A refusal for each directory of the `selected` services that takes the place of another
+    /// one with data. `deployed` has the specs by service, and `volumes` are those of all nodes.
+    pub fn swaps(
+        &self,
+        selected: &BTreeSet<String>,
+        deployed: &BTreeMap<String, ServiceSpec>,
+        volumes: &[NodeVolume],
+    ) -> BTreeSet<String> {
+        let mut refusals = BTreeSet::new();
+        for name in selected {
+            for mount in self.mounts_of(name, &|_| Vec::new()) {
+                let Source::Directory(key) = &mount.source else {
+                    continue;
+                };
+                if self.directories[key].former.is_some() {
+                    continue;
+                }
+                let former = match deployed.get(name) {
+                    Some(spec) => self.replaced_in(spec, (key, &mount.target), volumes),
+                    None => self.left_behind(key, volumes),
+                };
+                refusals.extend(former.map(|former| refusal(name, &shown(key), former)));
+            }
+        }
+        refusals
+    }
+
+    /// The written directory that a deployed service has at the target of this one.
+    fn replaced_in<'a>(
+        &self,
+        spec: &'a ServiceSpec,
+        (key, target): (&Path, &str),
+        volumes: &[NodeVolume],
+    ) -> Option<&'a String> {
+        let mut mounts = spec.task_template.container_spec.mounts.iter();
+        let old =
+            mounts.find(|mount| mount.target == target && mount.source != self.volume_of(key))?;
+        let is_written = |name: &str| {
+            volumes
+                .iter()
+                .any(|copy| copy.name == name && !copy.unchanged)
+        };
+        if Path::new(&old.source) == self.directories[key].path {
+            // The same directory by its absolute path, which has had a history of its own.
+            return (!old.read_only && is_written(&self.volume_of(key))).then_some(&old.source);
+        }
+        let is_written = is_written(&old.source);
+        old.volume_options
+            .labels
+            .get(DIRECTORY)
+            .filter(|_| is_written && !old.read_only)
+    }
+
+    /// After `down`: a written directory with the same last name that the project no longer mounts,
+    /// if this one has no data yet.
+    fn left_behind<'a>(&self, key: &Path, volumes: &'a [NodeVolume]) -> Option<&'a String> {
+        let mut written = volumes.iter().filter(|copy| !copy.unchanged);
+        if !self.directories[key].is_writable
+            || written.clone().any(|copy| copy.name == self.volume_of(key))
+        {
+            return None;
+        }
+        let is_mounted = |copy: &NodeVolume| {
+            self.directories
+                .keys()
+                .any(|key| self.volume_of(key) == copy.name)
+        };
+        written.find_map(|copy| {
+            let former = copy.labels.get(DIRECTORY)?;
+            let is_alike = Path::new(former).file_name() == self.directories[key].path.file_name();
+            (is_alike && !is_mounted(copy)).then_some(former)
+        })
+    }
+}
+
+fn refusal(service: &str, path: &str, former: &str) -> String {
+    if former.starts_with('/') {
+        return format!(
+            "services.{service}.volumes has {former}, which is {path}, and both have data of their own. \
+             Add \"x-orch: {{moved: {{{path}: {path}}}}}\" to the Compose file, and merge them with --sync {path}"
+        );
+    }
+    format!(
+        "services.{service}.volumes has {path} in place of {former}, whose data is on the cluster and \
+         not in the local directory. To keep that data, add \"x-orch: {{moved: {{{path}: {former}}}}}\" to the \
+         Compose file; to start from the local files instead, add \"x-orch: {{moved: {{{path}: {path}}}}}\""
+    )
+}

@@ -1,0 +1,262 @@
+//! What users of Docker Compose rely on: one directory is one directory, host paths, and proxies.
+
+use super::*;
+use crate::project::outline::{self, Ties};
+
+const GROUP: &str = "orch.placement.group";
+
+fn container(spec: &ServiceSpec) -> &orch_api_types::ContainerSpec {
+    &spec.task_template.container_spec
+}
+
+#[test]
+fn health_check_only_reports_unless_a_label_says_otherwise() {
+    let killed = json!({"labels": {"orch.health": "replace"}, "container_name": "main"});
+    let specs = translate(&json!({"cache": {}, "db": killed})).unwrap();
+    let labels = |name: &str| {
+        ["orch.health", "orch.own-names"].map(|key| container(&specs[name]).labels[key].as_str())
+    };
+    assert_eq!(labels("p_cache"), ["report", "cache"]);
+    assert_eq!(labels("p_db"), ["replace", "db,main"]);
+}
+
+#[test]
+fn every_spelling_of_a_directory_is_the_same_volume_on_one_node() {
+    let specs = translate(
+        &json!({"a": mounts(&["./up:ro"]), "b": mounts(&["../p/up"]), "c": mounts(&["/p/up"])}),
+    )
+    .unwrap();
+    let places = specs
+        .values()
+        .map(|spec| (&container(spec).mounts[0].source, &spec.labels[GROUP]));
+    assert_eq!(BTreeSet::from_iter(places).len(), 1);
+}
+
+#[test]
+fn host_paths_pin_a_service_unless_every_node_has_them() {
+    for (source, is_pinned) in [
+        ("/run/site:ro", true),
+        ("bound", true),
+        ("/", true),
+        ("/:ro", false),
+        ("/etc/localtime", false),
+        ("/sys/fs/cgroup:ro", false),
+        ("/var/run/docker.sock", false),
+    ] {
+        let specs = translate(&json!({"web": mounts(&[source])})).unwrap();
+        assert_eq!(
+            specs["p_web"].task_template.placement.constraints == ["node.id==n"],
+            is_pinned,
+            "{source}"
+        );
+    }
+}
+
+#[test]
+fn files_that_a_mount_hides_in_every_service_are_left_out() {
+    let code = json!({"type": "bind", "source": "./src", "target": "/app"});
+    let hiding = json!({"volumes": [code, {"type": "volume", "target": "/app/modules", "bind": {"selinux": "z"}}]});
+    let excluded = |services| {
+        let project = project(&services, &json!({})).unwrap();
+        specs_of(&project).unwrap();
+        project.directories[Path::new("src")].excluded.clone()
+    };
+    assert_eq!(
+        excluded(json!({"a": hiding})),
+        [Path::new("/p/src/modules")]
+    );
+    assert!(excluded(json!({"a": hiding, "b": {"volumes": [code]}})).is_empty());
+}
+
+#[test]
+fn change_of_git_alone_keeps_the_deployed_version() {
+    let with_git = |archive, content| Version {
+        content: Some(version(content).archive),
+        ..version(archive)
+    };
+    let directory = Directory::at("/p".into());
+    let decide = |local, running| {
+        directory
+            .decide(&Facts {
+                local: Ok((local, false)),
+                running,
+                ..facts(1)
+            })
+            .unwrap()
+    };
+    let first = decide(with_git(1, 7), None);
+    assert_eq!(decide(with_git(2, 7), Some(first)), first);
+    assert_eq!(decide(with_git(2, 8), Some(first)).version, with_git(2, 8));
+}
+
+#[test]
+fn written_directory_is_not_swapped_for_another_spelling_until_the_file_says_how() {
+    let old = project(&json!({"db": mounts(&["./data"])}), &json!({})).unwrap();
+    let spec = specs_of(&old).unwrap().remove("p_db").unwrap();
+    let mount = container(&spec).mounts[0].clone();
+    let volume = |unchanged| NodeVolume {
+        name: mount.source.clone(),
+        labels: mount.volume_options.labels.clone(),
+        unchanged,
+        ..NodeVolume::default()
+    };
+    let moved = |extension| project(&json!({"db": mounts(&["../data"])}), &extension).unwrap();
+    let selected = BTreeSet::from(["db".to_owned()]);
+    // The second case is after `down`.
+    for deployed in [BTreeMap::from([("db".to_owned(), spec)]), BTreeMap::new()] {
+        let swaps = |project: &Project, unchanged| {
+            project.swaps(&selected, &deployed, &[volume(unchanged)])
+        };
+        let refusals = Vec::from_iter(swaps(&moved(json!({})), false));
+        assert!(
+            refusals.concat().contains("{moved: {../data: ./data}}"),
+            "{refusals:?}"
+        );
+        assert!(swaps(&moved(json!({})), true).is_empty() && swaps(&old, false).is_empty());
+        assert!(swaps(&moved(json!({"moved": {"../data": "./data"}})), false).is_empty());
+    }
+    let kept = specs_of(&moved(json!({"moved": {"../data": "./data"}}))).unwrap();
+    assert_eq!(container(&kept["p_db"]).mounts, [mount]);
+}
+
+#[test]
+fn routes_reach_the_clusters_traefik_or_stay_beside_the_projects_own() {
+    let web = json!({"expose": ["3000", "80/tcp"], "labels": {"traefik.enable": "true", "traefik.docker.network": "proxy"}});
+    let labels = translate(&json!({"web": web}))
+        .unwrap()
+        .remove("p_web")
+        .unwrap()
+        .labels;
+    assert_eq!(labels["traefik.swarm.network"], "proxy");
+    assert_eq!(
+        labels["traefik.http.services.web-p.loadbalancer.server.port"],
+        "80"
+    );
+    assert!(!labels.contains_key(GROUP));
+
+    let mut proxy = mounts(&["/var/run/docker.sock"]);
+    proxy["image"] = json!("traefik:3");
+    let specs = translate(&json!({"web": web, "proxy": proxy, "db": {}})).unwrap();
+    let groups =
+        ["p_web", "p_proxy", "p_db"].map(|name| specs[name].labels.get(GROUP).map(String::as_str));
+    assert_eq!(groups, [Some("p_proxy"), Some("p_proxy"), None]);
+}
+
+#[test]
+fn long_names_are_shortened_and_stay_distinct() {
+    let [first, second] = ["a", "b"].map(|end| "x".repeat(70) + end);
+    let specs = translate(&json!({&first: {}, &second: {}})).unwrap();
+    assert_eq!(Vec::from_iter(specs.keys().map(String::len)), [MAX_NAME; 2]);
+    assert_eq!(specs[&cluster_name("p", &first)].labels[SERVICE], first);
+}
+
+#[test]
+fn anonymous_volume_belongs_to_one_service_even_if_another_name_begins_alike() {
+    let anonymous = json!({"volumes": [{"type": "volume", "target": "/data"}]});
+    let specs = translate(&json!({"db": anonymous, "db_test": anonymous})).unwrap();
+    let volume = |name: &str| {
+        container(&specs[name]).mounts[0]
+            .source
+            .replace("{{.Task.Slot}}", "1")
+    };
+    assert!(
+        is_anonymous_of(&volume("p_db"), "p", "db")
+            && is_anonymous_of(&volume("p_db_test"), "p", "db_test")
+    );
+    assert!(!is_anonymous_of(&volume("p_db_test"), "p", "db"));
+}
+
+#[test]
+fn outline_names_free_and_tied_services_and_data_without_a_backup() {
+    let services = json!({"db": mounts(&["a", "./up"]), "log": mounts(&["/srv/log"]), "web": mounts(&["./conf:ro"])});
+    let project = project(&services, &json!({})).unwrap();
+    let specs = specs_of(&project).unwrap();
+    let ties = specs
+        .iter()
+        .map(|(name, spec)| (project.name_of(name), Ties::of(spec)))
+        .collect();
+    let expected = [
+        "Can run on any node: web",
+        "db is placed by volumes: ./up, p_a",
+        "log is kept on node n1, for the host path /srv/log",
+        "Without a backup (see the label orch.volumes.backup): ./up, p_a",
+    ];
+    assert_eq!(
+        outline::lines(&ties, &project.bound_to_host(&Plan::default()), "n1"),
+        expected
+    );
+}
+
+#[test]
+fn volumes_from_shares_a_node_and_the_first_replicas_anonymous_volume() {
+    let owner = json!({"volumes": [{"type": "volume", "target": "/data"}]});
+    let specs = translate(&json!({"db": owner, "dump": {"volumes_from": ["db:ro"]}})).unwrap();
+    let [db, dump] = ["p_db", "p_dump"].map(|name| &container(&specs[name]).mounts[0]);
+    assert_eq!(
+        (db.source.replace("{{.Task.Slot}}", "1"), true),
+        (dump.source.clone(), dump.read_only)
+    );
+    assert_eq!(specs["p_db"].labels[GROUP], specs["p_dump"].labels[GROUP]);
+}
+
+#[test]
+fn mount_from_the_command_line_replaces_the_one_at_its_target() {
+    let mounted = |text: &str| {
+        let mut project = project(&json!({"web": mounts(&["./conf:ro"])}), &json!({}))?;
+        project.mount("web", text, Path::new("/p/sub"))?;
+        let mut mounts = container(&specs_of(&project)?["p_web"]).mounts.clone();
+        assert_eq!(mounts.len(), 1);
+        let mount = mounts.remove(0);
+        anyhow::Ok((
+            mount
+                .volume_options
+                .labels
+                .get(DIRECTORY)
+                .cloned()
+                .unwrap_or(mount.source),
+            mount.read_only,
+        ))
+    };
+    for (text, source, read_only) in [
+        ("a:/0", "p_a", false),
+        ("other:/0:ro", "other", true),
+        ("/srv:/0", "/srv", false),
+        ("../conf:/0:ro", "./conf", true),
+    ] {
+        assert_eq!(
+            mounted(text).unwrap(),
+            (source.to_owned(), read_only),
+            "{text}"
+        );
+    }
+    assert!(mounted("./conf:/0").is_err() && mounted("a:/0:z:x").is_err());
+}
+
+#[test]
+fn extension_states_the_kind_of_a_directory_or_is_refused() {
+    let with = |extension| project(&json!({"web": mounts(&["./up"])}), &extension);
+    let stated = with(json!({"data": ["./up/"]}))
+        .unwrap()
+        .directories
+        .remove(Path::new("up"))
+        .unwrap();
+    assert!(stated.is_imported(false, true));
+    for invalid in [
+        json!(["./up"]),
+        json!({"date": []}),
+        json!({"data": "./up", "files": "./up"}),
+        json!({"moved": []}),
+    ] {
+        assert!(with(invalid.clone()).is_err(), "{invalid}");
+    }
+    let unstated = with(json!({}))
+        .unwrap()
+        .directories
+        .remove(Path::new("up"))
+        .unwrap();
+    let cases = [(false, false), (true, false), (true, true)];
+    assert_eq!(
+        cases.map(|(is_large, is_code)| unstated.is_imported(is_large, is_code)),
+        [false, true, false]
+    );
+}
