@@ -19,6 +19,13 @@ pub struct Node {
 }
 
 /// What a node reports about itself.
+impl Node {
+    /// Whether the managers have lost it, so that the states of its tasks are not known.
+    pub fn is_lost(&self) -> bool {
+        self.status.state == "down"
+    }
+}
+
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDescription {

@@ -2,7 +2,7 @@
 
 use orch_api_types::orch::Iteration;
 use orch_api_types::{Port, TaskSpec};
-use orch_common::Cause;
+use orch_common::{Cause, Check};
 use serde::Deserialize;
 
 /// A task.
@@ -56,6 +56,16 @@ impl TaskStatus {
         self.cause.or_else(derived)
     }
 
+    /// The health of its container, while that runs and its check only reports.
+    pub fn health(&self) -> Option<Check> {
+        self.container_status.as_ref()?.health
+    }
+
+    /// Whether its process runs, healthy or not.
+    pub fn is_up(&self) -> bool {
+        self.state == "running" || (self.state == "starting" && self.health().is_some())
+    }
+
     /// The message, while it has the progress of a pull or a transfer.
     pub fn progress(&self) -> Option<&str> {
         let is_fetching = matches!(self.cause(), Some(Cause::Pulling | Cause::Fetching));
@@ -77,6 +87,8 @@ pub struct ContainerStatus {
     #[serde(rename = "ContainerID")]
     pub container_id: String,
     pub exit_code: i64,
+    /// Only orchd has this field, for a check that only reports.
+    pub health: Option<Check>,
 }
 
 /// Host-mode ports of a task.

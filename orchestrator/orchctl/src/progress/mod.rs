@@ -91,7 +91,8 @@ pub async fn wait<T>(
         let (found, progress) = ask(client, service).await?;
         if let Some(status) = found.update_status
             && status.state.starts_with("rollback_")
-            && status.message != "rollback completed"
+            // Completing a rollback replaces its cause, unless it begins and ends in one step.
+            && (status.state != "rollback_completed" || status.started_at == status.completed_at)
         {
             cause = status.message;
         }

@@ -39,7 +39,7 @@ pub use node::{NODES, node_rows};
 pub use node_pretty::node_pretty;
 pub use plan::{reasons, steps};
 pub use processes::processes;
-pub use project::{REPLICAS, replica_row, task_error};
+pub use project::{PROJECTS, REPLICAS, replica_row, task_error};
 pub use schedule::{local_time, schedule_summary};
 pub use service::{mode_name, service_list};
 pub use service_pretty::service_pretty;

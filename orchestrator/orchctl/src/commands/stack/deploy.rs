@@ -1,6 +1,6 @@
 //! `stack deploy`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::remade::{self, mode};
 use super::resources::{check_encryption, check_external, keep_files, make_networks};
+use super::started::Goal;
 use super::{failed, files, objects, remove_one, started, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
@@ -76,8 +77,8 @@ pub struct Options<'a> {
     pub with_registry_auth: bool,
     /// The longest wait, in nanoseconds.
     pub timeout: Option<i64>,
-    /// Whether unchanged services are left alone, ended replicas start again, and `service_started`
-    /// is waited for.
+    /// Whether unchanged services are left alone, ended replicas start again, and dependencies are
+    /// waited for as in Compose.
     pub like_compose: bool,
     /// Whether unchanged tasks are replaced.
     pub force: bool,
@@ -118,6 +119,8 @@ pub struct Deployment<'a> {
     services: BTreeMap<String, (String, Wish)>,
     /// What they were like before, by name; only for a deployment like Compose's.
     before: BTreeMap<String, started::Before>,
+    /// The names of the existing services whose tasks it replaces; also only for such a deployment.
+    replaced: BTreeSet<String>,
     stop: Pin<Box<dyn Future<Output = Stop> + 'a>>,
 }
 
@@ -134,6 +137,7 @@ impl<'a> Deployment<'a> {
             configs: keep_files(client, ("config", "/configs"), &stack.configs, &names).await?,
             services: BTreeMap::new(),
             before: BTreeMap::new(),
+            replaced: BTreeSet::new(),
             stop: Box::pin(stop(args.timeout)),
         })
     }
@@ -150,7 +154,8 @@ impl<'a> Deployment<'a> {
                     names.join(", ")
                 );
             }
-            let put = self.put(&service.name, &mut service.spec).await;
+            let force = self.args.force || self.follows_restart(&service);
+            let put = self.put(&service.name, &mut service.spec, force).await;
             let (id, wish) = put.map_err(failed(format!("service {}", service.name)))?;
             if let Some(fault) = &service.privileges
                 && self.is_allowed_nowhere(&id).await
@@ -165,15 +170,46 @@ impl<'a> Deployment<'a> {
         Ok(())
     }
 
+    /// Whether the tasks of a dependency with `restart: true` were replaced.
+    fn follows_restart(&self, service: &Service) -> bool {
+        let mut needed = service.depends_on.iter();
+        needed.any(|(name, need)| {
+            need.restart
+                && self
+                    .replaced
+                    .contains(&stack::full_name(self.args.stack, name))
+        })
+    }
+
     /// Waits until the services that this one depends on are in the state that it needs.
     pub async fn wait_for_needed(&mut self, service: &Service) -> Result<()> {
+        if !self.args.like_compose {
+            return self.wait_for_convergence(service).await;
+        }
+        for (name, need) in &service.depends_on {
+            let goal = match need.condition {
+                Condition::Started => Goal::Started,
+                Condition::Healthy => Goal::Healthy,
+                Condition::Completed => Goal::Completed,
+            };
+            match self
+                .wait_for(&stack::full_name(self.args.stack, name), goal)
+                .await
+            {
+                Err(error) if need.required => bail!("dependency failed to start: {error}"),
+                Err(error) => {
+                    output::diagnostic(&format!("optional dependency failed to start: {error}"))
+                }
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_convergence(&mut self, service: &Service) -> Result<()> {
         for (name, need) in &service.depends_on {
             let wanted = match need.condition {
-                Condition::Started => {
-                    self.wait_for_start(&stack::full_name(self.args.stack, name))
-                        .await?;
-                    continue;
-                }
+                Condition::Started => continue,
                 Condition::Healthy => "healthy",
                 Condition::Completed => "complete",
             };
@@ -208,26 +244,29 @@ impl<'a> Deployment<'a> {
         Ok(())
     }
 
-    /// Waits until every replica of every service has started once.
-    pub async fn wait_for_starts(&mut self) -> Result<()> {
+    /// Waits until every replica of every service has reached a goal. Only for a deployment like
+    /// Compose's.
+    pub async fn wait_for_each(&mut self, goal: Goal) -> Result<()> {
         for name in Vec::from_iter(self.before.keys().cloned()) {
-            self.wait_for_start(&name).await?;
+            self.wait_for(&name, goal).await?;
         }
         Ok(())
     }
 
-    async fn wait_for_start(&mut self, name: &str) -> Result<()> {
-        let (Some(before), Some((id, _))) = (self.before.remove(name), self.services.get(name))
-        else {
+    /// After the command has been stopped once, every wait fails at once.
+    async fn wait_for(&mut self, name: &str, goal: Goal) -> Result<()> {
+        let (Some(before), Some((id, _))) = (self.before.get(name), self.services.get(name)) else {
             return Ok(());
         };
-        let starting = started::wait(self.client, id, &before, self.args.quiet);
-        tokio::select! {
-            started = starting => started.map_err(failed(name)),
-            stop = self.stop.as_mut() => match stop {
-                Stop::Interrupted => bail!("{name} has not started yet; the cluster continues"),
-                Stop::TimeIsUp => bail!("{name} did not start in time: see \"orchctl why {name}\""),
-            },
+        let waiting = started::wait(self.client, id, before, goal);
+        let stop = tokio::select! {
+            reached = waiting => return reached.map_err(failed(name)),
+            stop = self.stop.as_mut() => stop,
+        };
+        self.stop = Box::pin(std::future::ready(stop));
+        match stop {
+            Stop::Interrupted => bail!("{name} is not ready yet; the cluster continues"),
+            Stop::TimeIsUp => bail!("{name} was not ready in time: see \"orchctl why {name}\""),
         }
     }
 
@@ -266,7 +305,12 @@ impl<'a> Deployment<'a> {
     }
 
     /// Creates or updates a service. Returns its id, and what to wait for.
-    async fn put(&mut self, name: &str, spec: &mut ServiceSpec) -> Result<(String, Wish)> {
+    async fn put(
+        &mut self,
+        name: &str,
+        spec: &mut ServiceSpec,
+        force: bool,
+    ) -> Result<(String, Wish)> {
         self.link_files(spec);
         let container = &spec.task_template.container_spec;
         let auth = registry_auth(self.args.with_registry_auth, &container.image)?;
@@ -291,14 +335,15 @@ impl<'a> Deployment<'a> {
             warn(&created.warnings);
             return Ok((created.id, Wish::Spec));
         };
-        self.update(&known, spec, auth).await
+        self.update(&known, spec, auth, force).await
     }
 
     async fn update(
-        &self,
+        &mut self,
         known: &Value,
         spec: &mut ServiceSpec,
         auth: Option<String>,
+        force: bool,
     ) -> Result<(String, Wish)> {
         let (id, name) = (text(&known["ID"]), spec.name.clone());
         if !self.args.like_compose {
@@ -306,7 +351,7 @@ impl<'a> Deployment<'a> {
         }
         let before: ServiceSpec = client::from_value(known["Spec"].clone())?;
         let resolve = keep_what_is_known(spec, &before, self.args.resolve_image);
-        spec.task_template.force_update += u64::from(self.args.force);
+        spec.task_template.force_update += u64::from(force);
         let mut call = self
             .client
             .post(&format!("/services/{}/update", segment(&id)));
@@ -318,18 +363,21 @@ impl<'a> Deployment<'a> {
         let answer: Value = resolve_image(call, resolve).body(spec)?.json().await?;
         warn(&client::from_value::<Created>(answer.clone())?.warnings);
         let state = &known["UpdateStatus"]["State"];
-        let mut wish = wish(self.client, &id, state, &known["Spec"]).await?;
+        let wish = wish(self.client, &id, state, &known["Spec"]).await?;
         if self.args.like_compose {
             self.client
                 .post_orch(&format!("/services/{}/start", segment(&id)))
                 .done()
                 .await?;
             if answer["Unchanged"] == true {
-                // An earlier rollback to this very spec is not a failure.
-                wish = Wish::Rollback;
                 output::line(&format!("Service {name} is up to date"))?;
             } else {
                 output::line(&format!("Updating service {name}"))?;
+                let path = format!("/services/{}", segment(&id));
+                let after: Value = self.client.get(&path).json().await?;
+                if after["Spec"]["TaskTemplate"] != known["Spec"]["TaskTemplate"] {
+                    self.replaced.insert(name);
+                }
             }
         }
         Ok((id, wish))

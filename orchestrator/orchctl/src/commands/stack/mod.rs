@@ -7,7 +7,7 @@ mod remade;
 mod resources;
 pub(super) mod started;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::{fail_with, filters, service_logs};
 use crate::args::{ListFlags, StackCommand, StackPs};
 use crate::client::{self, Client, segment};
 use crate::flags::Assignment;
-use crate::model::{Node, Task};
+use crate::model::Task;
 use crate::stack::NAMESPACE;
 use crate::{output, view};
 
@@ -152,9 +152,7 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
 /// end.
 async fn until_removed(client: &Client, stack: &str) -> Result<()> {
     loop {
-        let nodes: Vec<Node> = client.get("/nodes").json().await?;
-        let down = nodes.iter().filter(|node| node.status.state == "down");
-        let down: BTreeSet<&str> = down.map(|node| node.id.as_str()).collect();
+        let down = started::lost_nodes(client).await?;
         let is_known = |task: &Task| !down.contains(task.node_id.as_str());
         if !has_tasks(client, stack, &is_known).await? {
             return Ok(());
@@ -164,7 +162,11 @@ async fn until_removed(client: &Client, stack: &str) -> Result<()> {
 }
 
 /// Waits until those tasks of a stack that are `meant` have ended.
-async fn until_ended(client: &Client, stack: &str, meant: impl Fn(&Task) -> bool) -> Result<()> {
+pub(super) async fn until_ended(
+    client: &Client,
+    stack: &str,
+    meant: impl Fn(&Task) -> bool,
+) -> Result<()> {
     while has_tasks(client, stack, &meant).await? {
         tokio::time::sleep(POLL).await;
     }

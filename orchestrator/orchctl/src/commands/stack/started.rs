@@ -1,21 +1,29 @@
-//! Waits until every replica of a service has started, as `docker compose up -d` does. Unlike
-//! convergence, this is also met by a process that exits.
+//! Waits for the replicas of a service, as `docker compose up` does. Unlike the wait for
+//! convergence, this ends as soon as the outcome is known, and accepts a process that exits.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod observe;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
 
 use super::{POLL, text};
-use crate::client::{Client, segment};
-use crate::model::{Service, Task};
+use crate::client::{Client, LogStream, segment};
+use crate::model::{Node, Service, Task};
 use crate::output;
 use crate::progress::Display;
 use crate::spec::schedule;
-use crate::view::task_error;
+pub use observe::Goal;
+use observe::{Observation, Observed};
 
-/// A rejected task may start on another node. After this many, it will not.
-const MAX_REJECTIONS: usize = 3;
+/// How long a replica may wait for something that only a person can change. The tasks of a lost
+/// node are replaced well within this time.
+const STALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// The lines of a failed task's log that an error shows.
+const LOG_LINES: &str = "10";
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A service before it is deployed.
 #[derive(Debug, Default)]
@@ -55,130 +63,96 @@ pub async fn tasks(client: &Client, filters: Value) -> Result<Vec<Task>> {
         .await?)
 }
 
-/// Waits for the service with this ID. Fails if a replica cannot start, or its update stops.
-pub async fn wait(client: &Client, id: &str, before: &Before, quiet: bool) -> Result<()> {
-    let mut display = Display::new(quiet);
-    loop {
-        let filters = json!({"id": {id: true}}).to_string();
-        let listed = client
-            .get("/services")
-            .query("status", "true")
-            .query("filters", &filters);
-        let service = match listed.json::<Vec<Service>>().await?.pop() {
-            Some(service) => service,
-            None => {
-                client
-                    .get(&format!("/services/{}", segment(id)))
-                    .json()
-                    .await?
-            }
-        };
+/// The IDs of the nodes that are down.
+pub async fn lost_nodes(client: &Client) -> Result<BTreeSet<String>> {
+    let nodes: Vec<Node> = client.get("/nodes").json().await?;
+    Ok(nodes
+        .into_iter()
+        .filter(Node::is_lost)
+        .map(|node| node.id)
+        .collect())
+}
+
+/// Waits for the service with this ID. Fails if a replica will not reach the goal.
+pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Result<()> {
+    let (mut display, mut stalled_since) = (Display::new(false), None);
+    let (cause, task) = loop {
+        let service = with_status(client, id).await?;
         if schedule::is_asked(&service.spec.labels) {
             return Ok(());
         }
-        let tasks = tasks(
-            client,
-            json!({"service": {id: true}, "_up-to-date": {"true": true}}),
-        )
-        .await?;
-        let observed = observe(&service, &tasks, before);
-        let Ok(Some(state)) = observed else {
-            display.finish(&[])?;
-            if let Some(canary) = service.canary_update() {
-                output::diagnostic(&format!("{}: {}", service.spec.name, canary.message));
-            }
-            return observed.map(drop);
+        let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}});
+        let observed = Observed {
+            service: &service,
+            tasks: &tasks(client, filters).await?,
+            lost_nodes: &lost_nodes(client).await?,
+            before,
         };
-        display.lines(&[format!("{}: {state}", service.spec.name)])?;
-        tokio::time::sleep(POLL / 2).await;
-    }
-}
-
-/// What is still waited for, if anything. `tasks` are those with the current spec.
-fn observe(service: &Service, tasks: &[Task], before: &Before) -> Result<Option<String>> {
-    let mode = &service.spec.mode;
-    let is_global = mode.global.is_some() || mode.global_job.is_some();
-    let mut replicas: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
-    for task in tasks.iter().filter(|task| !before.ended.contains(&task.id)) {
-        replicas
-            .entry((task.slot, if is_global { &task.node_id } else { "" }))
-            .or_default()
-            .push(task);
-    }
-    let has_started = |task: &&Task| match task.status.state.as_str() {
-        "running" => task.desired_state == "running" || mode.is_job(),
-        _ => task.status.has_run_and_ended(),
+        let (name, observation) = (&service.spec.name, observed.judge(goal));
+        let state = match observation {
+            Observation::Reached => {
+                display.finish(&[])?;
+                if let Some(canary) = service.canary_update() {
+                    output::diagnostic(&format!("{name}: {}", canary.message));
+                }
+                return Ok(());
+            }
+            Observation::Failed { cause, task } => break (cause, task),
+            Observation::Waiting(state) => {
+                stalled_since = None;
+                state
+            }
+            Observation::Stalled(state) => {
+                if stalled_since.get_or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT {
+                    break (format!("{state}: see \"orchctl why {name}\""), None);
+                }
+                state
+            }
+        };
+        display.lines(&[format!("{name}: {state}")])?;
+        tokio::time::sleep(POLL).await;
     };
-    let (started, waiting): (Vec<_>, Vec<_>) = replicas
-        .into_values()
-        .partition(|tasks| tasks.iter().any(has_started));
-    check_replicas(service, &waiting)?;
-    check_update(service, tasks, before)?;
-    let wanted = match (mode.replicated, mode.replicated_job) {
-        (Some(replicated), _) => replicated.replicas.unwrap_or(1),
-        (_, Some(job)) => job
-            .total_completions
-            .unwrap_or(1)
-            .min(job.max_concurrent.unwrap_or(1)),
-        (None, None) => service
-            .service_status
-            .as_ref()
-            .map_or(0, |status| status.desired_tasks),
-    };
-    if started.len() as u64 >= wanted || (service.canary_update().is_some() && !started.is_empty())
-    {
-        return Ok(None);
-    }
-    let current = waiting.iter().flatten().max_by_key(|task| &task.created_at);
-    let cause = current.and_then(|task| cause_of_delay(task));
-    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
-    Ok(Some(format!(
-        "{} of {wanted} started{cause}",
-        started.len()
-    )))
-}
-
-/// What a task that has not started is waiting for, unless it only repeats the task's state.
-fn cause_of_delay(task: &Task) -> Option<String> {
-    let status = &task.status;
-    if !status.err.is_empty() {
-        return Some(task_error(task));
-    }
-    match status.state.as_str() {
-        "pending" => Some(status.message.clone()),
-        _ => status.progress().map(str::to_owned),
+    display.finish(&[])?;
+    match task {
+        Some(task) => bail!("{cause}{}", last_lines(client, &task).await),
+        None => bail!(cause),
     }
 }
 
-fn failure(service: &Service, task: &Task) -> String {
-    let name = &service.spec.name;
-    format!("{}: see \"orchctl why {name}\"", task_error(task))
+async fn with_status(client: &Client, id: &str) -> Result<Service> {
+    let filters = json!({"id": {id: true}}).to_string();
+    let listed = client
+        .get("/services")
+        .query("status", "true")
+        .query("filters", &filters);
+    match listed.json::<Vec<Service>>().await?.pop() {
+        Some(service) => Ok(service),
+        None => Ok(client
+            .get(&format!("/services/{}", segment(id)))
+            .json()
+            .await?),
+    }
 }
 
-/// Fails if a replica that has not started, given by its tasks, will not start.
-fn check_replicas(service: &Service, waiting: &[Vec<&Task>]) -> Result<()> {
-    for tasks in waiting {
-        let mut rejected = tasks.iter().filter(|task| task.status.state == "rejected");
-        let failed = tasks.iter().find(|task| task.status.state == "failed");
-        if let Some(task) = failed.or(rejected.nth(MAX_REJECTIONS - 1)) {
-            bail!(failure(service, task));
+/// The end of a task's log, as further lines of an error; empty if it cannot be read.
+async fn last_lines(client: &Client, task: &Task) -> String {
+    let reading = async {
+        let call = client.get(&format!("/tasks/{}/logs", segment(&task.id)));
+        let call = call
+            .query("stdout", "1")
+            .query("stderr", "1")
+            .query("tail", LOG_LINES);
+        let mut stream = LogStream::new(call.stream().await?, task.spec.container_spec.tty);
+        let mut bytes = Vec::new();
+        while let Some(frame) = stream.next().await? {
+            bytes.extend_from_slice(&frame.payload);
         }
-    }
-    Ok(())
-}
-
-/// Fails if the update that the deployment began is paused or rolled back.
-fn check_update(service: &Service, tasks: &[Task], before: &Before) -> Result<()> {
-    let stopped = service
-        .update_status
-        .as_ref()
-        .filter(|update| update.started_at != before.update || update.state.ends_with("paused"))
-        .filter(|update| update.state == "paused" || update.state.starts_with("rollback"));
-    let Some(update) = stopped else {
-        return Ok(());
+        anyhow::Ok(bytes)
     };
-    match tasks.iter().find(|task| !task.status.err.is_empty()) {
-        Some(task) => bail!("{}: {}", update.message, failure(service, task)),
-        None => bail!("{}", update.message),
-    }
+    let bytes = tokio::time::timeout(LOG_TIMEOUT, reading)
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let log = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
+    log.lines().flat_map(|line| ["\n  | ", line]).collect()
 }

@@ -1,9 +1,10 @@
 //! `compose ps`.
 
 use jiff::Timestamp;
+use orch_common::Check;
 
 use crate::format::{Column, Listing, Row, human_duration};
-use crate::model::{Service, Task};
+use crate::model::{Node, Service, Task};
 use crate::view::ports::{ingress_ports, task_ports};
 use crate::view::{in_short, seconds_since};
 
@@ -24,6 +25,14 @@ pub const REPLICAS: Listing = Listing {
     raw: "name: {{.Name}}\nstatus: {{.Status}}\n",
 };
 
+/// The columns of `compose ls`.
+pub const PROJECTS: Listing = Listing {
+    columns: &[Column::new("Name", "NAME"), Column::new("Status", "STATUS")],
+    table: "{{.Name}}\t{{.Status}}",
+    quiet: "{{.Name}}",
+    raw: "name: {{.Name}}\nstatus: {{.Status}}\n",
+};
+
 /// A task's error in one line.
 pub fn task_error(task: &Task) -> String {
     const MAX_CHARACTERS: usize = 300;
@@ -38,12 +47,21 @@ pub fn task_error(task: &Task) -> String {
 pub fn replica_row(
     (name, service): (&str, &Service),
     task: &Task,
-    node: &str,
+    node: Option<&Node>,
     now: Timestamp,
 ) -> Row {
+    let is_lost = node.is_some_and(Node::is_lost) && !task.is_over();
+    let node = node.map_or("", |node| &node.description.hostname);
+    let health = match task.status.health() {
+        Some(Check::Starting) => " (health: starting)",
+        Some(Check::Healthy) => " (healthy)",
+        Some(Check::Unhealthy) => " (unhealthy)",
+        None => "",
+    };
     let since = human_duration(seconds_since(&task.status.timestamp, now));
     let status = match (task.status.state.as_str(), &task.status.container_status) {
-        ("running", _) => format!("Up {since}"),
+        _ if is_lost => format!("Unknown: node {node} is down"),
+        _ if task.status.is_up() => format!("Up {since}{health}"),
         ("complete" | "failed", Some(container)) => {
             format!("Exited ({}) {since} ago", container.exit_code)
         }
@@ -77,7 +95,11 @@ pub fn replica_row(
         image.split('@').next().unwrap_or(image).to_owned(),
         name.to_owned(),
         node.to_owned(),
-        task.status.state.clone(),
+        match (is_lost, task.status.is_up()) {
+            (true, _) => "unknown".to_owned(),
+            (false, true) => "running".to_owned(),
+            (false, false) => task.status.state.clone(),
+        },
         status,
         ports + &task_ports(&task.status.port_status.ports),
     ]
