@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::path::{self, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,6 +15,12 @@ use crate::project::Project;
 
 /// The plugin, and the standalone program.
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
+const DEFAULT_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
 const INSTALL: &str = "install the package docker-compose-plugin (Docker's repository), \
                        docker-compose (Debian 13) or docker-compose-v2 (Ubuntu)";
 
@@ -22,6 +29,8 @@ const INSTALL: &str = "install the package docker-compose-plugin (Docker's repos
 pub struct Tool {
     program: &'static [&'static str],
     flags: ProjectFlags,
+    /// Where it runs, if not in the working directory.
+    directory: Option<PathBuf>,
 }
 
 impl Tool {
@@ -43,6 +52,7 @@ impl Tool {
                     return Ok(Self {
                         program,
                         flags: flags.clone(),
+                        directory: None,
                     });
                 }
                 None => {}
@@ -54,7 +64,7 @@ impl Tool {
             "it was not found"
         };
         bail!(
-            "orchctl compose needs Docker Compose 2 or newer to read the project, but {found}: {INSTALL}"
+            "orchctl compose needs Docker Compose 2.18 or newer to read the project, but {found}: {INSTALL}"
         )
     }
 
@@ -68,6 +78,9 @@ impl Tool {
         } = &self.flags;
         let mut command = Command::new(self.program[0]);
         command.args(&self.program[1..]).stdin(Stdio::null());
+        if let Some(directory) = &self.directory {
+            command.current_dir(directory);
+        }
         let mut pass = |flag: &str, values: Vec<OsString>| {
             for value in values {
                 command.arg(flag).arg(value);
@@ -84,6 +97,8 @@ impl Tool {
         );
         pass("--profile", profile.iter().map(Into::into).collect());
         pass("--env-file", env_file.iter().map(Into::into).collect());
+        // It would give built images other names.
+        command.env("COMPOSE_COMPATIBILITY", "false");
         command.envs(environment("DOCKER_CONFIG").map(|directory| ("DOCKER_CONFIG", directory)));
         command
     }
@@ -110,6 +125,16 @@ impl Tool {
             .chain(services.iter().map(String::as_str));
         let output = self.config(&Vec::from_iter(args), shows_warnings)?;
         serde_json::from_slice(&output).context("cannot read the output of Docker Compose")
+    }
+
+    /// Its version.
+    pub fn version(&self) -> Result<String> {
+        let output = self
+            .command()
+            .args(["version", "--short"])
+            .output()
+            .context("cannot run Docker Compose")?;
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     /// The project's name.
@@ -145,7 +170,9 @@ impl Tool {
             self.flags.profile.extend(profiles.map(str::to_owned));
             config = self.json(&[], false)?;
         }
-        let bytes = self.config(&["--no-path-resolution"], false)?;
+        let bytes = self
+            .in_project_directory()?
+            .config(&["--no-path-resolution"], false)?;
         Project::read(
             config,
             &orch_compose::parse(Source {
@@ -153,6 +180,34 @@ impl Tool {
                 bytes: &bytes,
             })?,
         )
+    }
+
+    /// With `--no-path-resolution`, Compose looks for an `env_file` in its working directory.
+    fn in_project_directory(&self) -> Result<Self> {
+        let absolute = |paths: &[PathBuf]| {
+            paths
+                .iter()
+                .map(path::absolute)
+                .collect::<io::Result<Vec<_>>>()
+        };
+        let flags = ProjectFlags {
+            file: absolute(&named_files(&self.flags))?,
+            env_file: absolute(&self.flags.env_file)?,
+            project_directory: self
+                .flags
+                .project_directory
+                .as_ref()
+                .map(path::absolute)
+                .transpose()?,
+            ..self.flags.clone()
+        };
+        let of_file = || Some(first_file(&flags)?.parent()?.to_owned());
+        let directory = flags.project_directory.clone().or_else(of_file);
+        Ok(Self {
+            flags,
+            directory,
+            ..*self
+        })
     }
 
     /// The names of all services, whatever their profiles.
@@ -218,4 +273,29 @@ impl Tool {
         );
         Ok(())
     }
+}
+
+/// The files of `-f`, or else of `COMPOSE_FILE`.
+fn named_files(flags: &ProjectFlags) -> Vec<PathBuf> {
+    match environment("COMPOSE_FILE").filter(|_| flags.file.is_empty()) {
+        Some(files) => {
+            let separator = environment("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".to_owned());
+            files.split(&separator).map(PathBuf::from).collect()
+        }
+        None => flags.file.clone(),
+    }
+}
+
+/// The file that Compose reads first, if there is one. Unless it is named, Compose looks for it
+/// from the project's or the working directory upwards.
+pub fn first_file(flags: &ProjectFlags) -> Option<PathBuf> {
+    if let Some(named) = named_files(flags).into_iter().next() {
+        return Some(named);
+    }
+    let start =
+        path::absolute(flags.project_directory.as_deref().unwrap_or(Path::new("."))).ok()?;
+    let mut candidates = start
+        .ancestors()
+        .flat_map(|directory| DEFAULT_FILES.map(|name| directory.join(name)));
+    candidates.find(|file| file.is_file())
 }

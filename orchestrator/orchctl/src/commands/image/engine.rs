@@ -34,6 +34,7 @@ pub struct Image {
     pub id: String,
     /// `REPOSITORY@DIGEST` for each registry that it came from, or was pushed to.
     pub repo_digests: Vec<String>,
+    created: String,
     #[serde(rename = "RootFS")]
     root_fs: RootFs,
     config: Config,
@@ -67,6 +68,11 @@ impl Image {
     /// The paths of its `VOLUME` instructions.
     pub fn volumes(&self) -> Vec<String> {
         self.config.volumes.keys().cloned().collect()
+    }
+
+    /// When it was built.
+    pub fn created_at(&self) -> Option<jiff::Timestamp> {
+        self.created.parse().ok()
     }
 
     /// When it last got a tag, by a pull for instance.
