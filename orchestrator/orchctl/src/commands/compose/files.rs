@@ -13,7 +13,7 @@ use orch_content::{Blob, Digest};
 
 use crate::client::Client;
 use crate::commands::image;
-use crate::project::directory::{Directory, Facts, Shipment, Version, shown};
+use crate::project::directory::{Directory, Facts, Kind, Mode, Shipment, Version, shown};
 use crate::project::{Project, normalized};
 use crate::{input, output};
 
@@ -25,8 +25,55 @@ const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 pub struct Deployed {
     /// The specs by the services' names in the project.
     pub services: BTreeMap<String, ServiceSpec>,
+    /// The names of the volumes that running tasks of replicated services mount, with their nodes.
+    pub mounted: BTreeSet<(String, String)>,
     /// Its volumes on all nodes.
     pub volumes: Vec<NodeVolume>,
+}
+
+impl Deployed {
+    /// The facts about the directory with this volume, as if it were empty on this machine.
+    fn facts(&self, volume: &str, empty: Version) -> Facts<'_> {
+        let mounts = self
+            .services
+            .values()
+            .flat_map(|spec| &spec.task_template.container_spec.mounts);
+        let own = mounts.filter(|mount| is_of_volume(&mount.source, volume));
+        Facts {
+            local: Ok((empty, true)),
+            empty: empty.archive,
+            running: own
+                .filter_map(Shipment::of)
+                .max_by_key(|shipment| (shipment.mode != Mode::ReadOnly, shipment.sync)),
+            copies: self
+                .volumes
+                .iter()
+                .filter(|copy| copy.name == volume)
+                .collect(),
+            sync: None,
+        }
+    }
+
+    /// How to merge the copies of a directory, if running tasks have written to several.
+    fn divergence(&self, path: &str, volume: &str) -> Option<String> {
+        let written = self.volumes.iter().filter(|copy| {
+            copy.name == volume
+                && !copy.unchanged
+                && self
+                    .mounted
+                    .contains(&(copy.name.clone(), copy.node.clone()))
+        });
+        let nodes = Vec::from_iter(written.map(|copy| copy.node.as_str()));
+        let [first, _, ..] = nodes[..] else {
+            return None;
+        };
+        Some(format!(
+            "{path} has diverged: tasks have written to separate copies on the nodes {}. To merge them, fetch \
+             each replica's files with \"orchctl compose cp --index N SERVICE:TARGET/. {path}\", run \
+             \"orchctl volume adopt {volume} --node {first}\", and add --sync {path} to this command",
+            nodes.join(", ")
+        ))
+    }
 }
 
 /// The directories of a project.
@@ -36,6 +83,10 @@ pub struct Files {
     pub shipments: BTreeMap<PathBuf, Shipment>,
     /// The local files, by the digests of their archives.
     archives: BTreeMap<Digest, (Tree, Blob)>,
+    /// The data directories that are still to be [imported](super::import).
+    pub imports: BTreeSet<PathBuf>,
+    /// A refusal for each directory whose replicas have written to separate copies.
+    pub diverged: Vec<String>,
     /// The data whose local directory has other files.
     differing: BTreeSet<PathBuf>,
 }
@@ -52,38 +103,34 @@ impl Files {
         let synced = sync.iter().map(|path| find(project, needed, path));
         let synced: BTreeSet<&PathBuf> = synced.collect::<Result<_>>()?;
         let mut files = Self::default();
-        let empty = files.add(Tree::default())?.archive;
+        let empty = files.add(Tree::default())?;
         for (key, directory) in &project.directories {
             let volume = project.volume_of(key);
-            let mounts = deployed
-                .services
-                .values()
-                .flat_map(|spec| &spec.task_template.container_spec.mounts);
-            let facts = Facts {
-                local: files.scan(directory).map_err(|error| format!("{error:#}")),
-                empty,
-                running: mounts
-                    .filter(|mount| mount.source == volume)
-                    .filter_map(Shipment::of)
-                    .max_by_key(|shipment| shipment.sync),
-                copies: deployed
-                    .volumes
-                    .iter()
-                    .filter(|copy| copy.name == volume)
-                    .collect(),
-                sync: synced
-                    .contains(key)
-                    .then(|| Timestamp::now().as_second().unsigned_abs()),
-            };
+            let mut facts = deployed.facts(&volume, empty);
+            facts.sync = synced
+                .contains(key)
+                .then(|| Timestamp::now().as_second().unsigned_abs());
+            let local = files.scan(directory);
+            let is_new = facts.running.is_none() && facts.copies.is_empty() && needed.contains(key);
+            if is_new && is_imported(key, directory, &local) && !project.is_needed_everywhere(key) {
+                files.imports.insert(key.clone());
+                facts.sync = None;
+            } else {
+                facts.local = local.map_err(|error| format!("{error:#}"));
+            }
             let shipment = match directory.decide(&facts) {
                 Err(_) if !needed.contains(key) => continue,
                 decided => decided?,
             };
-            if !facts
-                .local
-                .is_ok_and(|(version, is_empty)| is_empty || version == shipment.version)
-            {
+            if !facts.local.is_ok_and(|(version, is_empty)| {
+                is_empty || version.has_same_files(shipment.version)
+            }) {
                 files.differing.insert(key.clone());
+            }
+            if shipment.is_data && needed.contains(key) && !synced.contains(key) {
+                files
+                    .diverged
+                    .extend(deployed.divergence(&shown(key), &volume));
             }
             files.shipments.insert(key.clone(), shipment);
         }
@@ -117,9 +164,11 @@ impl Files {
 
     fn add(&mut self, tree: Tree) -> io::Result<Version> {
         let (blob, is_file) = (tree.blob()?, tree.is_file());
+        let content = tree.without_git().map(|files| files.blob()).transpose()?;
         self.archives.insert(blob.digest, (tree, blob));
         Ok(Version {
             archive: blob.digest,
+            content: content.map(|blob| blob.digest),
             is_file,
         })
     }
@@ -194,7 +243,7 @@ impl Files {
             output::diagnostic(&format!(
                 "{path} is data: it lives in the volume {volume}{place}"
             ));
-            if self.differing.contains(key) {
+            if self.differing.contains(key) && project.directories[key].stated != Some(Kind::Data) {
                 output::diagnostic(&format!(
                     "The local files of {path} were not copied into it. To do that once, add --sync {path}; \
                      to do it always, add \"x-orch: {{files: [{path}]}}\" to the Compose file"
@@ -202,6 +251,25 @@ impl Files {
             }
         }
     }
+}
+
+fn is_imported(key: &Path, directory: &Directory, local: &Result<(Version, bool)>) -> bool {
+    let cause = local
+        .as_ref()
+        .err()
+        .and_then(anyhow::Error::downcast_ref::<io::Error>);
+    let is_too_large = cause.is_some_and(|error| error.kind() == io::ErrorKind::FileTooLarge);
+    let has_files = is_too_large || local.as_ref().is_ok_and(|(_, is_empty)| !is_empty);
+    // `.` and `..` have no name.
+    let is_source_code = key.file_name().is_none() || directory.path.join(".git").exists();
+    has_files && directory.path.is_dir() && directory.is_imported(is_too_large, is_source_code)
+}
+
+/// Whether a mount's source is a directory's volume, or one of its read-only versions.
+fn is_of_volume(source: &str, volume: &str) -> bool {
+    source
+        .strip_prefix(volume)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
 /// The directory that a user means: as the file has it, or relative to the working directory.
@@ -221,4 +289,35 @@ fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> R
             )
         })?
         .0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_has_diverged_only_if_tasks_run_on_several_written_copies() {
+        let copy = |node: &str, unchanged| NodeVolume {
+            name: "v".to_owned(),
+            node: node.to_owned(),
+            unchanged,
+            ..NodeVolume::default()
+        };
+        let with_tasks_on = |nodes: &[&str]| Deployed {
+            mounted: nodes
+                .iter()
+                .map(|node| ("v".to_owned(), (*node).to_owned()))
+                .collect(),
+            volumes: vec![copy("n1", false), copy("n2", false), copy("n3", true)],
+            ..Deployed::default()
+        };
+        assert_eq!(with_tasks_on(&["n1", "n3"]).divergence("./up", "v"), None);
+        let refusal = with_tasks_on(&["n1", "n2", "n3"])
+            .divergence("./up", "v")
+            .unwrap();
+        assert!(
+            refusal.contains("nodes n1, n2. ") && refusal.contains("--sync ./up"),
+            "{refusal}"
+        );
+    }
 }

@@ -12,7 +12,8 @@ use crate::model::{Network, Node};
 use crate::output;
 use crate::project::{ANONYMOUS, ONE_OFF};
 
-const PROJECT: &str = "com.docker.compose.project";
+/// The label that Docker Compose gives a project's objects.
+pub const PROJECT: &str = "com.docker.compose.project";
 /// Label of the config that remembers a project's home node. It is not part of the stack, so it
 /// outlives `down`, as the data on that node does.
 const HOME: &str = "orch.compose.node";

@@ -3,27 +3,37 @@
 //! Everything that can be wrong is found before a service, network or secret changes. Only images
 //! and files are sent earlier, because the checks need them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
 use jiff::Timestamp;
-use orch_api_types::orch::StackVolumes;
 use orch_content::Digest;
 
 use super::files::{Deployed, Files};
-use super::host::{self, Home, REPORT_TIMEOUT};
-use super::images::{self, Images, Wishes};
+use super::host::{self, Home};
+use super::images::{self, Build, Images, Wishes};
 use super::tool::Tool;
-use super::{Cluster, attached, read_stack};
+use super::{Cluster, attached, check, deployed, import, read_stack};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
-use crate::client::segment;
-use crate::commands::stack::deploy::{self, Deployment, Options};
-use crate::commands::{image, stack::remove_one, warn};
+use crate::commands::stack::deploy::{Deployment, Options};
+use crate::commands::stack::started::Goal;
+use crate::commands::{fail_with, image, stack::remove_one, warn};
 use crate::output;
-use crate::project::{ONE_OFF, Plan, Project, stack_key};
-use crate::stack::{Stack, full_name};
+use crate::project::directory::shown;
+use crate::project::outline::{self, Ties};
+use crate::project::{PinnedImage, Plan, Project};
+use crate::stack::Stack;
+
+/// The command that a project is prepared for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Up,
+    DryRun,
+    OneOff,
+    /// Only its files and secrets are used.
+    Restart,
+}
 
 /// A project that has passed all checks.
 pub struct Prepared {
@@ -34,6 +44,8 @@ pub struct Prepared {
     directories: BTreeSet<PathBuf>,
     home: Option<Home>,
     orphans: Vec<String>,
+    /// What the cluster gives it; empty if that has not changed.
+    outline: Vec<String>,
     /// The images and files that this command has sent.
     pushed: BTreeSet<Digest>,
 }
@@ -44,14 +56,21 @@ pub async fn run(
     args: &ComposeUp,
     dry_run: bool,
 ) -> Result<()> {
-    let (client, started) = (&cluster.client, Timestamp::now());
-    let mut prepared = Prepared::new(cluster, flags, args, dry_run).await?;
+    let client = &cluster.client;
+    let purpose = if dry_run {
+        Purpose::DryRun
+    } else {
+        Purpose::Up
+    };
+    let mut prepared = Prepared::new(cluster, flags, args, purpose).await?;
+    let ending = attached::Ending::of(&prepared.project, args)?;
     let name = prepared.project.name.clone();
     if dry_run {
         return prepared.describe(args);
     }
     Files::confirm(&args.sync)?;
     prepared.send(cluster).await?;
+    let started = attached::Since::now(cluster, &name).await?;
     for orphan in prepared.orphans.iter().filter(|_| args.remove_orphans) {
         remove_one(client, ("service", "/services"), orphan, orphan).await?;
     }
@@ -66,14 +85,14 @@ pub async fn run(
     deployment
         .deploy(std::mem::take(&mut prepared.stack.services))
         .await?;
-    deployment.wait_for_starts().await?;
+    deployment.wait_for_each(Goal::Started).await?;
     if args.wait {
-        deployment.wait_for_all().await?;
+        deployment.wait_for_each(Goal::Ready).await?;
     }
     prepared.finish(cluster).await?;
     match args.detach || args.wait {
         true => Ok(()),
-        false => attached::follow(cluster, &name, &services, started).await,
+        false => attached::follow(cluster, &name, &services, (started, ending)).await,
     }
 }
 
@@ -97,106 +116,67 @@ impl Prepared {
         cluster: &Cluster,
         flags: &ProjectFlags,
         args: &ComposeUp,
-        dry_run: bool,
+        purpose: Purpose,
     ) -> Result<Self> {
         let mut tool = Tool::find(flags)?;
-        let project = tool.load(&args.services)?;
+        let project = load(&mut tool, args)?;
         let selected = project.select(&args.services, !args.no_deps)?;
         warn(&project.check(&selected)?);
-        let deployed = deployed(cluster, &project).await?;
-        let adopted =
-            host::former_volumes(&cluster.client, &project.name, &deployed.services).await?;
+        let deployed = deployed::read(cluster, &project).await?;
+        import::check(cluster, &project.name, &deployed.volumes).await?;
         let directories = project.directories_of(&selected);
-        let files = Files::read(&project, &directories, &deployed, &args.sync)?;
+        let mut files = Files::read(&project, &directories, &deployed, &args.sync)?;
+        files.imports.retain(|_| purpose != Purpose::Restart);
+        let swaps = project.swaps(&selected, &deployed.services, &deployed.volumes);
+        fail_with(Vec::from_iter(
+            swaps.into_iter().chain(files.diverged.clone()),
+        ))?;
+        let renewed = if args.renew_anon_volumes {
+            selected.clone()
+        } else {
+            BTreeSet::new()
+        };
         let mut plan = Plan {
             directories: files.shipments.clone(),
-            adopted,
-            ..Plan::default()
+            adopted: host::former_volumes(&cluster.client, &project.name, &deployed.services)
+                .await?,
+            generations: deployed.generations(&project, &renewed, Timestamp::now()),
+            is_below_level_5: deployed::is_below_level_5(cluster).await?,
+            images: deployed_images(&project, &deployed),
+            home: None,
         };
+        plan.adopted
+            .retain(|(owner, _), _| !renewed.contains(owner));
         // Finds the mistakes in the files before the long steps.
         read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
 
-        let wishes = Wishes {
-            build: args.build.then_some(&[]),
-            pull: args.pull,
-            dry_run,
-        };
-        let mut images = Images::new(cluster, wishes).await?;
-        let others = project.services.iter().filter_map(|(name, service)| {
-            Some((
-                name.clone(),
-                images::deployed(deployed.services.get(name)?, &service.image)?,
-            ))
-        });
-        plan.images
-            .extend(others.filter(|(name, _)| !selected.contains(name)));
-        plan.images.extend(
-            images
-                .provide((&tool, &project), &selected, &deployed.services)
-                .await?,
-        );
+        let mut images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
+        if purpose != Purpose::Restart {
+            plan.images.extend(
+                images
+                    .provide((&tool, &project), &selected, &deployed.services)
+                    .await?,
+            );
+        }
         let home = choose_home(cluster, &project, &mut plan).await?;
         let stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
         let orphans = orphans(&tool, &project, &deployed, args.remove_orphans)?;
-        let prepared = Self {
+        let frees_ports = args.remove_orphans && !orphans.is_empty();
+        if purpose != Purpose::Restart {
+            check::run(cluster, &project, &stack, frees_ports).await?;
+        }
+        let mut outline = changed_outline((&project, &stack), &plan, &deployed, home.as_ref());
+        outline.extend(empty_volumes(&selected, &plan, &deployed));
+        Ok(Self {
             project,
             stack,
             files,
             directories,
             home,
             orphans,
+            outline,
             pushed: images.pushed,
-        };
-        prepared
-            .check(cluster, args.remove_orphans && !prepared.orphans.is_empty())
-            .await?;
-        Ok(prepared)
-    }
-
-    /// Lets the manager check each spec. With `frees_ports`, conflicts of ports may yet go away.
-    async fn check(&self, cluster: &Cluster, frees_ports: bool) -> Result<()> {
-        deploy::check(&cluster.client, &self.project.name, &self.stack).await?;
-        let mut published = BTreeSet::new();
-        for service in &self.stack.services {
-            let mut spec = service.spec.clone();
-            for port in spec
-                .endpoint_spec
-                .ports
-                .iter_mut()
-                .filter(|port| port.published_port != 0)
-            {
-                let address = spec.labels.get(&format!(
-                    "orch.endpoint.publish.{}/{}.address",
-                    port.target_port, port.protocol
-                ));
-                if port.publish_mode != "host"
-                    && !published.insert((
-                        port.published_port,
-                        port.protocol.clone(),
-                        address.cloned(),
-                    ))
-                {
-                    bail!(
-                        "service {}: port {}/{} is published twice",
-                        spec.name,
-                        port.published_port,
-                        port.protocol
-                    );
-                }
-                port.published_port = if frees_ports { 0 } else { port.published_port };
-            }
-            let task = &mut spec.task_template;
-            task.networks.retain(|network| network.target == "host");
-            (task.container_spec.secrets, task.container_spec.configs) = (Vec::new(), Vec::new());
-            let checked = cluster
-                .client
-                .post_orch("/services/check")
-                .body(&spec)?
-                .done()
-                .await;
-            checked.with_context(|| format!("service {}", service.name))?;
-        }
-        Ok(())
+        })
     }
 
     fn describe(&self, args: &ComposeUp) -> Result<()> {
@@ -206,31 +186,39 @@ impl Prepared {
         for service in &self.stack.services {
             output::line(&format!("Would deploy service {}", service.name))?;
         }
+        for directory in &self.files.imports {
+            output::line(&format!("Would import {}", shown(directory)))?;
+        }
+        warn(&self.outline);
         self.files
             .describe_data(&self.project, &self.directories, &[]);
         Ok(())
     }
 
-    /// Sends the files, makes room for the networks, and records the home node.
+    /// Sends the files, makes room for the networks, records the home node, and imports data.
     pub async fn send(&mut self, cluster: &Cluster) -> Result<()> {
         self.pushed
             .extend(self.files.push(&cluster.client, &self.directories).await?);
         host::remove_former_networks(&cluster.client, &self.project.name).await?;
-        match &self.home {
-            Some(home) => home.remember(&cluster.client).await,
-            None => Ok(()),
+        if let Some(home) = &self.home {
+            home.remember(&cluster.client).await?;
         }
+        for directory in &self.files.imports {
+            import::run(cluster, (&self.project, &self.stack), directory).await?;
+        }
+        Ok(())
     }
 
     async fn finish(&self, cluster: &Cluster) -> Result<()> {
         image::await_copies(&cluster.client, &self.pushed).await?;
+        warn(&self.outline);
         if self
             .files
             .shipments
             .values()
             .any(|shipment| shipment.is_data)
         {
-            let found = volumes(cluster, &self.project).await?;
+            let found = deployed::volumes(cluster, &self.project).await?;
             self.files
                 .describe_data(&self.project, &self.directories, &found.volumes);
         }
@@ -238,68 +226,78 @@ impl Prepared {
     }
 }
 
-async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolumes> {
-    let directories = project.directories.keys().map(|key| project.volume_of(key));
-    let names = Vec::from_iter(
-        project
-            .volumes()
-            .map(|(name, _)| name.to_owned())
-            .chain(directories),
-    );
-    if names.is_empty() {
-        return Ok(StackVolumes::default());
+/// The project, with what the flags override.
+fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
+    let mut project = tool.load(&args.services)?;
+    for volume in &args.volumes {
+        project.mount(&args.services[0], volume, &std::env::current_dir()?)?;
     }
-    let call = cluster
-        .client
-        .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
-    Ok(call.query("names", &names.join(",")).json().await?)
+    for scale in &args.scale {
+        project.scale(&scale.service, scale.replicas)?;
+    }
+    Ok(project)
 }
 
-/// The project's services and volumes. Waits until the scheduler knows the volumes that no deployed
-/// service uses yet: it would otherwise start their tasks on any node, without the data.
-async fn deployed(cluster: &Cluster, project: &Project) -> Result<Deployed> {
-    let services = cluster.services(&project.name).await?.into_iter();
-    let services = services.filter(|(_, service)| !service.spec.labels.contains_key(ONE_OFF));
-    let mut deployed = Deployed {
-        services: services
-            .map(|(name, service)| (name, service.spec))
-            .collect(),
-        volumes: Vec::new(),
-    };
-    let mounts = deployed
+fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {
+    Wishes {
+        build: match (args.build, args.no_build) {
+            (true, _) => Build::All(&[]),
+            (false, true) => Build::Nothing,
+            (false, false) => Build::Missing,
+        },
+        pull: args.pull,
+        dry_run: purpose == Purpose::DryRun,
+        is_one_off: purpose == Purpose::OneOff,
+    }
+}
+
+/// The images of the deployed services whose `image` has not changed.
+fn deployed_images(project: &Project, deployed: &Deployed) -> BTreeMap<String, PinnedImage> {
+    let images = project.services.iter().filter_map(|(name, service)| {
+        Some((
+            name.clone(),
+            images::deployed(deployed.services.get(name)?, &service.image)?,
+        ))
+    });
+    images.collect()
+}
+
+/// A notice for each new service that does not get the anonymous volumes of its predecessor.
+fn empty_volumes(selected: &BTreeSet<String>, plan: &Plan, deployed: &Deployed) -> Vec<String> {
+    let new = selected.iter().filter(|name| {
+        plan.generations.contains_key(*name) && !deployed.services.contains_key(*name)
+    });
+    new.map(|name| {
+        format!(
+            "{name} starts with empty anonymous volumes; its earlier ones stay until \"down -v\""
+        )
+    })
+    .collect()
+}
+
+/// The outline of a stack's services, unless they are all deployed with the same one.
+fn changed_outline(
+    (project, stack): (&Project, &Stack),
+    plan: &Plan,
+    deployed: &Deployed,
+    home: Option<&Home>,
+) -> Vec<String> {
+    let services = stack
         .services
-        .values()
-        .flat_map(|spec| &spec.task_template.container_spec.mounts);
-    let in_use: BTreeSet<String> = mounts.map(|mount| mount.source.clone()).collect();
-    let deadline = Instant::now() + REPORT_TIMEOUT;
-    loop {
-        deployed.volumes = volumes(cluster, project).await?.volumes;
-        let mut declared = deployed
-            .volumes
-            .iter()
-            .filter(|volume| project.volumes().any(|(name, _)| name == volume.name));
-        match declared.find(|volume| {
-            !volume.reported
-                && !in_use.contains(&volume.name)
-                && !volume.labels.contains_key(crate::stack::NAMESPACE)
-        }) {
-            Some(volume) if Instant::now() > deadline => bail!(
-                "node {} has not reported its volume {} yet: try again",
-                volume.node,
-                volume.name
-            ),
-            Some(_) => tokio::time::sleep(Duration::from_millis(500)).await,
-            None => break,
-        }
+        .iter()
+        .map(|service| (project.name_of(&service.name), Ties::of(&service.spec)));
+    let services = BTreeMap::from_iter(services);
+    let is_known = |(name, ties): (&&str, &Ties<'_>)| {
+        deployed
+            .services
+            .get(*name)
+            .is_some_and(|spec| Ties::of(spec) == *ties)
+    };
+    if services.iter().all(is_known) {
+        return Vec::new();
     }
-    let is_missing = |name: &str| !deployed.volumes.iter().any(|volume| volume.name == name);
-    if let Some((name, _)) = project
-        .volumes()
-        .find(|(name, is_external)| *is_external && is_missing(name))
-    {
-        bail!("external volume \"{name}\" not found on any node");
-    }
-    Ok(deployed)
+    let node = home.map_or("", |home| &home.node.description.hostname);
+    outline::lines(&services, &project.bound_to_host(plan), node)
 }
 
 async fn choose_home(
@@ -307,15 +305,10 @@ async fn choose_home(
     project: &Project,
     plan: &mut Plan,
 ) -> Result<Option<Home>> {
-    let bound = Vec::from_iter(project.bound_to_host(plan).into_iter().cloned()).join(", ");
-    if bound.is_empty() {
+    if project.bound_to_host(plan).is_empty() {
         return Ok(None);
     }
     let home = Home::choose(&cluster.client, &project.name, !plan.adopted.is_empty()).await?;
-    let node = &home.node.description.hostname;
-    output::diagnostic(&format!(
-        "Kept on node {node}, for its host paths or its volumes from Compose: {bound}"
-    ));
     plan.home = Some(home.node.id.clone());
     Ok(Some(home))
 }
@@ -337,11 +330,7 @@ fn orphans(
         let defined = tool.all_services()?;
         orphans.retain(|name| !defined.contains(name));
     }
-    let orphans = Vec::from_iter(
-        orphans
-            .into_iter()
-            .map(|name| full_name(&project.name, &stack_key(name))),
-    );
+    let orphans = Vec::from_iter(orphans.into_iter().map(|name| project.cluster_name(name)));
     if !orphans.is_empty() && !are_removed {
         output::diagnostic(&format!(
             "Found orphan services ({}) for this project: remove them with --remove-orphans",

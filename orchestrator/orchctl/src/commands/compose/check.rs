@@ -1,0 +1,98 @@
+//! Lets the manager check a project before anything changes, and lists all problems at once.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use orch_api_types::ServiceSpec;
+
+use super::Cluster;
+use crate::commands::fail_with;
+use crate::commands::stack::deploy;
+use crate::model::Network;
+use crate::project::Project;
+use crate::stack::Stack;
+
+/// With `frees_ports`, conflicts with the ports of deployed services may yet go away.
+pub async fn run(
+    cluster: &Cluster,
+    project: &Project,
+    stack: &Stack,
+    frees_ports: bool,
+) -> Result<()> {
+    let (mut existing, mut problems) = (BTreeSet::new(), Vec::new());
+    let networks: Vec<Network> = cluster.client.get("/networks").json().await?;
+    for external in stack
+        .networks
+        .iter()
+        .filter(|network| network.request.is_none() && !network.is_hosts_own())
+    {
+        let name = external.name.as_str();
+        let create = format!("orchctl network create --driver overlay --attachable {name}");
+        let found = networks
+            .iter()
+            .filter(|network| network.name == name)
+            .map(|network| network.scope.as_str());
+        match found.max_by_key(|scope| *scope == "swarm") {
+            Some("swarm") => existing.extend([name]),
+            Some(_) => problems.push(format!(
+                "networks.{name} is external, but exists only on one node: run \"docker network rm {name}\" there, then \"{create}\""
+            )),
+            None => problems.push(format!("networks.{name} is external, but does not exist: run \"{create}\"")),
+        }
+    }
+    if problems.is_empty() {
+        let lacking = deploy::check(&cluster.client, &project.name, stack).await;
+        problems.extend(lacking.err().map(|error| error.to_string()));
+    }
+    let mut published = BTreeSet::new();
+    for service in &stack.services {
+        let name = project.name_of(&service.name);
+        let repeated = ingress_ports(&service.spec).filter(|port| !published.insert(port.clone()));
+        problems.extend(
+            repeated
+                .map(|(port, _)| format!("services.{name}.ports: port {port} is published twice")),
+        );
+        let draft = draft(service.spec.clone(), &existing, frees_ports);
+        let checked = cluster
+            .client
+            .post_orch("/services/check")
+            .body(&draft)?
+            .done()
+            .await;
+        problems.extend(
+            checked
+                .err()
+                .map(|error| format!("services.{name}: {error}")),
+        );
+    }
+    fail_with(problems)
+}
+
+/// The ports that a service takes on every node, each with the address that it is confined to.
+fn ingress_ports(spec: &ServiceSpec) -> impl Iterator<Item = (String, Option<&String>)> {
+    let ports = spec.endpoint_spec.ports.iter();
+    ports
+        .filter(|port| port.published_port != 0 && port.publish_mode != "host")
+        .map(|port| {
+            let label = format!(
+                "orch.endpoint.publish.{}/{}.address",
+                port.target_port, port.protocol
+            );
+            (
+                format!("{}/{}", port.published_port, port.protocol),
+                spec.labels.get(&label),
+            )
+        })
+}
+
+/// A spec without the networks, secrets and configs that may not exist yet.
+fn draft(mut spec: ServiceSpec, existing: &BTreeSet<&str>, frees_ports: bool) -> ServiceSpec {
+    for port in spec.endpoint_spec.ports.iter_mut().filter(|_| frees_ports) {
+        port.published_port = 0;
+    }
+    let task = &mut spec.task_template;
+    task.networks
+        .retain(|network| network.target == "host" || existing.contains(network.target.as_str()));
+    (task.container_spec.secrets, task.container_spec.configs) = (Vec::new(), Vec::new());
+    spec
+}

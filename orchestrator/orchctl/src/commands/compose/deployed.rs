@@ -1,0 +1,151 @@
+//! Asks the cluster what it has of a project.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use jiff::Timestamp;
+use orch_api_types::orch::{StackVolumes, Versions};
+use serde_json::json;
+
+use super::Cluster;
+use super::files::Deployed;
+use super::host::REPORT_TIMEOUT;
+use crate::client::segment;
+use crate::commands::lookup;
+use crate::commands::stack::started::tasks;
+use crate::model::Service;
+use crate::project::{ANONYMOUS, GENERATION, ONE_OFF, Project, is_anonymous_of};
+
+pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolumes> {
+    let directories = project.directories.keys().map(|key| project.volume_of(key));
+    let names = Vec::from_iter(
+        project
+            .volumes()
+            .map(|(name, _)| name.to_owned())
+            .chain(directories),
+    );
+    if names.is_empty() {
+        return Ok(StackVolumes::default());
+    }
+    let call = cluster
+        .client
+        .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
+    Ok(call.query("names", &names.join(",")).json().await?)
+}
+
+/// The project's services and volumes. Waits until the scheduler knows the volumes that no deployed
+/// service uses yet: it would otherwise start their tasks on any node, without the data.
+pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
+    let services = cluster.services(&project.name).await?;
+    let mounted = mounted(cluster, &services).await?;
+    let services = services
+        .into_iter()
+        .filter(|(_, service)| !service.spec.labels.contains_key(ONE_OFF));
+    let mut deployed = Deployed {
+        services: services
+            .map(|(name, service)| (name, service.spec))
+            .collect(),
+        mounted,
+        volumes: Vec::new(),
+    };
+    let mounts = deployed
+        .services
+        .values()
+        .flat_map(|spec| &spec.task_template.container_spec.mounts);
+    let in_use: BTreeSet<String> = mounts.map(|mount| mount.source.clone()).collect();
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        deployed.volumes = volumes(cluster, project).await?.volumes;
+        let mut declared = deployed
+            .volumes
+            .iter()
+            .filter(|volume| project.volumes().any(|(name, _)| name == volume.name));
+        match declared.find(|volume| {
+            !volume.reported
+                && !in_use.contains(&volume.name)
+                && !volume.labels.contains_key(crate::stack::NAMESPACE)
+        }) {
+            Some(volume) if Instant::now() > deadline => bail!(
+                "node {} has not reported its volume {} yet: try again",
+                volume.node,
+                volume.name
+            ),
+            Some(_) => tokio::time::sleep(Duration::from_millis(500)).await,
+            None => break,
+        }
+    }
+    let is_missing = |name: &str| !deployed.volumes.iter().any(|volume| volume.name == name);
+    if let Some((name, _)) = project
+        .volumes()
+        .find(|(name, is_external)| *is_external && is_missing(name))
+    {
+        bail!("external volume \"{name}\" not found on any node");
+    }
+    Ok(deployed)
+}
+
+/// See [`Deployed::mounted`].
+async fn mounted(
+    cluster: &Cluster,
+    services: &BTreeMap<String, Service>,
+) -> Result<BTreeSet<(String, String)>> {
+    let replicated = services
+        .values()
+        .filter(|service| service.spec.mode.replicated.is_some());
+    let ids = Vec::from_iter(replicated.map(|service| &service.id));
+    let mut mounted = BTreeSet::new();
+    if ids.is_empty() {
+        return Ok(mounted);
+    }
+    let nodes = lookup::hostnames(&cluster.client).await?;
+    for task in tasks(
+        &cluster.client,
+        json!({"service": ids, "desired-state": ["running"]}),
+    )
+    .await?
+    {
+        if let Some(node) = nodes.get(&task.node_id).filter(|_| task.status.is_up()) {
+            let mounts = task.spec.container_spec.mounts.into_iter();
+            mounted.extend(mounts.map(|mount| (mount.source, node.clone())));
+        }
+    }
+    Ok(mounted)
+}
+
+pub async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
+    let versions: Versions = cluster.client.get_orch("/versions").json().await?;
+    Ok(versions.level < 5)
+}
+
+impl Deployed {
+    /// The generation of each service's anonymous volumes. A deployed service keeps its volumes,
+    /// unless it is to be `renewed`. Another one must not find those that `down` has left.
+    pub fn generations(
+        &self,
+        project: &Project,
+        renewed: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> BTreeMap<String, String> {
+        let generation = |name: &String| {
+            let Some(spec) = self.services.get(name).filter(|_| !renewed.contains(name)) else {
+                let mut left = self
+                    .volumes
+                    .iter()
+                    .filter(|volume| volume.labels.contains_key(ANONYMOUS));
+                let has_predecessor = renewed.contains(name)
+                    || left.any(|volume| is_anonymous_of(&volume.name, &project.name, name));
+                return has_predecessor.then(|| format!("{:x}", now.as_millisecond()));
+            };
+            let mounts = spec.task_template.container_spec.mounts.iter();
+            // With `volumes_from`, it also has volumes of other services.
+            let mut own = mounts.filter(|mount| mount.source.contains("{{.Task.Slot}}"));
+            own.find_map(|mount| mount.volume_options.labels.get(GENERATION).cloned())
+        };
+        project
+            .services
+            .keys()
+            .filter_map(|name| Some((name.clone(), generation(name)?)))
+            .collect()
+    }
+}

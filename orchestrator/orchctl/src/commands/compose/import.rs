@@ -1,0 +1,242 @@
+//! Streams a data directory of any size into its new volume, with times, owners and hard links.
+//!
+//! The archive goes into the container of a job that mounts the volume and never starts. Until it
+//! is complete, a config marks the volume, so that no later `up` starts a task on a part of the
+//! data.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use orch_api_types::orch::NodeVolume;
+use orch_api_types::{ContainerSpec, Job, Labels, Mode, Mount, ServiceSpec, TaskSpec};
+use orch_common::labels::container::{ATTACHED, NO_NETWORK};
+use orch_common::labels::placement::GROUP;
+use serde_json::{Value, json};
+
+use super::host::{PROJECT, REPORT_TIMEOUT};
+use super::run::until;
+use super::{Cluster, deployed, down};
+use crate::client::{Files, credentials, segment};
+use crate::commands::stack::{remove_one, until_ended};
+use crate::model::Created;
+use crate::project::directory::shown;
+use crate::project::{DIRECTORY, ONE_OFF, Project, cluster_name};
+use crate::shell::Signals;
+use crate::stack::{NAMESPACE, Stack};
+use crate::{copy, output};
+
+/// Label of the marker: the name of the incomplete volume.
+const INCOMPLETE: &str = "orchctl.compose.incomplete";
+/// Where the job mounts the volume, below its root.
+const TARGET: &str = "orchctl-import";
+
+/// The name of the job, and of the marker. The marker is not part of the stack, so it outlives `down`.
+fn name(project: &str) -> String {
+    cluster_name(project, "orchctl-import")
+}
+
+/// The volume that the marker names, if there is one.
+async fn marked(cluster: &Cluster, project: &str) -> Result<Option<String>> {
+    let filters = json!({"label": [format!("{PROJECT}={project}"), INCOMPLETE]}).to_string();
+    let markers: Vec<Value> = cluster
+        .client
+        .get("/configs")
+        .query("filters", &filters)
+        .json()
+        .await?;
+    Ok(markers
+        .first()
+        .and_then(|marker| marker["Spec"]["Labels"][INCOMPLETE].as_str())
+        .map(str::to_owned))
+}
+
+/// Fails if an import has left a volume behind. That is not removed here: a restored cluster can
+/// have the marker of an import that has long been complete.
+pub async fn check(cluster: &Cluster, project: &str, volumes: &[NodeVolume]) -> Result<()> {
+    let (marked, name) = (marked(cluster, project).await?, name(project));
+    match volumes
+        .iter()
+        .find(|volume| Some(&volume.name) == marked.as_ref())
+    {
+        Some(NodeVolume {
+            name: volume, node, ..
+        }) => bail!(
+            "the import into the volume {volume} on node {node} is in progress, or was interrupted. To repeat it, \
+             run \"orchctl service rm {name}\", and \"docker volume rm {volume}\" on that node. If the volume \
+             is complete, run \"orchctl config rm {name}\""
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Imports a directory that has no volume on any node.
+pub async fn run(
+    cluster: &Cluster,
+    (project, stack): (&Project, &Stack),
+    directory: &Path,
+) -> Result<()> {
+    let (client, name, volume) = (
+        &cluster.client,
+        name(&project.name),
+        project.volume_of(directory),
+    );
+    let existing = deployed::volumes(cluster, project).await?;
+    ensure!(
+        existing.errors.is_empty() && existing.volumes.iter().all(|other| other.name != volume),
+        "cannot import {} while a node may have its volume {volume}: {}",
+        shown(directory),
+        existing.errors.join("; ")
+    );
+    let spec =
+        job(&name, stack, &volume, &existing.volumes).context("no service mounts the directory")?;
+    if marked(cluster, &project.name).await?.is_some() {
+        client
+            .delete(&format!("/configs/{}", segment(&name)))
+            .done()
+            .await?;
+    }
+    let mut signals = Signals::ending()?;
+    let marker = json!({"Name": name, "Labels": {PROJECT: project.name, INCOMPLETE: volume}, "Data": "Cg=="});
+    client.post("/configs/create").body(&marker)?.done().await?;
+    output::line(&format!(
+        "Importing {} into the volume {volume}",
+        shown(directory)
+    ))?;
+    let auth = credentials(&spec.task_template.container_spec.image)?;
+    let created: Created = client
+        .post("/services/create")
+        .registry_auth(auth)
+        .body(&spec)?
+        .json()
+        .await?;
+    let uploaded = tokio::select! {
+        uploaded = upload(cluster, &created.id, &project.directories[directory].path) => uploaded,
+        _ = signals.next() => Err(anyhow!("it was interrupted")),
+    };
+    remove_one(client, ("service", "/services"), &name, &created.id).await?;
+    until_ended(client, &project.name, |task| task.service_id == created.id).await?;
+    match uploaded {
+        Ok(()) => await_report(cluster, project, &volume).await?,
+        Err(_) => down::remove_volumes(cluster, &project.name, BTreeSet::from([volume])).await?,
+    }
+    client
+        .delete(&format!("/configs/{}", segment(&name)))
+        .done()
+        .await?;
+    uploaded.with_context(|| format!("cannot import {}", shown(directory)))
+}
+
+/// A job that goes where the users of the volume will: it has the placement of one of them, and
+/// mounts the `existing` volumes of its placement group.
+fn job(name: &str, stack: &Stack, volume: &str, existing: &[NodeVolume]) -> Option<ServiceSpec> {
+    let specs = || stack.services.iter().map(|service| &service.spec);
+    let mounts = |spec: &ServiceSpec| spec.task_template.container_spec.mounts.clone();
+    let (user, mut own) = specs().find_map(|spec| {
+        Some((
+            spec,
+            mounts(spec)
+                .into_iter()
+                .find(|mount| mount.source == volume)?,
+        ))
+    })?;
+    (own.target, own.read_only) = (format!("/{TARGET}"), false);
+    own.volume_options
+        .labels
+        .retain(|key, _| key == NAMESPACE || key == DIRECTORY);
+    let members = specs().filter(|spec| spec.labels.get(GROUP) == user.labels.get(GROUP));
+    let mut neighbors = BTreeSet::from_iter(members.flat_map(mounts).map(|mount| mount.source));
+    neighbors.retain(|name| {
+        existing
+            .iter()
+            .any(|other| other.name == *name && !other.unchanged)
+    });
+    let neighbors = neighbors.into_iter().map(|source| Mount {
+        target: format!("/{TARGET}-{source}"),
+        source,
+        read_only: true,
+        kind: own.kind.clone(),
+        ..Mount::default()
+    });
+    let mut labels = user.labels.clone();
+    labels.retain(|key, _| key == NAMESPACE || key == GROUP);
+    labels.insert(ONE_OFF.to_owned(), "True".to_owned());
+    let mut container_labels =
+        Labels::from([ATTACHED, NO_NETWORK].map(|key| (key.to_owned(), "true".to_owned())));
+    container_labels.extend(
+        labels
+            .get_key_value(NAMESPACE)
+            .map(|(key, stack)| (key.clone(), stack.clone())),
+    );
+    let container_spec = ContainerSpec {
+        image: user.task_template.container_spec.image.clone(),
+        // The engine creates no container without a command.
+        command: vec!["true".to_owned()],
+        labels: container_labels,
+        mounts: neighbors.chain([own.clone()]).collect(),
+        ..ContainerSpec::default()
+    };
+    Some(ServiceSpec {
+        name: name.to_owned(),
+        labels,
+        mode: Mode {
+            replicated_job: Some(Job {
+                max_concurrent: Some(1),
+                total_completions: Some(1),
+            }),
+            ..Mode::default()
+        },
+        task_template: TaskSpec {
+            container_spec,
+            placement: user.task_template.placement.clone(),
+            ..TaskSpec::default()
+        },
+        ..ServiceSpec::default()
+    })
+}
+
+async fn upload(cluster: &Cluster, job: &str, path: &Path) -> Result<()> {
+    let task = until(&cluster.client, job, |task| task.status.state == "ready").await?;
+    let container = task
+        .status
+        .container_status
+        .as_ref()
+        .filter(|_| !task.is_over());
+    let container = container.with_context(|| task.status.err.clone())?;
+    let progress = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
+    progress.set_style(ProgressStyle::with_template("Importing - {decimal_bytes}")?);
+    let (path, files) = (
+        path.canonicalize()?,
+        Files::new(
+            &cluster.client,
+            &format!("/containers/{}", segment(&container.container_id)),
+        ),
+    );
+    // Only as an entry of the archive does the directory itself get its owner and mode.
+    files
+        .upload(Path::new("/"), false, move |out| {
+            copy::pack(&path, Path::new(TARGET), progress.wrap_write(out))
+        })
+        .await
+}
+
+/// Waits until the scheduler knows the volume. It would otherwise start its users on any node.
+async fn await_report(cluster: &Cluster, project: &Project, name: &str) -> Result<()> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let volumes = deployed::volumes(cluster, project).await?.volumes;
+        if volumes
+            .iter()
+            .any(|volume| volume.name == name && volume.reported)
+        {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "the volume {name} is complete, but its node has not reported it"
+        );
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
