@@ -109,6 +109,11 @@ impl Error {
         matches!(self, Self::Daemon { status, .. } if *status == StatusCode::NOT_FOUND)
     }
 
+    /// Whether the daemon said that the object is in the wrong state.
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Daemon { status, .. } if *status == StatusCode::CONFLICT)
+    }
+
     /// Whether the daemon said that the caller's role does not allow it.
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Daemon { status, .. } if *status == StatusCode::FORBIDDEN)

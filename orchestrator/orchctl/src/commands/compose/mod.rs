@@ -1,9 +1,16 @@
 //! `compose ...`: a Docker Compose project as a stack. [`crate::project`] translates it.
 
 mod attached;
+mod build;
+mod check;
+mod deployed;
+mod down;
 mod files;
 mod host;
 mod images;
+mod import;
+mod inspect;
+mod lifecycle;
 mod run;
 mod tool;
 mod up;
@@ -13,24 +20,23 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
-use jiff::Timestamp;
-use orch_api_types::orch::{Artifact, CopyState, StackVolumes};
+use orch_api_types::ServiceSpec;
+use orch_api_types::orch::{Artifact, CopyState};
 use orch_compose::Document;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::stack::{self as stack_commands, files::Variables, started};
-use super::{exec, fail_with, image, lookup, service_logs, warn};
+use super::stack::{self as stack_commands, files::Variables};
+use super::{exec, fail_with, service_logs, warn};
 use crate::args::{
-    Compose, ComposeBuild, ComposeCommand, ComposeFiles, ComposeLogs, Exec, LogFlags, Process,
-    ProjectFlags,
+    Compose, ComposeCommand, ComposeConfig, ComposeFiles, ComposeLogs, DeployedCommand, Exec,
+    LogFlags, Process, ProjectFlags,
 };
 use crate::client::{self, Client, Endpoint, segment};
-use crate::model::{Service, Task};
-use crate::project::{ANONYMOUS, NO_NETWORK, ONE_OFF, Plan, Project, SERVICE, stack_key};
+use crate::model::Service;
+use crate::output;
+use crate::project::{NO_NETWORK, Plan, Project, SERVICE, cluster_name};
 use crate::stack::{self, Stack, full_name};
-use crate::{output, view};
 use files::{Deployed, Files};
-use images::{Images, Wishes};
 use tool::Tool;
 
 /// The manager that a command talks to.
@@ -41,37 +47,43 @@ pub struct Cluster {
 
 pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Result<()> {
     let flags = &args.project;
-    if let ComposeCommand::Config { quiet, services } = &args.command {
-        return config(flags, services, *quiet);
-    }
-    let endpoint = endpoint?;
-    let cluster = &Cluster {
-        client: Client::new(endpoint.clone())?,
-        endpoint,
+    let connect = || {
+        let endpoint = endpoint?;
+        anyhow::Ok(Cluster {
+            client: Client::new(endpoint.clone())?,
+            endpoint,
+        })
     };
-    let project = || Tool::project_name(flags);
     match args.command {
-        ComposeCommand::Up(up) => up::run(cluster, flags, &up, args.dry_run).await,
-        ComposeCommand::Down { volumes, .. } => down(cluster, flags, volumes, args.dry_run).await,
+        ComposeCommand::Config(args) => config(flags, &args),
+        ComposeCommand::Version { short } => inspect::version(flags, short),
+        ComposeCommand::Up(up) => up::run(&connect()?, flags, &up, args.dry_run).await,
+        ComposeCommand::Down(down) => down::down(&connect()?, flags, &down, args.dry_run).await,
         _ if args.dry_run => Err(anyhow!("--dry-run is for up and down only")),
-        ComposeCommand::Ps {
-            all,
-            format,
-            quiet,
-            services,
-        } => {
-            let rows = replicas(cluster, &project()?, &services, all).await?;
-            Ok(output::list(&view::REPLICAS.render(
-                &rows,
-                format.as_deref(),
-                quiet,
-            )?)?)
+        ComposeCommand::Run(args) => run::run(&connect()?, flags, &args).await,
+        ComposeCommand::Build(args) => build::build(&connect()?, flags, &args).await,
+        ComposeCommand::Pull(args) => build::pull(&connect()?, flags, &args).await,
+        ComposeCommand::Ls { all, format, quiet } => {
+            inspect::ls(&connect()?, all, format.as_deref(), quiet).await
         }
-        ComposeCommand::Logs(logs) => {
-            let services = cluster
-                .named(&project()?, &logs.services)
-                .await?
-                .into_values();
+        ComposeCommand::Deployed(command) => on_deployed(&connect()?, flags, command).await,
+    }
+}
+
+/// Runs a command that needs only the project's name.
+async fn on_deployed(
+    cluster: &Cluster,
+    flags: &ProjectFlags,
+    command: DeployedCommand,
+) -> Result<()> {
+    let project = &Tool::project_name(flags)?;
+    let in_order = async |names: &[String]| {
+        anyhow::Ok(lifecycle::in_order(cluster.named(project, names).await?))
+    };
+    match command {
+        DeployedCommand::Ps(args) => inspect::ps(cluster, project, &args).await,
+        DeployedCommand::Logs(logs) => {
+            let services = cluster.named(project, &logs.services).await?.into_values();
             follow_logs(
                 cluster,
                 &Vec::from_iter(services.map(|service| service.spec.name)),
@@ -79,7 +91,7 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
             )
             .await
         }
-        ComposeCommand::Exec {
+        DeployedCommand::Exec {
             detach,
             index,
             privileged,
@@ -88,14 +100,27 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
             let exec = Exec {
                 detach,
                 privileged,
-                ..exec_of(&project()?, index, process)
+                ..exec_of(project, index, process)
             };
             exec::run(&cluster.client, &exec).await
         }
-        ComposeCommand::Run(args) => run::run(cluster, flags, &args).await,
-        ComposeCommand::Restart { services } => restart(cluster, &project()?, &services).await,
-        ComposeCommand::Build(args) => build(cluster, flags, &args).await,
-        ComposeCommand::Config { .. } => Ok(()),
+        DeployedCommand::Cp { index, cp } => inspect::cp(cluster, project, index, &cp).await,
+        DeployedCommand::Port(args) => inspect::port(cluster, project, &args).await,
+        DeployedCommand::Top { services } => inspect::top(cluster, project, &services).await,
+        DeployedCommand::Stop { timeout, services } => {
+            lifecycle::stop(cluster, in_order(&services).await?, timeout.timeout).await
+        }
+        DeployedCommand::Start { services } => {
+            lifecycle::start(cluster, in_order(&services).await?).await
+        }
+        DeployedCommand::Kill { signal, services } => {
+            lifecycle::kill(cluster, in_order(&services).await?, &signal).await
+        }
+        DeployedCommand::Restart { no_deps, services } => {
+            lifecycle::restart(cluster, flags, project, &services, no_deps).await
+        }
+        DeployedCommand::Scale { scales } => lifecycle::scale(cluster, project, &scales).await,
+        DeployedCommand::Rm(args) => down::rm(cluster, project, &args).await,
     }
 }
 
@@ -127,16 +152,17 @@ impl Cluster {
         Ok(services)
     }
 
-    /// Changes the spec of a service.
-    async fn change(&self, name: &str, change: impl FnOnce(&mut Value)) -> Result<()> {
-        let path = format!("/services/{}", segment(name));
+    /// Changes the spec of a service. A job runs again, even if nothing changes.
+    async fn change(&self, id: &str, change: impl FnOnce(&mut ServiceSpec)) -> Result<()> {
+        let path = format!("/services/{}", segment(id));
         let service: Value = self.client.get(&path).json().await?;
-        let mut spec = service["Spec"].clone();
+        let mut spec: ServiceSpec = client::from_value(service["Spec"].clone())?;
         change(&mut spec);
         let update = self
             .client
             .post(&format!("{path}/update"))
-            .query("version", &service["Version"]["Index"].to_string());
+            .query("ifChanged", "true");
+        let update = update.query("version", &service["Version"]["Index"].to_string());
         Ok(update.body(&spec)?.done().await?)
     }
 }
@@ -199,9 +225,12 @@ fn read_stack(flags: &ProjectFlags, project: &Project, document: &Document) -> R
     Ok(stack)
 }
 
-fn config(flags: &ProjectFlags, services: &[String], quiet: bool) -> Result<()> {
-    let project = Tool::find(flags)?.load(services)?;
-    let selected = project.select(services, true)?;
+fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
+    let project = Tool::find(flags)?.load(&args.services)?;
+    let selected = project.select(&args.services, true)?;
+    if args.only_services {
+        return Ok(selected.iter().try_for_each(|name| output::line(name))?);
+    }
     warn(&project.check(&selected)?);
     let directories = project.directories_of(&selected);
     let files = Files::read(&project, &directories, &Deployed::default(), &[])?;
@@ -214,127 +243,11 @@ fn config(flags: &ProjectFlags, services: &[String], quiet: bool) -> Result<()> 
         },
     )?;
     read_stack(flags, &project, &document)?;
-    Ok(output::print(&if quiet {
+    Ok(output::print(&if args.quiet {
         String::new()
     } else {
         document.to_yaml()
     })?)
-}
-
-async fn build(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeBuild) -> Result<()> {
-    let variables = args.build_arg.iter();
-    let mut passed = Vec::from_iter(variables.map(|variable| format!("--build-arg={variable}")));
-    passed.extend(args.no_cache.then(|| "--no-cache".to_owned()));
-    passed.extend(args.pull.then(|| "--pull".to_owned()));
-    let services = &args.services;
-    let mut tool = Tool::find(flags)?;
-    let project = tool.load(services)?;
-    let mut selected = project.select(services, false)?;
-    selected.retain(|name| project.services[name].is_built);
-    let mut images = Images::new(
-        cluster,
-        Wishes {
-            build: Some(&passed),
-            ..Wishes::default()
-        },
-    )
-    .await?;
-    images
-        .provide((&tool, &project), &selected, &BTreeMap::new())
-        .await?;
-    image::await_copies(&cluster.client, &images.pushed).await
-}
-
-async fn down(
-    cluster: &Cluster,
-    flags: &ProjectFlags,
-    with_volumes: bool,
-    dry_run: bool,
-) -> Result<()> {
-    let (client, name) = (&cluster.client, Tool::project_name(flags)?);
-    let path = format!("/orch/stacks/{}/volumes", segment(&name));
-    let services = cluster.services(&name).await?;
-    let mut names = Vec::new();
-    if with_volumes {
-        let project = Tool::find(flags)?.load(&[])?;
-        names.extend(
-            project
-                .volumes()
-                .filter(|(_, is_external)| !is_external)
-                .map(|(name, _)| name.to_owned()),
-        );
-        let found: StackVolumes = client.get(&path).json().await?;
-        let anonymous = found
-            .volumes
-            .into_iter()
-            .filter(|volume| volume.labels.contains_key(ANONYMOUS));
-        names.extend(anonymous.map(|volume| volume.name));
-    }
-    if dry_run {
-        let services = services
-            .values()
-            .map(|service| format!("Would remove service {}", service.spec.name));
-        let mut lines = services.chain(
-            names
-                .iter()
-                .map(|name| format!("Would remove volume {name}")),
-        );
-        return Ok(lines.try_for_each(|line| output::line(&line))?);
-    }
-    stack_commands::remove(client, &name, false).await?;
-    if names.is_empty() {
-        return Ok(());
-    }
-    let removed: StackVolumes = client
-        .delete(&path)
-        .query("names", &names.join(","))
-        .json()
-        .await?;
-    for volume in removed.volumes {
-        output::line(&format!(
-            "Removed volume {} on {}",
-            volume.name, volume.node
-        ))?;
-    }
-    fail_with(Vec::from_iter(
-        removed
-            .errors
-            .iter()
-            .map(|error| format!("volumes may be left on {error}")),
-    ))
-}
-
-/// The rows of `ps`: the latest task of each replica.
-async fn replicas(
-    cluster: &Cluster,
-    project: &str,
-    names: &[String],
-    all: bool,
-) -> Result<Vec<Vec<String>>> {
-    let (nodes, mut rows) = (lookup::hostnames(&cluster.client).await?, Vec::new());
-    for (name, service) in cluster.named(project, names).await? {
-        let mut tasks = started::tasks(&cluster.client, json!({"service": [service.id]})).await?;
-        let is_global =
-            service.spec.mode.global.is_some() || service.spec.mode.global_job.is_some();
-        let replica = |task: &Task| (task.slot, is_global.then(|| task.node_id.clone()));
-        tasks.sort_by_key(|task| {
-            (
-                task.desired_state == "running",
-                task.created_at.parse::<Timestamp>().ok(),
-            )
-        });
-        let latest: BTreeMap<_, &Task> = tasks.iter().map(|task| (replica(task), task)).collect();
-        for task in latest.into_values().filter(|task| all || !task.is_over()) {
-            let node = nodes.get(&task.node_id).map_or("", String::as_str);
-            rows.push(view::replica_row(
-                (&name, &service),
-                task,
-                node,
-                Timestamp::now(),
-            ));
-        }
-    }
-    Ok(rows)
 }
 
 /// Prints the logs of services, by their names in the cluster.
@@ -355,7 +268,7 @@ async fn follow_logs(cluster: &Cluster, services: &[String], args: &ComposeLogs)
 
 fn exec_of(project: &str, index: Option<u64>, mut process: Process) -> Exec {
     let replica = index.map(|index| format!(".{index}")).unwrap_or_default();
-    process.words[0] = full_name(project, &stack_key(&process.words[0])) + &replica;
+    process.words[0] = cluster_name(project, &process.words[0]) + &replica;
     Exec {
         detach: false,
         detach_keys: None,
@@ -368,31 +281,4 @@ fn exec_of(project: &str, index: Option<u64>, mut process: Process) -> Exec {
         workdir: process.workdir,
         words: process.words,
     }
-}
-
-async fn restart(cluster: &Cluster, project: &str, names: &[String]) -> Result<()> {
-    let mut services = cluster.named(project, names).await?;
-    services.retain(|_, service| !service.spec.labels.contains_key(ONE_OFF));
-    for Service { id, spec, .. } in services.into_values() {
-        output::line(&format!("Restarting service {}", spec.name))?;
-        let force = spec.task_template.force_update + 1;
-        let path = format!("/services/{}", segment(&id));
-        let before = started::Before::of(
-            &cluster.client,
-            Some(&cluster.client.get(&path).json().await?),
-        )
-        .await?;
-        cluster
-            .change(&id, |spec| {
-                spec["TaskTemplate"]["ForceUpdate"] = json!(force)
-            })
-            .await?;
-        cluster
-            .client
-            .post_orch(&format!("{path}/start"))
-            .done()
-            .await?;
-        started::wait(&cluster.client, &id, &before, false).await?;
-    }
-    Ok(())
 }

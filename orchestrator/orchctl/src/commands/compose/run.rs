@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use orch_api_types::{EndpointSpec, Healthcheck, Job, Mode, RestartPolicy, ServiceSpec};
-use orch_common::labels::container::ATTACHED;
+use anyhow::{Context as _, Result, anyhow, bail};
+use orch_api_types::{Healthcheck, Job, Mode, RestartPolicy, ServiceSpec, TaskSpec};
+use orch_common::labels::container::{ATTACHED, OWN_NAMES};
 use serde_json::json;
 
-use super::up::{self, Prepared};
+use super::up::{self, Prepared, Purpose};
 use super::{Cluster, has_terminal};
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
 use crate::client::{Client, credentials, segment};
@@ -18,13 +18,12 @@ use crate::commands::{task, warn};
 use crate::container_options::split_words;
 use crate::model::{Created, Task};
 use crate::output;
-use crate::project::{ANONYMOUS, ONE_OFF, literal, stack_key};
+use crate::project::{ANONYMOUS, MAX_NAME, ONE_OFF, cluster_name, literal};
 use crate::shell::{self, End, Session, Signals};
-use crate::stack::{NAMESPACE, full_name};
+use crate::spec::endpoint_options;
+use crate::stack::NAMESPACE;
 
 const POLL: Duration = Duration::from_millis(50);
-/// Longest name of a service.
-const MAX_NAME: usize = 63;
 
 pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> Result<()> {
     let (client, service) = (&cluster.client, &args.process.words[0]);
@@ -32,10 +31,12 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     let up = ComposeUp {
         build: args.build,
         no_deps: args.no_deps,
+        pull: args.pull,
+        volumes: args.volume.clone(),
         services: vec![service.clone()],
         ..ComposeUp::default()
     };
-    let mut prepared = Prepared::new(cluster, flags, &up, false).await?;
+    let mut prepared = Prepared::new(cluster, flags, &up, Purpose::OneOff).await?;
     prepared.send(cluster).await?;
     let project = &prepared.project.name;
     let mut deployment =
@@ -44,7 +45,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         .stack
         .services
         .into_iter()
-        .partition(|other| other.name == full_name(project, &stack_key(service)));
+        .partition(|other| other.name == cluster_name(project, service));
     let own = own
         .pop()
         .with_context(|| format!("no such service: {service}"))?;
@@ -62,6 +63,15 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         .json()
         .await?;
     warn(&created.warnings);
+    if args.detach {
+        let task = until(client, &created.id, |task| task.status.is_up()).await?;
+        anyhow::ensure!(
+            task.status.is_up() || task.status.has_run_and_ended(),
+            "{}",
+            task.status.err
+        );
+        return Ok(output::print(&format!("{}\n", spec.name))?);
+    }
     let attached = attach(client, &created.id, spec.task_template.container_spec.tty);
     let (result, is_removed) = tokio::select! {
         result = attached => match result {
@@ -80,7 +90,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     result
 }
 
-/// The spec of the job. It is not reachable under the service's names or ports.
+/// The spec of the job. It is not reachable under the service's names.
 fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     let suffix = format!(
         "-run-{:06x}",
@@ -94,7 +104,10 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
         + &suffix;
     // Network policy treats the job as its service, which it finds by the name and the next label.
     spec.labels.retain(|key, _| {
-        key == NAMESPACE || key == "orch.placement.group" || key.starts_with("orch.policy.")
+        key == NAMESPACE
+            || key == "orch.placement.group"
+            || key.starts_with("orch.policy.")
+            || (args.service_ports && key.starts_with("orch.endpoint.publish."))
     });
     spec.labels.insert(ONE_OFF.to_owned(), "True".to_owned());
     spec.mode = Mode {
@@ -104,9 +117,19 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
         }),
         ..Mode::default()
     };
-    (spec.update_config, spec.rollback_config, spec.endpoint_spec) =
-        (None, None, EndpointSpec::default());
-    let task = &mut spec.task_template;
+    (spec.update_config, spec.rollback_config) = (None, None);
+    spec.endpoint_spec.ports.retain(|_| args.service_ports);
+    let published = Vec::from_iter(args.publish.iter().flat_map(|ports| &ports.0));
+    spec.endpoint_spec
+        .ports
+        .extend(published.iter().map(|port| port.to_api()));
+    endpoint_options::put_addresses(&mut spec.labels, &published)
+        .map_err(|error| anyhow!("--publish: {error}"))?;
+    one_off_task(&mut spec.task_template, args)?;
+    Ok(spec)
+}
+
+fn one_off_task(task: &mut TaskSpec, args: &ComposeRun) -> Result<()> {
     task.restart_policy = Some(RestartPolicy {
         condition: "none".to_owned(),
         ..RestartPolicy::default()
@@ -117,12 +140,14 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     let (container, process) = (&mut task.container_spec, &args.process);
     container
         .labels
-        .insert(ATTACHED.to_owned(), "true".to_owned());
+        .insert(ATTACHED.to_owned(), (!args.detach).to_string());
+    // The service's name must lead to the service, as in `run db psql -h db`.
+    container.labels.remove(OWN_NAMES);
     container.healthcheck = Some(Healthcheck {
         test: vec!["NONE".to_owned()],
         ..Healthcheck::default()
     });
-    (container.tty, container.open_stdin) = (has_terminal(process), true);
+    (container.tty, container.open_stdin) = (has_terminal(process) && !args.detach, !args.detach);
     for mount in container.mounts.iter_mut().filter(|mount| {
         mount.volume_options.labels.contains_key(ANONYMOUS) && mount.source.contains("{{")
     }) {
@@ -148,7 +173,7 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     }
     container.user = process.user.clone().unwrap_or(container.user.clone());
     container.dir = process.workdir.clone().unwrap_or(container.dir.clone());
-    Ok(spec)
+    Ok(())
 }
 
 /// Returns the exit code; `None` if the user has detached.
@@ -215,7 +240,7 @@ async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>
 }
 
 /// Waits until the job's task meets a condition, or has ended. Shows why it is pending.
-async fn until(client: &Client, service: &str, is_met: impl Fn(&Task) -> bool) -> Result<Task> {
+pub async fn until(client: &Client, service: &str, is_met: impl Fn(&Task) -> bool) -> Result<Task> {
     let mut shown = String::new();
     loop {
         if let Some(task) = tasks(client, json!({"service": [service]})).await?.pop() {

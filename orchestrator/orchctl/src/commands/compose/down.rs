@@ -1,0 +1,193 @@
+//! `compose down` and `compose rm`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use orch_api_types::orch::StackVolumes;
+
+use super::tool::Tool;
+use super::{Cluster, lifecycle};
+use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
+use crate::client::segment;
+use crate::commands::stack::{self, remove_one};
+use crate::commands::{fail_with, image};
+use crate::model::Service;
+use crate::project::{ANONYMOUS, Project, is_anonymous_of};
+use crate::{input, output};
+
+pub async fn down(
+    cluster: &Cluster,
+    flags: &ProjectFlags,
+    args: &ComposeDown,
+    dry_run: bool,
+) -> Result<()> {
+    let name = Tool::project_name(flags)?;
+    let needs_files = args.volumes || args.rmi.is_some();
+    let project = needs_files
+        .then(|| Tool::find(flags)?.load(&args.services))
+        .transpose()?;
+    let mut services = cluster.services(&name).await?;
+    services.retain(|name, _| args.services.is_empty() || args.services.contains(name));
+    let (mut volumes, mut images) = (BTreeSet::new(), Vec::new());
+    if let Some(project) = &project {
+        if args.volumes {
+            volumes = anonymous_volumes(cluster, &name, &args.services).await?;
+            let declared = project
+                .volumes()
+                .filter(|(_, is_external)| !is_external && args.services.is_empty());
+            volumes.extend(declared.map(|(name, _)| name.to_owned()));
+        }
+        images = pushed_images(cluster, project, args).await?;
+    }
+    if dry_run {
+        let services = services
+            .values()
+            .map(|service| format!("service {}", service.spec.name));
+        let volumes = volumes.iter().map(|name| format!("volume {name}"));
+        let mut all = services
+            .chain(volumes)
+            .chain(images.iter().map(|name| format!("image {name}")));
+        return Ok(all.try_for_each(|object| output::line(&format!("Would remove {object}")))?);
+    }
+    let services = lifecycle::in_order(services);
+    if args.timeout.timeout.is_some() || !args.services.is_empty() {
+        lifecycle::stop(cluster, services.clone(), args.timeout.timeout).await?;
+    }
+    match args.services.is_empty() {
+        true => stack::remove(&cluster.client, &name, false).await?,
+        false => remove_services(cluster, &services).await?,
+    }
+    for image in images {
+        output::line(&format!("Removing image {image}"))?;
+        cluster
+            .client
+            .delete("/orch/images")
+            .query("name", &image)
+            .done()
+            .await?;
+    }
+    remove_volumes(cluster, &name, volumes).await
+}
+
+pub async fn rm(cluster: &Cluster, project: &str, args: &ComposeRm) -> Result<()> {
+    let mut services = cluster.named(project, &args.services).await?;
+    if args.stop {
+        lifecycle::stop(cluster, lifecycle::in_order(services.clone()), None).await?;
+    }
+    let running = lifecycle::with_tasks(cluster, services.values().cloned().collect()).await?;
+    services.retain(|_, service| running.iter().all(|other| other.id != service.id));
+    if services.is_empty() {
+        return Ok(output::line("No stopped services")?);
+    }
+    let names = Vec::from_iter(services.keys().cloned());
+    let question = format!("Going to remove {}. Continue? [y/N] ", names.join(", "));
+    ensure!(
+        args.force || input::agreed(&question)?,
+        "nothing was removed"
+    );
+    let mut volumes = BTreeSet::new();
+    if args.volumes {
+        volumes = anonymous_volumes(cluster, project, &names).await?;
+        // Those of earlier generations stay until `down -v`.
+        volumes.retain(|volume| services.values().any(|service| mounts(service, volume)));
+    }
+    remove_services(cluster, &Vec::from_iter(services.into_values())).await?;
+    remove_volumes(cluster, project, volumes).await
+}
+
+/// Whether an anonymous volume is that of one of a service's replicas.
+fn mounts(service: &Service, volume: &str) -> bool {
+    let template = volume
+        .trim_end_matches(|character: char| character.is_ascii_digit())
+        .to_owned()
+        + "{{.Task.Slot}}";
+    let mut mounts = service.spec.task_template.container_spec.mounts.iter();
+    mounts.any(|mount| mount.source.contains(&template))
+}
+
+async fn remove_services(cluster: &Cluster, services: &[Service]) -> Result<()> {
+    for service in services {
+        remove_one(
+            &cluster.client,
+            ("service", "/services"),
+            &service.spec.name,
+            &service.id,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+fn volumes_path(project: &str) -> String {
+    format!("/orch/stacks/{}/volumes", segment(project))
+}
+
+/// The anonymous volumes of these services; those of the whole project, if none is named.
+async fn anonymous_volumes(
+    cluster: &Cluster,
+    project: &str,
+    services: &[String],
+) -> Result<BTreeSet<String>> {
+    let found: StackVolumes = cluster.client.get(&volumes_path(project)).json().await?;
+    let is_chosen = |name: &str| {
+        services.is_empty()
+            || services
+                .iter()
+                .any(|service| is_anonymous_of(name, project, service))
+    };
+    let anonymous = found
+        .volumes
+        .into_iter()
+        .filter(|volume| volume.labels.contains_key(ANONYMOUS));
+    Ok(anonymous
+        .map(|volume| volume.name)
+        .filter(|name| is_chosen(name))
+        .collect())
+}
+
+/// The names of the project's images in the cluster that `--rmi` removes.
+async fn pushed_images(
+    cluster: &Cluster,
+    project: &Project,
+    args: &ComposeDown,
+) -> Result<Vec<String>> {
+    let Some(removed) = args.rmi else {
+        return Ok(Vec::new());
+    };
+    let artifacts = image::artifacts(&cluster.client).await?;
+    let mut names = Vec::from_iter(artifacts.into_iter().flat_map(|artifact| artifact.names));
+    let selected = project.select(&args.services, false)?;
+    let services = selected.iter().map(|name| &project.services[name]);
+    let services = Vec::from_iter(
+        services.filter(|service| removed == RemovedImages::All || !service.has_image_key),
+    );
+    names.retain(|name| services.iter().any(|service| service.image == *name));
+    Ok(names)
+}
+
+pub async fn remove_volumes(
+    cluster: &Cluster,
+    project: &str,
+    names: BTreeSet<String>,
+) -> Result<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let call = cluster.client.delete(&volumes_path(project));
+    let removed: StackVolumes = call
+        .query("names", &Vec::from_iter(names).join(","))
+        .json()
+        .await?;
+    for volume in removed.volumes {
+        output::line(&format!(
+            "Removed volume {} on {}",
+            volume.name, volume.node
+        ))?;
+    }
+    fail_with(Vec::from_iter(
+        removed
+            .errors
+            .iter()
+            .map(|error| format!("volumes may be left on {error}")),
+    ))
+}
