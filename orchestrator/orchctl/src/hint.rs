@@ -14,6 +14,10 @@ pub fn for_error(error: &clap::Error) -> Option<String> {
     // Only the usage line names the parent command: "Usage: orchctl service [OPTIONS] <COMMAND>".
     let usage = error.get(ContextKind::Usage)?.to_string();
     let parent = usage.split_whitespace().nth(2);
+    if parent == Some("compose") {
+        let command = usage.split_whitespace().nth(3).unwrap_or_default();
+        return for_compose(typed, command, said(error, ContextKind::InvalidArg));
+    }
     if parent == Some("volume") && ["create", "inspect", "ls", "prune", "rm"].contains(&typed) {
         return Some(format!(
             "For the volumes of one node: docker volume {typed}"
@@ -40,6 +44,49 @@ pub fn for_error(error: &clap::Error) -> Option<String> {
     Some(format!(
         "For containers and images, use: docker {typed}{more}"
     ))
+}
+
+/// What takes the place of a verb of Docker Compose, or of a `flag` of `command`.
+fn for_compose(verb: &str, command: &str, flag: &str) -> Option<String> {
+    let instead = match (verb, command, flag) {
+        ("attach", ..) => "orchctl attach PROJECT_SERVICE",
+        ("create", ..) => "orchctl compose up -d --scale SERVICE=0",
+        ("events", ..) => "orchctl events",
+        ("images", ..) => "orchctl compose ps, or orchctl image ls",
+        ("pause" | "unpause", ..) => "orchctl compose stop and start",
+        ("push" | "publish" | "bridge" | "convert", ..) => {
+            return Some(format!("Use: docker compose {verb}"));
+        }
+        ("commit" | "export", ..) => "orchctl compose cp SERVICE:PATH PATH",
+        ("stats", ..) => "orchctl stats",
+        ("volumes", ..) => "orchctl volume ls",
+        ("wait", ..) => "orchctl compose up --exit-code-from SERVICE",
+        ("watch", ..) | (_, "up", "--watch" | "-w") => {
+            "orchctl compose up -d --build, after each change"
+        }
+        (_, "up", "--no-start") => "orchctl compose up -d --scale SERVICE=0",
+        (_, "up", "--no-recreate") => "orchctl compose start",
+        (_, "up", "--always-recreate-deps") => "orchctl compose up --force-recreate",
+        (_, "up", "--abort-on-container-failure") => "orchctl compose up --exit-code-from SERVICE",
+        (
+            _,
+            "up",
+            "--attach"
+            | "--no-attach"
+            | "--attach-dependencies"
+            | "--timestamps"
+            | "--no-log-prefix",
+        ) => "orchctl compose up -d, then orchctl compose logs -f",
+        (_, "restart", "-t" | "--timeout") => "orchctl compose stop -t SECONDS, then start",
+        (_, "ps", "--filter" | "--status") => "orchctl stack ps --filter FILTER PROJECT",
+        (_, "logs", "--index") => "orchctl logs PROJECT_SERVICE.INDEX",
+        (_, "config" | "build", _) if flag.starts_with('-') => {
+            return Some(format!("Use: docker compose {command} {flag}"));
+        }
+        (_, "run", _) if flag.starts_with('-') => "a key of the service in an override file",
+        _ => return None,
+    };
+    Some(format!("Use: {instead}"))
 }
 
 /// The command that does `verb` to a `noun`.
@@ -88,6 +135,12 @@ mod tests {
             (
                 "--debug service stop shop",
                 "Use: orchctl service scale SERVICE=0",
+            ),
+            ("compose watch", "Use: orchctl compose up -d --build"),
+            ("compose up --no-recreate", "Use: orchctl compose start"),
+            (
+                "compose config --volumes",
+                "Use: docker compose config --volumes",
             ),
             ("service exec shop sh", "Use: orchctl exec"),
             ("stack restart proxy", "stack: orchctl service restart"),

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::flags::EnvEntry;
+use super::compose_deployed::{DeployedCommand, Process, Scale, StopTimeout};
+use crate::flags::PortSpec;
 
 /// `compose`
 #[derive(Debug, Args)]
@@ -15,6 +16,12 @@ pub struct Compose {
     /// Show what up or down would do, without changing anything
     #[arg(long, global = true)]
     pub dry_run: bool,
+    /// Accepted for compatibility: output has no control characters unless it goes to a terminal
+    #[arg(long, global = true, hide = true, value_name = "WHEN")]
+    pub ansi: Option<String>,
+    /// Accepted for compatibility: progress is plain unless it goes to a terminal
+    #[arg(long, global = true, hide = true, value_name = "TYPE")]
+    pub progress: Option<String>,
     /// The verb.
     #[command(subcommand)]
     pub command: ComposeCommand,
@@ -46,65 +53,36 @@ pub enum ComposeCommand {
     /// Build, create and start the project's services on the cluster
     Up(ComposeUp),
     /// Remove the project's services, networks, secrets and configs
-    Down {
-        /// Also remove its named and anonymous volumes from all nodes; data directories stay
-        #[arg(short, long)]
-        volumes: bool,
-        /// Accepted for compatibility: all services of the project are removed
-        #[arg(long)]
-        remove_orphans: bool,
-    },
-    /// List the project's tasks
-    Ps {
-        /// Also show replicas that have stopped
+    Down(ComposeDown),
+    /// Run a one-off command on a service
+    Run(ComposeRun),
+    /// Build images and push them to the cluster
+    Build(ComposeBuild),
+    /// Pull images, which the next up deploys
+    Pull(ComposePull),
+    /// Print the stack that the project becomes, and its warnings
+    Config(ComposeConfig),
+    /// List the projects on the cluster
+    Ls {
+        /// Also show projects without a running task
         #[arg(short, long)]
         all: bool,
         /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
         #[arg(long, value_name = "FORMAT")]
         format: Option<String>,
-        /// Only display task IDs
+        /// Only display names
         #[arg(short, long)]
         quiet: bool,
-        /// Services [default: all]
-        #[arg(value_name = "SERVICE")]
-        services: Vec<String>,
     },
-    /// View output from the project's tasks
-    Logs(ComposeLogs),
-    /// Execute a command in a running task
-    Exec {
-        /// Detached mode: run the command in the background
-        #[arg(short, long)]
-        detach: bool,
-        /// The replica, if the service has several
-        #[arg(long, value_name = "NUMBER")]
-        index: Option<u64>,
-        /// Give extended privileges to the command
+    /// Show the versions of Docker Compose and orchctl
+    Version {
+        /// Only show Docker Compose's version number
         #[arg(long)]
-        privileged: bool,
-        /// The command.
-        #[command(flatten)]
-        process: Process,
+        short: bool,
     },
-    /// Run a one-off command on a service
-    Run(ComposeRun),
-    /// Replace the tasks of services, one at a time
-    Restart {
-        /// Services [default: all]
-        #[arg(value_name = "SERVICE")]
-        services: Vec<String>,
-    },
-    /// Build images and push them to the cluster
-    Build(ComposeBuild),
-    /// Print the stack that the project becomes, and its warnings
-    Config {
-        /// Only validate the project
-        #[arg(short, long)]
-        quiet: bool,
-        /// Services [default: all]
-        #[arg(value_name = "SERVICE")]
-        services: Vec<String>,
-    },
+    /// A command that needs only the project's name.
+    #[command(flatten)]
+    Deployed(DeployedCommand),
 }
 
 /// `--pull`
@@ -127,6 +105,33 @@ pub struct ComposeUp {
     /// Build images before starting
     #[arg(long)]
     pub build: bool,
+    /// Build no image, and keep the deployed ones
+    #[arg(long, conflicts_with = "build")]
+    pub no_build: bool,
+    /// Stop all services when a task exits, and return its exit code
+    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    pub abort_on_container_exit: bool,
+    /// Return the exit code of this service; implies --abort-on-container-exit
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait"])]
+    pub exit_code_from: Option<String>,
+    /// Start with empty anonymous volumes; the old ones stay until down -v
+    #[arg(short = 'V', long)]
+    pub renew_anon_volumes: bool,
+    /// Override the number of a service's replicas
+    #[arg(long, value_name = "SERVICE=REPLICAS")]
+    pub scale: Vec<Scale>,
+    /// How long to wait when the attached command stops the services.
+    #[command(flatten)]
+    pub timeout: StopTimeout,
+    /// Accepted for compatibility: a pull prints few lines
+    #[arg(long, hide = true)]
+    pub quiet_pull: bool,
+    /// Accepted for compatibility: logs have no colors
+    #[arg(long, hide = true)]
+    pub no_color: bool,
+    /// For `run`: further mounts of the first service.
+    #[arg(skip)]
+    pub volumes: Vec<String>,
     /// Replace tasks even if their configuration and image have not changed
     #[arg(long)]
     pub force_recreate: bool,
@@ -153,6 +158,69 @@ pub struct ComposeUp {
     pub services: Vec<String>,
 }
 
+/// `compose down`
+#[derive(Debug, Args)]
+pub struct ComposeDown {
+    /// Also remove its named and anonymous volumes from all nodes; data directories stay
+    #[arg(short, long)]
+    pub volumes: bool,
+    /// Accepted for compatibility: all services of the project are removed
+    #[arg(long)]
+    pub remove_orphans: bool,
+    /// Also remove the project's pushed images from the cluster
+    #[arg(long, value_enum, value_name = "TYPE")]
+    pub rmi: Option<RemovedImages>,
+    /// How long to wait.
+    #[command(flatten)]
+    pub timeout: StopTimeout,
+    /// Remove only these services, and with -v only their anonymous volumes
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
+/// `--rmi`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum RemovedImages {
+    /// The images of all its services
+    All,
+    /// The images of services without the key image
+    Local,
+}
+
+/// `compose pull`
+#[derive(Debug, Args)]
+pub struct ComposePull {
+    /// Pull what can be pulled, and succeed
+    #[arg(long)]
+    pub ignore_pull_failures: bool,
+    /// Also pull the images of the services that the named ones depend on
+    #[arg(long)]
+    pub include_deps: bool,
+    /// Accepted for compatibility: images that can be built are skipped
+    #[arg(long, hide = true)]
+    pub ignore_buildable: bool,
+    /// Accepted for compatibility: a pull prints few lines
+    #[arg(short, long, hide = true)]
+    pub quiet: bool,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
+/// `compose config`
+#[derive(Debug, Args)]
+pub struct ComposeConfig {
+    /// Only validate the project
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Only print the names of services
+    #[arg(long = "services")]
+    pub only_services: bool,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
 /// `compose build`
 #[derive(Debug, Args)]
 pub struct ComposeBuild {
@@ -162,32 +230,12 @@ pub struct ComposeBuild {
     /// Do not use the build cache
     #[arg(long)]
     pub no_cache: bool,
+    /// Do not print the output of the build
+    #[arg(short, long)]
+    pub quiet: bool,
     /// Always attempt to pull newer base images
     #[arg(long)]
     pub pull: bool,
-    /// Services [default: all]
-    #[arg(value_name = "SERVICE")]
-    pub services: Vec<String>,
-}
-
-/// `compose logs`
-#[derive(Debug, Default, Args)]
-pub struct ComposeLogs {
-    /// Follow log output
-    #[arg(short, long)]
-    pub follow: bool,
-    /// Do not print the task's name before each line
-    #[arg(long)]
-    pub no_log_prefix: bool,
-    /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")
-    #[arg(long, value_name = "TIME")]
-    pub since: Option<String>,
-    /// Number of lines to show from the end of each task's log [default: all]
-    #[arg(short = 'n', long, value_name = "LINES")]
-    pub tail: Option<String>,
-    /// Show timestamps
-    #[arg(short, long)]
-    pub timestamps: bool,
     /// Services [default: all]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
@@ -199,6 +247,24 @@ pub struct ComposeRun {
     /// Build images before starting
     #[arg(long)]
     pub build: bool,
+    /// Run in the background, and print the name of the one-off service
+    #[arg(short, long, conflicts_with = "rm")]
+    pub detach: bool,
+    /// Publish a port
+    #[arg(short, long, value_name = "PORT")]
+    pub publish: Vec<PortSpec>,
+    /// Publish the service's ports
+    #[arg(short = 'P', long, conflicts_with = "publish")]
+    pub service_ports: bool,
+    /// When to pull images [default: each service's pull_policy]
+    #[arg(long, value_enum)]
+    pub pull: Option<Pull>,
+    /// Mount a volume, a directory or a path of the node
+    #[arg(short, long, value_name = "[SOURCE:]TARGET[:ro]")]
+    pub volume: Vec<String>,
+    /// Accepted for compatibility: a pull prints few lines
+    #[arg(long, hide = true)]
+    pub quiet_pull: bool,
     /// Override the entry point of the image
     #[arg(long, value_name = "COMMAND")]
     pub entrypoint: Option<String>,
@@ -211,30 +277,4 @@ pub struct ComposeRun {
     /// The command.
     #[command(flatten)]
     pub process: Process,
-}
-
-/// A command in a service, for `compose exec` and `compose run`.
-#[derive(Debug, Args)]
-pub struct Process {
-    /// Set environment variables
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    pub env: Vec<EnvEntry>,
-    /// Accepted for compatibility: standard input is always passed on
-    #[arg(short, long, hide = true)]
-    pub interactive: bool,
-    /// Accepted for compatibility: a terminal gets a pseudo-TTY by default
-    #[arg(short, long, hide = true)]
-    pub tty: bool,
-    /// Do not allocate a pseudo-TTY
-    #[arg(short = 'T', long, alias = "no-TTY")]
-    pub no_tty: bool,
-    /// Username or UID (format: "<name|uid>[:<group|gid>]")
-    #[arg(short, long, value_name = "USER")]
-    pub user: Option<String>,
-    /// Working directory inside the container
-    #[arg(short, long, value_name = "DIR")]
-    pub workdir: Option<String>,
-    /// The service, then the command and its arguments
-    #[arg(required = true, trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"], num_args = 1..)]
-    pub words: Vec<String>,
 }

@@ -8,6 +8,7 @@
 mod access;
 mod address;
 mod compose;
+mod compose_deployed;
 mod connection;
 mod context;
 #[cfg(test)]
@@ -41,8 +42,11 @@ use clap::{
 pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate};
 pub use address::AddressCommand;
 pub use compose::{
-    Compose, ComposeBuild, ComposeCommand, ComposeLogs, ComposeRun, ComposeUp, Process,
-    ProjectFlags, Pull,
+    Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeDown, ComposePull, ComposeRun,
+    ComposeUp, ProjectFlags, Pull, RemovedImages,
+};
+pub use compose_deployed::{
+    ComposeLogs, ComposePort, ComposePs, ComposeRm, DeployedCommand, Process, Scale, StopTimeout,
 };
 pub use connection::{ConnectionFlags, PRECEDENCE};
 pub use context::ContextCommand;

@@ -87,7 +87,7 @@ pub struct Attach {
 }
 
 /// `cp`
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = TASK)]
 pub struct Cp {
     /// Archive mode: files that are copied into the task belong to its user

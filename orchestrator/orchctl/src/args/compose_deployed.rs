@@ -1,0 +1,224 @@
+//! The verbs of `compose` that work on a deployed project.
+
+use std::str::FromStr;
+
+use clap::{Args, Subcommand};
+
+use super::Cp;
+use crate::flags::EnvEntry;
+
+/// The verbs that need only the project's name.
+#[derive(Debug, Subcommand)]
+pub enum DeployedCommand {
+    /// List the project's tasks
+    Ps(ComposePs),
+    /// View output from the project's tasks
+    Logs(ComposeLogs),
+    /// Execute a command in a running task
+    Exec {
+        /// Detached mode: run the command in the background
+        #[arg(short, long)]
+        detach: bool,
+        /// The replica, if the service has several
+        #[arg(long, value_name = "NUMBER")]
+        index: Option<u64>,
+        /// Give extended privileges to the command
+        #[arg(long)]
+        privileged: bool,
+        /// The command.
+        #[command(flatten)]
+        process: Process,
+    },
+    /// Copy files between the tasks of a service and this machine
+    Cp {
+        /// The replica [default: to all, and from the first]
+        #[arg(long, value_name = "NUMBER")]
+        index: Option<u64>,
+        /// The paths.
+        #[command(flatten)]
+        cp: Cp,
+    },
+    /// Print the address at which a port is published
+    Port(ComposePort),
+    /// Display the running processes
+    Top {
+        /// Services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Stop services, and keep their definitions and volumes
+    Stop {
+        /// How long to wait.
+        #[command(flatten)]
+        timeout: StopTimeout,
+        /// Services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Start stopped services
+    Start {
+        /// Services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Stop services at once, or send their tasks a signal
+    Kill {
+        /// The signal
+        #[arg(short, long, default_value = "SIGKILL")]
+        signal: String,
+        /// Services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Replace the tasks of services, one at a time, with the current files
+    Restart {
+        /// Do not restart the services that depend on them with "restart: true"
+        #[arg(long)]
+        no_deps: bool,
+        /// Services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Set the number of replicas of deployed services
+    Scale {
+        /// Services and their numbers of replicas
+        #[arg(required = true, value_name = "SERVICE=REPLICAS")]
+        scales: Vec<Scale>,
+    },
+    /// Remove stopped services
+    Rm(ComposeRm),
+}
+
+/// `--timeout`
+#[derive(Debug, Default, Args)]
+pub struct StopTimeout {
+    /// Kill tasks after this time, if it is shorter than their stop_grace_period
+    #[arg(short, long, value_name = "SECONDS")]
+    pub timeout: Option<u32>,
+}
+
+/// `SERVICE=REPLICAS`
+#[derive(Debug, Clone)]
+pub struct Scale {
+    /// Its name in the project.
+    pub service: String,
+    /// The number.
+    pub replicas: u64,
+}
+
+impl FromStr for Scale {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected SERVICE=REPLICAS";
+        let (service, replicas) = text.split_once('=').ok_or(EXPECTED)?;
+        Ok(Self {
+            service: service.to_owned(),
+            replicas: replicas.parse().map_err(|_| EXPECTED)?,
+        })
+    }
+}
+
+/// `compose ps`
+#[derive(Debug, Args)]
+pub struct ComposePs {
+    /// Also show replicas that have exited
+    #[arg(short, long)]
+    pub all: bool,
+    /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+    #[arg(long, value_name = "FORMAT")]
+    pub format: Option<String>,
+    /// Only display task IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Only display the names of services
+    #[arg(long = "services")]
+    pub only_services: bool,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
+/// `compose port`
+#[derive(Debug, Args)]
+pub struct ComposePort {
+    /// The replica, for a port in host mode
+    #[arg(long, value_name = "NUMBER")]
+    pub index: Option<u64>,
+    /// The port's protocol
+    #[arg(long, default_value = "tcp")]
+    pub protocol: String,
+    /// The service
+    pub service: String,
+    /// The port in its tasks
+    pub port: u16,
+}
+
+/// `compose rm`
+#[derive(Debug, Args)]
+pub struct ComposeRm {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub force: bool,
+    /// Stop the services first
+    #[arg(short, long)]
+    pub stop: bool,
+    /// Also remove their anonymous volumes
+    #[arg(short, long)]
+    pub volumes: bool,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
+/// `compose logs`
+#[derive(Debug, Default, Args)]
+pub struct ComposeLogs {
+    /// Follow log output
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Accepted for compatibility: logs have no colors
+    #[arg(long, hide = true)]
+    pub no_color: bool,
+    /// Do not print the task's name before each line
+    #[arg(long)]
+    pub no_log_prefix: bool,
+    /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
+    /// Number of lines to show from the end of each task's log [default: all]
+    #[arg(short = 'n', long, value_name = "LINES")]
+    pub tail: Option<String>,
+    /// Show timestamps
+    #[arg(short, long)]
+    pub timestamps: bool,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub services: Vec<String>,
+}
+
+/// A command in a service, for `compose exec` and `compose run`.
+#[derive(Debug, Args)]
+pub struct Process {
+    /// Set environment variables
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub env: Vec<EnvEntry>,
+    /// Accepted for compatibility: standard input is always passed on
+    #[arg(short, long, hide = true)]
+    pub interactive: bool,
+    /// Accepted for compatibility: a terminal gets a pseudo-TTY by default
+    #[arg(short, long, hide = true)]
+    pub tty: bool,
+    /// Do not allocate a pseudo-TTY
+    #[arg(short = 'T', long, alias = "no-TTY")]
+    pub no_tty: bool,
+    /// Username or UID (format: "<name|uid>[:<group|gid>]")
+    #[arg(short, long, value_name = "USER")]
+    pub user: Option<String>,
+    /// Working directory inside the container
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+    /// The service, then the command and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"], num_args = 1..)]
+    pub words: Vec<String>,
+}
