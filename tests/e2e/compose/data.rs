@@ -200,6 +200,12 @@ impl Scene<'_> {
         self.stage.running("site_web", 2)?;
         self.serves("n2", "127.0.0.1:8110/build", "second build")?;
         self.serves("n2", "127.0.0.1:8110/conf/setting", "two")?;
+        let rows = "compose -p site ps --format {{.Status}} writer";
+        self.stage
+            .orchctl_until(n1, rows, "the lost task is not up", |text| {
+                ensure!(!text.contains("Up "), "{text}");
+                Ok(())
+            })?;
         let claim = "the image has two copies again";
         self.stage
             .orchctl_until(n1, "image ls --format {{.Copies}}.", claim, |text| {

@@ -1,7 +1,7 @@
 //! A project is deployed from a machine outside the cluster, with and without its own engine.
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::{Daemon, Options};
+use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::story::stage::contains;
 
 use super::project;
@@ -48,6 +48,24 @@ fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
         laptop.end(Daemon::Engine, "TERM")?;
         typed("echo 'second build' >web/build; orchctl compose up -d --build web")?;
         ensure!(has_built(manager)?);
-        (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["second build", "one"]))
+        (1..=2).try_for_each(|replica| contains(&answer(replica)?, &["second build", "one"]))?;
+
+        // The laptop still has the first build, which must not come back.
+        lab::start(laptop, Daemon::Engine)?;
+        contains(
+            &typed("! orchctl compose up -d web")?,
+            &["is older than", "--build", "--no-build"],
+        )?;
+        contains(
+            &typed("orchctl compose up -d --no-build web")?,
+            &["up to date"],
+        )?;
+        contains(
+            &typed("orchctl compose run --rm -T web cat /www/build </dev/null")?,
+            &["second build"],
+        )?;
+        let fresh_runner = "docker -H $ENGINE_HOST image rm site-web; echo 'third build' >web/build; orchctl compose up -d web";
+        contains(&typed(fresh_runner)?, &["replaces the deployed one"])?;
+        contains(&answer(1)?, &["third build"])
     })
 }

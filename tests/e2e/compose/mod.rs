@@ -2,11 +2,13 @@
 //! files and data behave well when nodes come and go.
 
 mod data;
+mod generated;
 mod images;
 mod laptop;
 mod policy;
 
 use std::fs;
+use std::path::Path;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
@@ -19,8 +21,9 @@ use crate::harness::in_lab_with_faults;
 
 const PROJECTS: &str = "tests/e2e/compose/projects";
 
+/// `name` is that of a directory in [`PROJECTS`], or an absolute path.
 fn project(host: Host, name: &str) -> Result<Project> {
-    Project::copy(host, &format!("{PROJECTS}/{name}"))
+    Project::copy(host, &Path::new(PROJECTS).join(name).to_string_lossy())
 }
 
 #[test]
@@ -31,6 +34,16 @@ fn web_projects_answer_as_under_docker_compose() -> Result<()> {
 #[test]
 fn jobs_data_and_commands_behave_as_under_docker_compose() -> Result<()> {
     compare(&["migration", "datadir", "overrides", "commands"])
+}
+
+#[test]
+fn health_checks_and_daily_commands_behave_as_under_docker_compose() -> Result<()> {
+    compare(&["health", "daily"])
+}
+
+#[test]
+fn data_directories_move_in_with_their_times_and_hard_links() -> Result<()> {
+    compare(&["import"])
 }
 
 /// Plays each project's story with Compose on n4, and with orchd on n1 to n3. Only n1 has the

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Result, ensure};
+use orch_lab::lab::projects::Project;
 use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::cmd::Cmd;
@@ -42,6 +43,42 @@ fn moved_tag_is_fetched_and_a_registry_outage_takes_no_service_down() -> Result<
         log_in(n1)?;
         scene.failed_pull()?;
         scene.fetch_from_the_manager()
+    })
+}
+
+#[test]
+fn compose_deploys_a_moved_tag_only_after_a_pull() -> Result<()> {
+    in_swarm(1, |stage: &Stage| {
+        let n1 = stage.host(1)?;
+        let _registry = start(n1, n1)?;
+        log_in(n1)?;
+        let (scene, project) = (
+            Scene { stage, n1 },
+            Project::copy(n1, "tests/e2e/compose/projects/pulled")?,
+        );
+        // The project has a configuration of its own for the docker CLI.
+        stage.typed(
+            n1,
+            &project,
+            "docker -H $ENGINE_HOST login -u pull -p letmein 127.0.0.1:5000",
+        )?;
+        let version_after = |commands: &str| {
+            let script =
+                format!("{commands}; orchctl compose exec -T app sh -c 'echo runs $VERSION'");
+            stage.typed(n1, &project, &script)
+        };
+        scene.push("v1")?;
+        contains(&version_after("orchctl compose up -d")?, &["runs v1"])?;
+        scene.push("v2")?;
+        contains(&version_after("orchctl compose up -d")?, &["runs v1"])?;
+        contains(
+            &version_after("orchctl compose pull; orchctl compose up -d")?,
+            &["runs v2"],
+        )?;
+        contains(
+            &version_after("orchctl compose up -d")?,
+            &["up to date", "runs v2"],
+        )
     })
 }
 

@@ -1,0 +1,161 @@
+//! Random projects and command sequences give the same results under Docker Compose and orchd:
+//! exit codes, variables, mounted files, names, and which services have restarted.
+//!
+//! `ORCH_COMPOSE_SEEDS` names other seeds, separated by commas.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+const SEEDS: &str = "1,2";
+const SERVICES: [&str; 3] = ["api", "db", "web.1x"];
+const STEPS: usize = 6;
+
+/// A service gets at most one entry of each row. `NAME` stands for its name.
+const KEYS: &[&[&str]] = &[
+    &[
+        "environment: {A: '${A:-unset}', B: '$$x {{y}}'}",
+        "environment: [A, EMPTY=]",
+    ],
+    &[
+        "env_file: vars.env",
+        "env_file: [{path: missing.env, required: false}]",
+    ],
+    &["working_dir: /mnt", "user: '0:7'", "group_add: ['9']"],
+    &[
+        "hostname: NAME-host",
+        "container_name: named-NAME",
+        "extra_hosts: ['gateway:192.0.2.1']",
+    ],
+    &[
+        "ulimits: {nofile: 999}",
+        "sysctls: {net.core.somaxconn: 99}",
+        "shm_size: 3m",
+    ],
+    &["restart: always", "restart: on-failure", "init: true"],
+    &[
+        "healthcheck: {test: 'false', interval: 1s, retries: 1}",
+        "healthcheck: {test: 'true', interval: 1s}",
+    ],
+    &[
+        "volumes: ['shared:/mnt/data', './conf:/mnt/conf:ro']",
+        "volumes: ['./uploads:/mnt/data']",
+        "volumes: ['/mnt/data', './conf/setting:/mnt/conf/setting:ro']",
+        "volumes: ['shared:/mnt/data:z']",
+        "tmpfs: /mnt/data",
+    ],
+    &[
+        "secrets: [password]",
+        "configs: [{source: note, target: /mnt/note/text}]",
+    ],
+];
+
+/// `NAME` stands for a service, and `STEP` for the number of the step.
+const COMMANDS: &[&str] = &[
+    "compose up -d",
+    "export A=STEP; compose up -d",
+    "compose up -d --force-recreate NAME",
+    "inside NAME sh -c 'echo STEP >>/mnt/data/written'",
+    "inside NAME sh -c 'echo STEP >>/mnt/data/written'; compose down; compose up -d",
+    "echo STEP >>conf/setting; compose restart",
+    "compose restart NAME",
+    "compose stop NAME",
+    "compose kill NAME",
+    "compose stop NAME; compose rm -f; compose up -d",
+    "compose start",
+    "compose run --rm -T NAME sh -c 'exit STEP'",
+    "compose down -v; compose up -d",
+];
+
+/// Prints what each running service sees. A service writes a new `/tmp/start` whenever it starts.
+const OBSERVE: &str = r#"COMPOSE="$COMPOSE -p ${PWD##*/}"
+observe() {
+    running=$($COMPOSE ps --services | sort)
+    for service in $running; do
+        inside $service timeout 60 sh -c 'until [ -s /tmp/start ]; do sleep 0.1; done
+            cat /tmp/start; env | grep -v ^HOSTNAME= | sort; id; pwd; ulimit -n
+            cat /proc/sys/net/core/somaxconn; grep /dev/shm /proc/mounts | grep -o "size=[0-9]*"
+            hostname | grep host; grep gateway /etc/hosts; grep -s . /mnt/*/* /run/secrets/*
+            for other; do
+                until nslookup -type=a $other. | grep -q ^Name; do sleep 0.1; done; echo "finds $other"
+            done' sh $running >.seen
+        head -n 1 .seen | cmp -s - .start-$service || echo "$service has restarted"
+        head -n 1 .seen >.start-$service
+        tail -n +2 .seen
+    done
+}
+"#;
+
+fn compose_file(random: &mut StdRng) -> String {
+    let mut lines = vec!["services:".to_owned()];
+    for (index, name) in SERVICES.into_iter().enumerate() {
+        let mut keys = vec![
+            "image: busybox:1.35".to_owned(),
+            "stop_signal: SIGKILL".to_owned(),
+            "command: sh -c 'cat /proc/sys/kernel/random/uuid >/tmp/start; exec sleep 1d'"
+                .to_owned(),
+        ];
+        for row in KEYS {
+            let key = row.choose(random).filter(|_| random.random_bool(0.6));
+            keys.extend(key.map(|key| key.replace("NAME", name)));
+        }
+        let needed = SERVICES[..index]
+            .choose(random)
+            .filter(|_| random.random_bool(0.5));
+        keys.extend(needed.map(|needed| format!("depends_on: [{needed}]")));
+        lines.push(format!("  {name}:"));
+        lines.extend(keys.iter().map(|key| format!("    {key}")));
+    }
+    lines.push("volumes: {shared: {}}".to_owned());
+    lines.push("secrets: {password: {file: ./password}}".to_owned());
+    lines.push("configs: {note: {content: noted}}\n".to_owned());
+    lines.join("\n")
+}
+
+fn story(random: &mut StdRng) -> String {
+    let mut lines = vec![OBSERVE.to_owned(), "compose up -d; observe".to_owned()];
+    for step in 1..=STEPS {
+        let command = COMMANDS[random.random_range(..COMMANDS.len())]
+            .replace("NAME", SERVICES[random.random_range(..SERVICES.len())])
+            .replace("STEP", &step.to_string());
+        lines.push(format!("cat <<'END'\n$ {command}\nEND"));
+        lines.push(format!(
+            "{{ {command}; }} || echo \"exit code $?\"; observe"
+        ));
+    }
+    lines.push("compose down -v\n".to_owned());
+    lines.join("\n")
+}
+
+fn write_project(directory: &Path, seed: u64) -> Result<()> {
+    let random = &mut StdRng::seed_from_u64(seed);
+    for (name, content) in [
+        ("compose.yaml", compose_file(random).as_str()),
+        ("story.sh", story(random).as_str()),
+        ("vars.env", "FROM_FILE='a b'\n"),
+        ("password", "secret\n"),
+        ("conf/setting", "first\n"),
+        ("uploads/old", "uploaded\n"),
+    ] {
+        let file = directory.join(name);
+        fs::create_dir_all(file.parent().unwrap_or(directory))?;
+        fs::write(file, content)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn generated_projects_behave_as_under_docker_compose() -> Result<()> {
+    let seeds = std::env::var("ORCH_COMPOSE_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
+    let (root, mut directories) = (tempfile::tempdir()?, Vec::new());
+    for seed in seeds.split(',') {
+        let directory = root.path().join(format!("seed{seed}"));
+        write_project(&directory, seed.parse()?)?;
+        directories.push(directory.display().to_string());
+    }
+    super::compare(&Vec::from_iter(directories.iter().map(String::as_str)))
+}
