@@ -59,7 +59,9 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
         );
     }
     for service in state.services() {
-        service_is_at_rest(state, service)?;
+        if !serves_until_a_job_ends(state, service) {
+            service_is_at_rest(state, service)?;
+        }
         let balance = service.balance.as_ref();
         ensure!(
             balance.is_none_or(|balance| !balance.is_asked && balance.moving.is_none()),
@@ -301,6 +303,21 @@ fn is_blocked(state: &State, task: &Task) -> bool {
     (task.status.state == TaskState::New && out_of_addresses)
         || (task.status.state == TaskState::Pending && !placement::fits_somewhere(state, task))
         || (task.status.state == TaskState::Pending && waits_for_volume(state, task))
+}
+
+/// Whether a service has replacements prepared on the target of a move that waits for a job, each
+/// beside a task that serves meanwhile.
+fn serves_until_a_job_ends(state: &State, service: &Service) -> bool {
+    let is_prepared = |task: &&Arc<Task>| {
+        let mut waiting = state
+            .operations()
+            .filter(|operation| waits_for_job(state, operation));
+        task.desired == DesiredState::Ready
+            && waiting.any(|operation| task.node.as_ref() == Some(&operation.worker))
+    };
+    let prepared = Vec::from_iter(state.tasks_of(Some(&service.id)).filter(is_prepared));
+    let is_served = |task: &&Arc<Task>| slot_of(state, task).any(|old| old.is_serving());
+    !prepared.is_empty() && prepared.iter().all(is_served)
 }
 
 /// An operation interrupts no job, and some simulated jobs never end.
