@@ -19,58 +19,26 @@ fn only_the_current_copy_is_used_and_no_other_one_is_overwritten() {
             aborts,
         })
     };
+    let active = |id: &CopyId| Some(Marker::Active(id.clone()));
+    let superseded = |id: &CopyId| Some(Marker::Superseded(id.clone()));
     let outdated = Refuse("its copy is outdated");
-    for (status, exists, marker, is_beside, expected) in [
-        (
-            Present,
-            true,
-            Some(Marker::Active(own.clone())),
-            false,
-            Ready,
-        ),
+    #[rustfmt::skip]
+    let cases = [
+        (Present, true, active(&own), false, Ready),
         (Present, true, released(0), false, Mark),
         (Present, true, released(1), false, outdated),
-        (
-            Present,
-            true,
-            Some(Marker::Superseded(own.clone())),
-            false,
-            outdated,
-        ),
-        (
-            Recalled,
-            true,
-            Some(Marker::Superseded(own.clone())),
-            false,
-            Mark,
-        ),
-        (
-            Present,
-            true,
-            Some(Marker::Active(other.clone())),
-            false,
-            Refuse("another copy is in its place"),
-        ),
+        (Present, true, superseded(&own), false, outdated),
+        (Recalled, true, superseded(&own), false, Mark),
+        (Present, true, active(&other), false, Refuse("another copy is in its place")),
         (Present, false, None, false, Refuse("its data is missing")),
         (Staged, true, Some(Marker::Vacant), true, Install),
-        (
-            Staged,
-            true,
-            Some(Marker::Vacant),
-            false,
-            Refuse("its data is missing"),
-        ),
+        (Staged, true, Some(Marker::Vacant), false, Refuse("its data is missing")),
         (New, false, None, false, Create),
-        (New, true, Some(Marker::Active(other.clone())), false, Clear),
+        (New, true, active(&other), false, Clear),
         (Adopted, true, None, false, Mark),
-        (
-            Adopted,
-            true,
-            Some(Marker::Superseded(other.clone())),
-            false,
-            outdated,
-        ),
-    ] {
+        (Adopted, true, superseded(&other), false, outdated),
+    ];
+    for (status, exists, marker, is_beside, expected) in cases {
         let (mut current, found) = (
             current.clone(),
             Found {

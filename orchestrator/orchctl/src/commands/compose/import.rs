@@ -33,7 +33,7 @@ const INCOMPLETE: &str = "orchctl.compose.incomplete";
 /// Where the job mounts the volume, below its root.
 const TARGET: &str = "orchctl-import";
 
-/// The name of the job, and of the marker. The marker is not part of the stack, so it outlives `down`.
+/// The name of the job, and of the marker. That is not part of the stack, so it outlives `down`.
 fn name(project: &str) -> String {
     cluster_name(project, "orchctl-import")
 }
