@@ -19,6 +19,11 @@ const UPDATE: &str = "service update --detach --no-resolve-image";
 const SDK: &str = "import docker, sys
 docker.from_env().services.get('app').update(image=sys.argv[1], force_update=True)";
 
+/// The usual upgrade, during which a followed log must go on with the new task.
+const FOLLOWED_UPGRADE: &str = r#"timeout 120 orchctl compose logs -f >followed 2>&1 & logs=$!
+    await() { until grep -q "started $1" followed; do kill -0 $logs; sleep 0.1; done; }
+    await v1; orchctl compose pull; orchctl compose up -d; await v2; kill $logs"#;
+
 struct Scene<'a> {
     stage: &'a Stage,
     n1: Host,
@@ -71,10 +76,7 @@ fn compose_deploys_a_moved_tag_only_after_a_pull() -> Result<()> {
         contains(&version_after("orchctl compose up -d")?, &["runs v1"])?;
         scene.push("v2")?;
         contains(&version_after("orchctl compose up -d")?, &["runs v1"])?;
-        contains(
-            &version_after("orchctl compose pull; orchctl compose up -d")?,
-            &["runs v2"],
-        )?;
+        contains(&version_after(FOLLOWED_UPGRADE)?, &["runs v2"])?;
         contains(
             &version_after("orchctl compose up -d")?,
             &["up to date", "runs v2"],

@@ -5,7 +5,7 @@ x-base: &base
 services:
   db:
     <<: *base
-    command: sh -c 'echo version $$VERSION; echo start >>/scratch/starts; exec sleep 1d'
+    command: sh -c 'echo start >>/scratch/starts; exec sleep 1d'
     environment: {VERSION: "${VERSION:-1}"}
     volumes: ["/scratch", "store:/store:z"]
   web:

@@ -10,11 +10,7 @@ echo two >conf/setting
 compose restart web
 await two get 127.0.0.1:8105/seen
 
-$COMPOSE logs -f --no-log-prefix >followed 2>&1 </dev/null &
-await 'version 1' cat followed >/dev/null
 VERSION=2 compose up -d
-await 'version 2' cat followed | grep 'version 2'
-kill $!
 compose scale db=2
 $COMPOSE ps -q db | wc -l
 compose scale db=1
