@@ -137,20 +137,20 @@ impl Project {
         };
         let read_only = mode == "ro";
         let mut keys = json!({"type": "volume", "source": source, "target": target});
+        let path = normalized(&base.join(source));
+        let known = self
+            .directories
+            .iter()
+            .find(|(_, known)| known.path == path);
+        let known = known.map(|(key, _)| key.clone());
         let source = match source.chars().next() {
             None => Source::Anonymous(service.to_owned()),
-            Some('/') => {
+            Some('/') if known.is_none() => {
                 (keys["type"], keys["bind"]) = (json!("bind"), json!({}));
                 Source::Host(source.into())
             }
-            Some('.') => {
-                let path = normalized(&base.join(source));
-                let known = self
-                    .directories
-                    .iter()
-                    .find(|(_, known)| known.path == path);
-                let key =
-                    known.map_or_else(|| normalized(Path::new(source)), |(key, _)| key.clone());
+            Some('.' | '/') => {
+                let key = known.unwrap_or_else(|| normalized(Path::new(source)));
                 let directory = self
                     .directories
                     .entry(key.clone())

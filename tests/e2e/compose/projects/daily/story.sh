@@ -15,7 +15,7 @@ compose scale db=2
 $COMPOSE ps -q db | wc -l
 compose scale db=1
 $COMPOSE ls -q
-$COMPOSE run --rm -T --no-deps -v ./conf:/other:ro db cat /other/setting </dev/null
+$COMPOSE run --rm -T --no-deps -v $PWD/conf:/other:ro db cat /other/setting </dev/null
 
 compose stop -t 1
 $COMPOSE ps -q | wc -l
