@@ -10,6 +10,8 @@
 //! the reader's manager after a change of the leader. No line is missing or comes twice. The lines
 //! of one task are in order; those of several are in the order in which they arrive.
 
+mod older;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,6 +27,7 @@ use tonic::{Status, Streaming};
 
 use super::refused::write_refused;
 use crate::manager::{ManagerHandle, WriteError};
+use older::{Repeated, readable};
 use orchd_link::log_block::{self, LogPosition};
 
 /// Requests that may wait for their node.
@@ -481,36 +484,6 @@ impl TaskLog {
                 .unwrap_or_default(),
             ..line
         })
-    }
-}
-
-/// Lines that an older node sends again when it continues a log: it cannot leave them out.
-struct Repeated(Option<LogPosition>);
-
-impl Repeated {
-    /// Whether a message is one of them.
-    fn has(&mut self, message: &LogLine) -> bool {
-        let Some(position) = self.0.as_mut().filter(|_| message.lines_at_time == 0) else {
-            return false;
-        };
-        let again = log_block::nanoseconds(&message.time) == Some(position.time);
-        let left_out = again && position.lines > 0;
-        position.lines -= u32::from(left_out);
-        left_out
-    }
-}
-
-/// A node's message as the reader takes it: whole, or line by line.
-fn readable(message: LogLine, takes_blocks: bool) -> Vec<LogLine> {
-    if takes_blocks || message.block.is_empty() {
-        return vec![message];
-    }
-    match log_block::unpack(&message) {
-        Ok(lines) => lines.into_iter().map(log_block::single).collect(),
-        Err(error) => {
-            tracing::warn!(%error, "a node sent a part of a log that cannot be read");
-            Vec::new()
-        }
     }
 }
 
