@@ -11,7 +11,7 @@ use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
 use crate::objects::options::container::{
-    API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES,
+    API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, REPLICA_NAME,
 };
 use crate::objects::options::cron::has_options;
 use crate::objects::options::endpoint::RETIRED;
@@ -150,6 +150,9 @@ const FEATURES: &[Feature] = &[
     fifth(HEALTH, |_, command| has_container_label(command, HEALTH)),
     fifth(OWN_NAMES, |_, command| {
         has_container_label(command, OWN_NAMES)
+    }),
+    fifth(REPLICA_NAME, |_, command| {
+        has_container_label(command, REPLICA_NAME)
     }),
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))

@@ -203,7 +203,7 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
     let Some(policy) = &task.spec.restart else {
         return true;
     };
-    if always_fails_over(task) && !task.has_exited() {
+    if always_fails_over(task) && !has_ended_by_itself(task) {
         return true;
     }
     let wanted = match policy.condition {
@@ -212,6 +212,11 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
         RestartCondition::None => false,
     };
     wanted && (policy.max_attempts == 0 || attempts(policy, task, slot) < policy.max_attempts)
+}
+
+/// Whether a task's end is its own doing, and not that of its node.
+fn has_ended_by_itself(task: &Task) -> bool {
+    task.has_exited() && !task.was_kept_from_starting()
 }
 
 /// Whether only the exits of a task's process count for its restart policy. A job never runs again
@@ -240,7 +245,7 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
         .filter(|other| other.spec_version == task.spec_version);
     if always_fails_over(task) {
         let is_earlier_exit =
-            |t: &&Arc<Task>| t.id != task.id && t.has_exited() && t.status.since >= since;
+            |t: &&Arc<Task>| t.id != task.id && has_ended_by_itself(t) && t.status.since >= since;
         return same_spec.filter(is_earlier_exit).count() as u64;
     }
     let all = Vec::from_iter(same_spec);

@@ -106,6 +106,8 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         // In `new_container`.
         attached: _,
         own_names: _,
+        // The managers publish it.
+        replica_name: _,
         // The agent decides that.
         only_reports_health: _,
         // The task has no attachments.

@@ -247,6 +247,8 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         no_network: _,
         only_reports_health: _,
         own_names: _,
+        // Checked with the service's networks.
+        replica_name: _,
     } = parsed.map_err(|error| ControlError::invalid(error.to_string()))?;
     let is_stricter = |option: &String| {
         matches!(

@@ -11,6 +11,7 @@ use crate::ids::NetworkId;
 use crate::objects::ServiceOptions;
 use crate::objects::network::INGRESS;
 use crate::objects::options::Parsed;
+use crate::objects::options::container::REPLICA_NAME;
 use crate::objects::options::endpoint::PortOptions;
 use crate::objects::options::service::ServiceLabel;
 use crate::objects::options::volumes::{BackupMethod, REPOSITORY, VolumeOptions};
@@ -211,6 +212,9 @@ impl Stack<'_> {
                 .iter()
                 .filter(|it| Some(it.as_str()) != short_name(spec));
             aliases.try_for_each(|alias| self.check_dns_name(ALIASES, alias))?;
+            if let Some(name) = spec.task.container.options().name_of_replica(1) {
+                self.check_dns_name(REPLICA_NAME, &name)?;
+            }
             if let Some(hostname) = &spec.task.container.hostname {
                 let hostname = super::container::expand(hostname, &spec.name);
                 self.check_dns_name(&super::container::field("Hostname"), &hostname)?;

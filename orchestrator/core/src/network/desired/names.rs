@@ -39,6 +39,9 @@ impl View<'_> {
                 EndpointMode::DnsRoundRobin => of_tasks.clone(),
                 EndpointMode::Vip => virtual_addresses(service, network),
             };
+            let aliases = aliases
+                .iter()
+                .filter(|alias| !is_name_of_first_replica(service, alias));
             for name in iter::once(&service.spec.name).chain(aliases) {
                 // Until the service serves, clients reach the one that it replaces in a Swarm.
                 let replaced = (vni, name.to_lowercase());
@@ -177,6 +180,13 @@ impl View<'_> {
     }
 }
 
+/// Such an alias leads to the first of several replicas. With a single one, it keeps the virtual
+/// IP, which outlives the task: proxies resolve a name only once.
+fn is_name_of_first_replica(service: &Service, alias: &str) -> bool {
+    let first = service.spec.task.container.options().name_of_replica(1);
+    service.spec.replicas().is_some_and(|replicas| replicas > 1) && first.as_deref() == Some(alias)
+}
+
 fn virtual_addresses(service: &Service, network: &NetworkId) -> BTreeSet<IpAddr> {
     let has_ipv6 = service.spec.task.has_ipv6(network);
     let vips = service.endpoint.vips.iter();
@@ -200,6 +210,9 @@ pub fn container_of(task: &Task) -> Option<(&str, &str)> {
 /// and the host name that the container has.
 fn names_of_task(task: &Task, service: &str, slot: &SlotId) -> Vec<String> {
     let mut names = vec![format!("{service}.{slot}"), full_name(task, service, slot)];
+    if let SlotId::Number(number) = slot {
+        names.extend(task.spec.container.options().name_of_replica(*number));
+    }
     if let Some(container) = &task.status.container {
         names.push(container.id.chars().take(SHORT_ID).collect());
         names.push(container.hostname.clone());

@@ -225,3 +225,25 @@ fn service_without_ipv6_has_no_ipv6_addresses_under_its_name() {
         }
     }
 }
+
+#[test]
+fn replica_names_lead_to_their_tasks_and_that_of_a_single_replica_to_the_virtual_ip() {
+    for replicas in [1, 2] {
+        let (mut bench, network, _) = world();
+        let mut spec = on_network(service_spec("shop_w", replicas), &network);
+        spec.task.networks[0].aliases.push("shop-w-1".to_owned());
+        let label = ("orch.replica-name".to_owned(), "shop-w".to_owned());
+        spec.task.container.labels = crate::objects::Labels::from([label]).into();
+        let id = bench.create(spec);
+        bench.simulate_nodes();
+        let (desired, vni) = (at(&bench, 0), vni(&bench, &network));
+        for task in bench.wanted(&id) {
+            let expected = match replicas {
+                1 => desired.look_up(&[vni], "shop_w"),
+                _ => Some(Known::Addresses(task.addresses_in(&network).collect())),
+            };
+            let name = format!("shop-w-{}", task.slot().unwrap());
+            assert_eq!(desired.look_up(&[vni], &name), expected, "{name}");
+        }
+    }
+}

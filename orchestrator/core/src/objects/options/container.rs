@@ -5,7 +5,7 @@
 
 pub use orch_common::labels::container::{
     API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, PRIVILEGED,
-    SECURITY_OPT, SHM_SIZE,
+    REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
 };
 
 use super::{Errors, Labels, OptionError, Parse, options_of};
@@ -34,6 +34,8 @@ pub struct ContainerOptions {
     pub only_reports_health: bool,
     /// See [`OWN_NAMES`].
     pub own_names: Vec<String>,
+    /// See [`REPLICA_NAME`].
+    pub replica_name: Option<String>,
     /// See [`API_ROLE`].
     pub api_role: Option<Role>,
 }
@@ -72,6 +74,11 @@ impl Parse for ContainerOptions {
 }
 
 impl ContainerOptions {
+    /// The name that [`REPLICA_NAME`] gives to the task in this slot.
+    pub fn name_of_replica(&self, slot: u64) -> Option<String> {
+        Some(format!("{}-{slot}", self.replica_name.as_ref()?))
+    }
+
     fn read(labels: &Labels) -> Result<Self, OptionError> {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {
@@ -99,6 +106,10 @@ impl ContainerOptions {
                     options.own_names = list().map(str::to_owned).collect();
                 }
                 OWN_NAMES => return Err(refuse("a list of host names")),
+                REPLICA_NAME if !value.is_empty() && is_host_name(value) => {
+                    options.replica_name = Some(value.clone());
+                }
+                REPLICA_NAME => return Err(refuse("a host name")),
                 API_ROLE if labels.get(ENGINE_SOCKET).is_some_and(|on| on == "true") => {
                     return Err(refuse(
                         "possible with the engine's own socket, which has no roles",

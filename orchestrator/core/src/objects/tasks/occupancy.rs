@@ -5,6 +5,9 @@ use orch_common::Cause;
 use crate::objects::Task;
 use crate::task_state::TaskState;
 
+/// The exit codes that the engine gives to a container whose command is not executable, or missing.
+const BAD_COMMAND: [i64; 2] = [126, 127];
+
 impl Task {
     /// Whether its health check has failed.
     pub fn is_unhealthy(&self) -> bool {
@@ -16,6 +19,14 @@ impl Task {
         matches!(self.status.state, TaskState::Complete | TaskState::Failed)
             && !self.is_unhealthy()
             && self.status.cause != Some(Cause::Interrupted)
+    }
+
+    /// Whether its container could not be started, although nothing is wrong with its command.
+    pub fn was_kept_from_starting(&self) -> bool {
+        let container = self.status.container.as_ref();
+        let exit_code = container.and_then(|container| container.exit_code);
+        self.status.cause == Some(Cause::NotStarted)
+            && !exit_code.is_some_and(|code| BAD_COMMAND.contains(&code))
     }
 
     /// Whether its node has started its container, or tried to.

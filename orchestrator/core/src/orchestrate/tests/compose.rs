@@ -111,6 +111,29 @@ fn task_without_restarts_fails_over_but_stays_down_after_its_exit_until_it_is_st
 }
 
 #[test]
+fn failed_start_is_repeated_without_a_restart_policy_unless_the_command_is_at_fault() {
+    for (failover, exit_code, is_repeated) in [
+        ("always", Some(128), true),
+        ("always", None, true),
+        ("always", Some(127), false),
+        ("restart-policy", Some(128), false),
+    ] {
+        let spec = with_restart(RestartCondition::None, 0);
+        let (mut bench, id) = Bench::running(with_labels(spec, &[(FAILOVER, failover)]));
+        let mut task = Task::clone(&bench.serving(&id));
+        task.status.cause = Some(orch_common::Cause::NotStarted);
+        task.status.container = Some(crate::objects::task::ContainerStatus {
+            exit_code,
+            ..Default::default()
+        });
+        bench.report(&task, TaskState::Failed);
+        bench.run_for(30);
+        let replicas = bench.wanted(&id).len();
+        assert_eq!(replicas == 1, is_repeated, "{failover}, {exit_code:?}");
+    }
+}
+
+#[test]
 fn leaving_unchanged_files_is_not_a_switch_unless_a_late_report_shows_a_write() {
     let (mut bench, id) = Bench::running(with_volume(service_spec("web", 1), "conf"));
     let report = |bench: &mut Bench, is_unchanged: bool| {

@@ -208,6 +208,11 @@ fn deployer_takes_no_dns_name_of_others_on_a_shared_network() {
             field
         );
     }
+    for (name, is_allowed) in [("shop-web", true), ("blog-web", false)] {
+        let labels = crate::objects::Labels::from([("orch.replica-name".into(), name.into())]);
+        let refused = scene.creating(|spec| spec.task.container.labels = labels.into());
+        assert_eq!(refused.is_empty(), is_allowed, "{name}");
+    }
     assert_eq!(scene.creating(|it| it.name = "blog_db".to_owned()), "Name");
     scene.web.task.networks[0].aliases = vec!["web".to_owned()];
     let dropping = |scene: &Scene, old: Option<&Service>| {
