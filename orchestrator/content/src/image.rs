@@ -5,7 +5,9 @@
 //! store it came from.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, BufReader, Read, Write};
+use std::str::FromStr;
 
 use orch_units::{Blob, Digest};
 use serde::Deserialize;
@@ -15,8 +17,63 @@ use crate::{Store, digest_of, invalid};
 
 /// Limit of a configuration, and of an archive's `manifest.json`.
 const MAX_JSON_BYTES: u64 = 8 << 20;
+/// containerd's store does not download a layer that it has unpacked already, and cannot export it.
+const INCOMPLETE: &str = "the engine exported an incomplete image. With containerd's image store, \
+    that happens if it shares a layer with a loaded image: push it from another engine";
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+
+/// `OS/ARCHITECTURE[/VARIANT]`: which image of a multi-platform one is meant.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Platform {
+    os: String,
+    architecture: String,
+    variant: Option<String>,
+}
+
+impl Platform {
+    /// The parameter `platform` of an export. Engines before API 1.48 ignore it.
+    pub fn to_json(&self) -> String {
+        let mut value = json!({"os": self.os, "architecture": self.architecture});
+        if let Some(variant) = &self.variant {
+            value["variant"] = json!(variant);
+        }
+        value.to_string()
+    }
+
+    /// Whether it is `OS/ARCHITECTURE` of a stored image, which has no variant.
+    pub fn matches(&self, stored: &str) -> bool {
+        stored.split_once('/') == Some((&self.os, &self.architecture))
+    }
+}
+
+impl FromStr for Platform {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = Vec::from_iter(text.split('/'));
+        match parts[..] {
+            [os, architecture] | [os, architecture, _] if !parts.contains(&"") => Ok(Self {
+                os: os.to_owned(),
+                architecture: architecture.to_owned(),
+                variant: parts.get(2).map(|variant| (*variant).to_owned()),
+            }),
+            _ => Err(format!(
+                "invalid platform \"{text}\": expected OS/ARCHITECTURE[/VARIANT]"
+            )),
+        }
+    }
+}
+
+impl fmt::Display for Platform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.os, self.architecture)?;
+        match &self.variant {
+            Some(variant) => write!(f, "/{variant}"),
+            None => Ok(()),
+        }
+    }
+}
 
 /// The parts of an image's configuration that orchd needs.
 #[derive(Debug, Deserialize)]
@@ -96,9 +153,7 @@ pub fn ingest(
     let config = manifest[0]["Config"]
         .as_str()
         .and_then(|name| files.get(name));
-    config
-        .copied()
-        .ok_or_else(|| invalid("the engine exported an incomplete image: pull or build it again"))
+    config.copied().ok_or_else(|| invalid(INCOMPLETE))
 }
 
 /// containerd's store exports layers as the registry or the builder compressed them.

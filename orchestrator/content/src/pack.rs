@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use orch_units::Blob;
+use orch_units::{Blob, Digest};
 use tar::{EntryType, Header};
 use walkdir::WalkDir;
 
@@ -31,6 +31,43 @@ struct Entry {
     path: PathBuf,
     name: PathBuf,
     metadata: Metadata,
+    access: Access,
+}
+
+/// The mode and owner of a file.
+#[derive(Debug, Clone, Copy)]
+struct Access {
+    mode: u32,
+    uid: u32,
+    gid: u32,
+}
+
+impl Access {
+    fn of(metadata: &Metadata) -> Self {
+        Self {
+            mode: metadata.mode() & 0o7777,
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+        }
+    }
+
+    /// Without what depends on who has made the checkout. The owner of a file still counts if
+    /// somebody has chosen it, or if other users cannot read the file.
+    fn in_any_checkout(self, checkout: &Metadata, file: &Metadata) -> Self {
+        const OTHERS_READ: u32 = 0o004;
+        const GROUP_WRITES: u32 = 0o020;
+        const SET_GROUP_ID: u32 = 0o2000;
+        if (self.uid, self.gid) != (checkout.uid(), checkout.gid()) || self.mode & OTHERS_READ == 0
+        {
+            return self;
+        }
+        let inherited = if file.is_dir() { SET_GROUP_ID } else { 0 };
+        Self {
+            mode: self.mode & !(GROUP_WRITES | inherited),
+            uid: u32::MAX,
+            gid: u32::MAX,
+        }
+    }
 }
 
 impl Tree {
@@ -65,6 +102,7 @@ impl Tree {
                 tree.entries.push(Entry {
                     path,
                     name,
+                    access: Access::of(&metadata),
                     metadata,
                 });
             }
@@ -93,11 +131,15 @@ impl Tree {
         files.map(|entry| entry.path.as_path())
     }
 
-    /// The same files without those of Git's directories; `None` if it has none.
-    pub fn without_git(&self) -> Option<Self> {
+    /// A digest that is the same for two checkouts of the same files. It leaves out Git's
+    /// directories, and the owner and umask of the directory `checkout`.
+    pub fn fingerprint(&self, checkout: &Metadata) -> io::Result<Digest> {
         let is_own = |entry: &&Entry| entry.name.iter().all(|part| part != ".git");
-        let entries = Vec::from_iter(self.entries.iter().filter(is_own).cloned());
-        (entries.len() < self.entries.len()).then_some(Self { entries })
+        let mut entries = Vec::from_iter(self.entries.iter().filter(is_own).cloned());
+        for entry in &mut entries {
+            entry.access = entry.access.in_any_checkout(checkout, &entry.metadata);
+        }
+        Ok(Self { entries }.blob()?.digest)
     }
 
     /// The digest and size of its archive.
@@ -120,9 +162,9 @@ impl Tree {
 impl Entry {
     fn append_to(&self, archive: &mut tar::Builder<&mut dyn Write>) -> io::Result<()> {
         let mut header = Header::new_gnu();
-        header.set_mode(self.metadata.mode() & 0o7777);
-        header.set_uid(self.metadata.uid().into());
-        header.set_gid(self.metadata.gid().into());
+        header.set_mode(self.access.mode);
+        header.set_uid(self.access.uid.into());
+        header.set_gid(self.access.gid.into());
         header.set_size(0);
         if self.metadata.is_dir() {
             header.set_entry_type(EntryType::Directory);

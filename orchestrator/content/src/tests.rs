@@ -351,3 +351,34 @@ fn directory_above_the_limit_is_refused_without_reading_it() {
     let without = Tree::scan(&project.local, &[project.local.join("data")]).unwrap();
     assert_eq!(without.files().count(), 0);
 }
+
+#[test]
+fn fingerprint_ignores_git_and_the_umask_but_no_mode_that_a_task_depends_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let fingerprint = |mode| {
+        fs::write(root.join("script"), "true").unwrap();
+        fs::set_permissions(root.join("script"), Permissions::from_mode(mode)).unwrap();
+        let tree = Tree::scan(root, &[]).unwrap();
+        tree.fingerprint(&root.metadata().unwrap()).unwrap()
+    };
+    let first = fingerprint(0o644);
+    fs::create_dir(root.join(".git")).unwrap();
+    assert_eq!(fingerprint(0o664), first);
+    for mode in [0o755, 0o600, 0o666] {
+        assert_ne!(fingerprint(mode), first, "{mode:o}");
+    }
+}
+
+#[test]
+fn platform_is_parsed_and_written_as_the_engine_reads_it() {
+    let platform: image::Platform = "linux/arm/v7".parse().unwrap();
+    assert_eq!(platform.to_string(), "linux/arm/v7");
+    assert_eq!(
+        platform.to_json(),
+        r#"{"os":"linux","architecture":"arm","variant":"v7"}"#
+    );
+    for text in ["", "arm64", "linux/", "a/b/c/d"] {
+        assert!(text.parse::<image::Platform>().is_err(), "{text}");
+    }
+}

@@ -63,7 +63,8 @@ pub async fn upload(
 }
 
 /// `POST /orch/images?name=NAME`, with `id=DIGEST` for an uploaded image, or `from=IMAGE` for one
-/// of this manager's engine. An image without a name stays for as long as a service needs it.
+/// of this manager's engine, optionally with `platform`. An image without a name stays for as long
+/// as a service needs it.
 pub async fn push(
     State(api): State<Api>,
     caller: Caller,
@@ -76,7 +77,12 @@ pub async fn push(
         "" => params.text("id").parse()?,
         image => {
             caller.check_engine("from", "an image of this manager's engine")?;
-            source::export_image(&api, image).await?[0].digest
+            let platform = Some(params.text("platform")).filter(|text| !text.is_empty());
+            let platform: Option<image::Platform> = platform
+                .map(str::parse)
+                .transpose()
+                .map_err(ApiError::bad_request)?;
+            source::export_image(&api, image, platform.as_ref()).await?[0].digest
         }
     };
     let store = api.store();

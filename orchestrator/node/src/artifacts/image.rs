@@ -224,7 +224,12 @@ impl Artifacts {
             .missing(&layers[known..shared(closest)])
             .await
             .is_ok_and(|blobs| !blobs.is_empty());
-        if is_missing && let Err(error) = self.engine.export_image(&closest.id, &self.store).await {
+        if is_missing
+            && let Err(error) = self
+                .engine
+                .export_image(&closest.id, None, &self.store)
+                .await
+        {
             tracing::debug!(%error, "cannot reuse the layers of a local image");
         }
         Ok(known)

@@ -88,7 +88,7 @@ impl Artifacts {
             .find(|(digest, _)| digest == id)
             .ok_or(error)?;
         self.engine
-            .export_image(name, &self.store)
+            .export_image(name, None, &self.store)
             .await
             .map(|_| true)
     }

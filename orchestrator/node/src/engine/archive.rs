@@ -7,7 +7,9 @@ use std::time::Duration;
 use bollard::query_parameters::{ImportImageOptions, ListImagesOptions, RemoveImageOptions};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::BodyExt as _;
 use orch_content::{Blob, Digest, Store, image, pipe};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError};
@@ -75,10 +77,22 @@ impl Engine {
         Ok(status.any(|word| word.starts_with("io.containerd.snapshotter")))
     }
 
-    /// Copies an image into `store`, and returns its blobs.
-    pub async fn export_image(&self, reference: &str, store: &Store) -> io::Result<Vec<Blob>> {
-        let docker = self.docker(ARCHIVE_TIMEOUT).map_err(io::Error::other)?;
-        let archive = docker.export_image(reference).map_err(self.error());
+    /// Copies an image into `store`, and returns its blobs. Without a `platform`, the engine takes
+    /// its own.
+    pub async fn export_image(
+        &self,
+        reference: &str,
+        platform: Option<&image::Platform>,
+        store: &Store,
+    ) -> io::Result<Vec<Blob>> {
+        let mut path = format!("/images/{reference}/get");
+        if let Some(json) = platform.map(image::Platform::to_json) {
+            let encoded = utf8_percent_encode(&json, NON_ALPHANUMERIC);
+            path = format!("{path}?platform={encoded}");
+        }
+        let response = tokio::time::timeout(ARCHIVE_TIMEOUT, self.get(&path)).await?;
+        let body = response.map_err(self.error()).map_err(io::Error::other)?;
+        let archive = body.into_data_stream();
         let store = store.clone();
         pipe::consume(archive, move |archive| {
             let id = image::ingest(&store, archive, |digest| store.retain(digest).is_some())?;

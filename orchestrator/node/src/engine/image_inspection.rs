@@ -6,6 +6,7 @@ use bollard::errors::Error;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use serde::Deserialize;
 
 use super::error::found;
@@ -34,25 +35,30 @@ struct Refusal {
 }
 
 impl Engine {
+    /// The body of a successful response, for requests that bollard cannot make.
+    pub(super) async fn get(&self, path: &str) -> Result<Incoming, Error> {
+        let request = Request::get(path).body(body_full(Bytes::new()))?;
+        let response = transport::send(&self.socket, request).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let body = response.into_body().collect().await?.to_bytes();
+        let Refusal { message } = serde_json::from_slice(&body).unwrap_or_default();
+        Err(Error::DockerResponseServerError {
+            status_code: status.as_u16(),
+            message,
+        })
+    }
+
     /// `None` if the engine does not have the image.
     pub(super) async fn inspect_image(
         &self,
         reference: &str,
     ) -> Result<Option<ImageInspection>, EngineError> {
         let inspecting = async {
-            let request = Request::get(format!("/images/{reference}/json"));
-            let response =
-                transport::send(&self.socket, request.body(body_full(Bytes::new()))?).await?;
-            let status = response.status();
-            let body = response.into_body().collect().await?.to_bytes();
-            if status.is_success() {
-                return Ok(serde_json::from_slice(&body)?);
-            }
-            let Refusal { message } = serde_json::from_slice(&body).unwrap_or_default();
-            Err(Error::DockerResponseServerError {
-                status_code: status.as_u16(),
-                message,
-            })
+            let body = self.get(&format!("/images/{reference}/json")).await?;
+            Ok(serde_json::from_slice(&body.collect().await?.to_bytes())?)
         };
         let inspected = tokio::time::timeout(CALL_TIMEOUT, inspecting).await;
         found(

@@ -1,6 +1,7 @@
 //! `image ...`
 
 use clap::Subcommand;
+use orch_content::image::Platform;
 
 /// The verbs of `image`.
 #[derive(Debug, Subcommand)]
@@ -10,6 +11,9 @@ pub enum ImageCommand {
         /// Do not wait until a second node has a copy
         #[arg(short, long)]
         detach: bool,
+        /// Push this variant of a multi-platform image [default: the engine's own]
+        #[arg(long, value_name = "OS/ARCH[/VARIANT]")]
+        platform: Option<Platform>,
         /// Images of the local Docker Engine, or else of the manager's
         #[arg(required = true, value_name = "NAME[:TAG]")]
         names: Vec<String>,

@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::StatusCode;
+use orch_content::image::Platform;
 use orch_content::{Blob, Digest};
 use orch_core::objects::ImageRef;
 use orchd_node::artifacts::{self, BLOBS_PATH};
@@ -71,16 +72,20 @@ async fn export(State(api): State<Api>, params: Params) -> Result<Json<Vec<Blob>
             "a worker exports images only by digest",
         ));
     }
-    export_image(&api, image).await.map(Json)
+    export_image(&api, image, None).await.map(Json)
 }
 
 /// Copies an image from this node's engine into its store, and returns its blobs.
-pub async fn export_image(api: &Api, image: &str) -> Result<Vec<Blob>, ApiError> {
+pub async fn export_image(
+    api: &Api,
+    image: &str,
+    platform: Option<&Platform>,
+) -> Result<Vec<Blob>, ApiError> {
     let engine = api.engine();
     let id = artifacts::local_reference(&engine, image)
         .await
         .map_err(io::Error::other)?;
     let id =
         id.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}")))?;
-    Ok(engine.export_image(&id, &api.store()).await?)
+    Ok(engine.export_image(&id, platform, &api.store()).await?)
 }

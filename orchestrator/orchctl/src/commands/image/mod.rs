@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
+use orch_content::image::Platform;
 
 pub(super) use engine::{Engine, Image};
 pub(super) use push::{artifacts, await_copies, push, push_files};
@@ -19,7 +20,11 @@ use crate::{output, view};
 pub async fn run(endpoint: Endpoint, command: ImageCommand) -> Result<()> {
     let client = &Client::new(endpoint.clone())?;
     match command {
-        ImageCommand::Push { detach, names } => push_all(client, endpoint, &names, detach).await,
+        ImageCommand::Push {
+            detach,
+            platform,
+            names,
+        } => push_all(client, endpoint, (&names, platform.as_ref()), detach).await,
         ImageCommand::Ls { all, format, quiet } => {
             let rows = view::image_rows(&artifacts(client).await?, all, Timestamp::now());
             Ok(output::print(&view::IMAGES.render(
@@ -45,7 +50,7 @@ pub async fn run(endpoint: Endpoint, command: ImageCommand) -> Result<()> {
 async fn push_all(
     client: &Client,
     endpoint: Endpoint,
-    names: &[String],
+    (names, platform): (&[String], Option<&Platform>),
     detach: bool,
 ) -> Result<()> {
     let engines = Engine::candidates(endpoint).await?;
@@ -53,7 +58,7 @@ async fn push_all(
         let found = Engine::find(&engines, name).await?;
         let (engine, image) =
             found.with_context(|| format!("No such image: {name}; build or pull it first"))?;
-        push(client, engine, &image, (name, true)).await
+        push(client, engine, (&image, platform), (name, true)).await
     };
     let (mut pushed, mut failures) = (BTreeSet::new(), Vec::new());
     for name in names {

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use orch_api_types::orch::{Artifact, CopyState, Pushed};
+use orch_content::image::Platform;
 use orch_content::pack::Tree;
 use orch_content::{Blob, Digest, Store, image, pipe};
 use serde_json::json;
@@ -36,7 +37,7 @@ pub async fn artifacts(client: &Client) -> Result<Vec<Artifact>> {
 pub async fn push(
     client: &Client,
     engine: &Engine,
-    image: &Image,
+    (image, platform): (&Image, Option<&Platform>),
     (label, is_named): (&str, bool),
 ) -> Result<Digest> {
     let call = client
@@ -44,10 +45,13 @@ pub async fn push(
         .query("name", if is_named { label } else { "" });
     let pushing = async {
         let call = match engine.is_managers {
-            true => call.query("from", &image.id),
+            true => call.query("from", &image.id).query(
+                "platform",
+                &platform.map(Platform::to_string).unwrap_or_default(),
+            ),
             false => call.query(
                 "id",
-                &upload_image(client, engine, image, label)
+                &upload_image(client, engine, (image, platform), label)
                     .await?
                     .to_string(),
             ),
@@ -66,31 +70,30 @@ pub async fn push(
 async fn upload_image(
     client: &Client,
     engine: &Engine,
-    image: &Image,
+    (image, platform): (&Image, Option<&Platform>),
     label: &str,
 ) -> Result<Digest> {
-    let missing = missing(client, image.layers()).await?;
-    let known: BTreeSet<Digest> = image
-        .layers()
-        .iter()
-        .filter(|layer| !missing.contains(layer))
-        .copied()
-        .collect();
+    // The inspected layers may be those of another platform. Skipping them saves only time.
+    let lacking = missing(client, image.layers()).await?;
+    let mut known = BTreeSet::from_iter(image.layers().iter().copied());
+    known.retain(|layer| !lacking.contains(layer));
     // /tmp is often in memory.
     let base = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
     let directory = tempfile::tempdir_in(base).or_else(|_| tempfile::tempdir())?;
     let store = Store::new(directory.path().to_owned());
-    let archive = engine
-        .client
-        .get(&format!("/images/{}/get", segment(&image.id)))
-        .stream()
-        .await?;
+    let path = format!("/images/{}/get", segment(&image.id));
+    let mut export = engine.client.get(&path);
+    if let Some(platform) = platform {
+        export = export.query("platform", &platform.to_json());
+    }
+    let archive = export.stream().await?;
     let spool = store.clone();
     let ingest = move |archive: &mut dyn io::Read| {
         image::ingest(&spool, archive, |digest| known.contains(digest))
     };
     let id = pipe::consume(archive.into_data_stream(), ingest).await?;
-    for digest in missing.iter().chain([&id]) {
+    let config = image::Config::read(&store, &id)?;
+    for digest in missing(client, config.layers()).await?.iter().chain([&id]) {
         let blob = store
             .find(digest)
             .with_context(|| format!("the engine did not export {digest}"))?;

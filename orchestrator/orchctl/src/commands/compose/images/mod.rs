@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::Artifact;
 use orch_content::Digest;
+use orch_content::image::Platform;
 
 use super::Cluster;
 use super::tool::Tool;
@@ -53,8 +54,8 @@ pub struct Images<'a> {
     engines: Vec<Engine>,
     artifacts: Vec<Artifact>,
     wishes: Wishes<'a>,
-    /// By name, for services that share an image.
-    provided: BTreeMap<String, PinnedImage>,
+    /// By name and platform, for services that share an image.
+    provided: BTreeMap<(String, String), PinnedImage>,
     /// The names that this command has built.
     built: BTreeSet<String>,
     pulled: Pulled,
@@ -242,7 +243,7 @@ impl<'a> Images<'a> {
     ) -> Result<Option<PinnedImage>> {
         let name = &service.image;
         let is_built = is_built && !self.is_pulled(service);
-        if let Some(known) = self.provided.get(name) {
+        if let Some(known) = self.provided.get(&(name.clone(), service.platform.clone())) {
             return Ok(Some(known.clone()));
         }
         let local = if is_built {
@@ -257,15 +258,18 @@ impl<'a> Images<'a> {
                 .as_ref()
                 .is_some_and(|local| local.id == current.source_id || is_superseded(local));
             is_built
-                && self.stored(current).is_some()
-                && (has_no_other || self.wishes.build == Build::Nothing)
+                && self.stored(current).is_some_and(|stored| {
+                    let fits =
+                        platform_of(service).is_none_or(|wanted| wanted.matches(&stored.platform));
+                    (has_no_other && fits) || self.wishes.build == Build::Nothing
+                })
         };
         if let Some(current) = current.as_ref().filter(is_kept) {
             return Ok(Some(current.clone()));
         }
         if let Some(local) = local {
             let is_named = !self.wishes.is_one_off || self.named(name).is_none();
-            return self.push(0, &local, name, is_named).await;
+            return self.push(0, &local, service, is_named).await;
         }
         if let Some(artifact) = self.named(name) {
             return Ok(Some(pinned(name, artifact)));
@@ -311,7 +315,7 @@ impl<'a> Images<'a> {
             return match self.in_registry(name, &image).await? {
                 Some(pinned) => Ok(Some(pinned)),
                 // It gets no name, which would hide the registry's image.
-                None => self.push(index, &image, name, false).await,
+                None => self.push(index, &image, service, false).await,
             };
         }
         if policy == PullPolicy::Never {
@@ -396,20 +400,16 @@ impl<'a> Images<'a> {
         &mut self,
         engine: usize,
         image: &Image,
-        name: &str,
+        service: &Service,
         is_named: bool,
     ) -> Result<Option<PinnedImage>> {
+        let name = service.image.as_str();
         if self.wishes.dry_run {
             return Ok(output::line(&format!("Would push {name}")).map(|()| None)?);
         }
-        let known = self
-            .provided
-            .get(name)
-            .filter(|known| known.source_id == image.id);
-        if let Some(known) = known {
-            return Ok(Some(known.clone()));
-        }
-        let id = image::push(self.client, &self.engines[engine], image, (name, is_named)).await?;
+        let (engine, platform) = (&self.engines[engine], platform_of(service));
+        let variant = (image, platform.as_ref());
+        let id = image::push(self.client, engine, variant, (name, is_named)).await?;
         self.pushed.insert(id);
         let repository = name.split('@').next().unwrap_or(name);
         let pinned = PinnedImage {
@@ -419,7 +419,13 @@ impl<'a> Images<'a> {
             earlier: Vec::new(),
             volumes: image.volumes(),
         };
-        self.provided.insert(name.to_owned(), pinned.clone());
+        let key = (name.to_owned(), service.platform.clone());
+        self.provided.insert(key, pinned.clone());
         Ok(Some(pinned))
     }
+}
+
+/// `None` also if the file names only a part of it, which the engine's export does not accept.
+fn platform_of(service: &Service) -> Option<Platform> {
+    service.platform.parse().ok()
 }
