@@ -10,8 +10,9 @@ use orch_common::labels::files::FILES;
 use orch_common::labels::files::FILES_MODE as MODE;
 use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
+use orch_content::pack::SINGLE_FILE;
 
-/// Label of a volume whose directory has `.git`: the digest of the other files.
+/// Label of a volume: see [`Version::content`].
 const CONTENT: &str = "orchctl.compose.content";
 
 /// A directory or file that services mount by a relative path.
@@ -65,16 +66,16 @@ const MODES: [(Mode, &str); 4] = [
 pub struct Version {
     /// The digest of its archive.
     pub archive: Digest,
-    /// The digest of an archive without its `.git`, if it has one.
+    /// The fingerprint of its files, which is the same in every checkout. Version 0.4.0 has none.
     pub content: Option<Digest>,
     /// Whether it is a single file.
     pub is_file: bool,
 }
 
 impl Version {
-    /// Whether they differ at most in `.git`.
+    /// Whether they differ at most in `.git`, and in the owner and umask of their checkouts.
     pub fn has_same_files(self, other: Self) -> bool {
-        self == other || (self.content.is_some() && self.content == other.content)
+        self.archive == other.archive || (self.content.is_some() && self.content == other.content)
     }
 }
 
@@ -104,6 +105,8 @@ pub struct Facts<'a> {
     pub copies: Vec<&'a NodeVolume>,
     /// The current time, if the user asks to sync it.
     pub sync: Option<u64>,
+    /// Whether every difference counts, because the tasks are replaced anyway.
+    pub is_exact: bool,
 }
 
 /// A directory as users write it.
@@ -137,12 +140,13 @@ impl Directory {
 
     /// Decides what its mounts say from now on.
     pub fn decide(&self, facts: &Facts<'_>) -> Result<Shipment> {
-        let local = facts.local.clone().map_err(|error| {
-            anyhow!("{error}: build it into an image, or list it under x-orch.data if it is a data directory")
-        });
-        // Git writes to `.git` even for `git status`.
+        let local = facts.local.clone().map_err(|error| anyhow!(error));
+        let is_same = |local: Version, running: Version| match facts.is_exact {
+            true => local.archive == running.archive,
+            false => local.has_same_files(running),
+        };
         let local = local.map(|(version, is_empty)| match facts.running {
-            Some(running) if version.has_same_files(running.version) => (running.version, is_empty),
+            Some(running) if is_same(version, running.version) => (running.version, is_empty),
             Some(_) | None => (version, is_empty),
         });
         let is_written = facts.copies.iter().any(|copy| !copy.unchanged);
@@ -226,7 +230,7 @@ impl Shipment {
             version: Version {
                 archive: labels.get(FILES)?.parse().ok()?,
                 content: labels.get(CONTENT).and_then(|digest| digest.parse().ok()),
-                is_file: !mount.volume_options.subpath.is_empty(),
+                is_file: mount.volume_options.subpath == SINGLE_FILE,
             },
             mode: MODES.iter().find(|(_, name)| name == mode)?.0,
             sync: labels

@@ -127,6 +127,7 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
     service.leave_out();
     service.read_pull_policy();
     service.translate_resources();
+    service.complete_ulimits();
     service.translate_gpus();
     service.translate_platform();
     service.translate_process();
@@ -206,6 +207,17 @@ impl Service {
             // -1 means unlimited.
             if !value.is_null() && value != -1 && value != "-1" {
                 self.keys["deploy"]["resources"][section][field] = value;
+            }
+        }
+    }
+
+    /// Compose leaves out limits of 0.
+    fn complete_ulimits(&mut self) {
+        let ulimits = self.keys.get_mut("ulimits").and_then(Value::as_object_mut);
+        let limits = ulimits.into_iter().flat_map(|all| all.values_mut());
+        for limit in limits.filter_map(Value::as_object_mut) {
+            for key in ["soft", "hard"] {
+                limit.entry(key).or_insert(json!(0));
             }
         }
     }

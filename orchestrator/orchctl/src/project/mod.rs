@@ -13,6 +13,7 @@
 pub mod directory;
 mod keys;
 mod mounts;
+mod nested;
 mod network;
 pub mod outline;
 mod placement;
@@ -28,12 +29,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 pub use orch_common::labels::container::NO_NETWORK;
-use orch_common::labels::container::{HEALTH, OWN_NAMES};
+use orch_common::labels::container::{HEALTH, OWN_NAMES, REPLICA_NAME};
 use orch_compose::{Document, Node, Options, Source};
 use serde_json::{Map, Value, json};
 
 pub use keys::PullPolicy;
 pub use mounts::normalized;
+pub use nested::Local;
 pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, is_anonymous_of};
 
 use directory::{Directory, Shipment};
@@ -86,6 +88,8 @@ pub struct Service {
     lowest_port: Option<u16>,
     /// The names under which it finds itself.
     own_names: Vec<String>,
+    /// `PROJECT-SERVICE`, unless its container has another name.
+    replica_name: Option<String>,
     /// Whether the project's own proxy looks for it among the containers of its node.
     is_behind_proxy: bool,
     /// `volumes_from`: services, and whether their mounts become read-only.
@@ -215,9 +219,12 @@ impl Project {
             lines.collect()
         };
         match all(|service| &service.refusals).join("\n") {
-            refusals if refusals.is_empty() => {
-                Ok([self.warnings.clone(), all(|service| &service.warnings)].concat())
-            }
+            refusals if refusals.is_empty() => Ok([
+                self.warnings.clone(),
+                self.separations(),
+                all(|service| &service.warnings),
+            ]
+            .concat()),
             refusals => bail!(refusals),
         }
     }
@@ -238,7 +245,7 @@ impl Project {
                 image.write_labels(&mut keys["deploy"]["labels"]);
             }
             if !plan.is_below_level_5 {
-                service.write_health(&mut keys["labels"]);
+                service.write_level_5_labels(&mut keys["labels"]);
             }
             if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
                 let all = std::mem::take(needed).into_iter();
@@ -259,6 +266,9 @@ impl Project {
                 "services {name} and {key} would have the same name on a cluster: rename one"
             );
             root["services"][key] = keys;
+        }
+        for section in ["secrets", "configs"] {
+            keep_used_files(&mut root, section);
         }
         let json = orch_api_types::without_nulls(root).to_string();
         let options = Options {
@@ -311,13 +321,34 @@ impl Project {
 }
 
 impl Service {
-    /// As under Compose, a check only reports, and may use the service's own name.
-    fn write_health(&self, labels: &mut Value) {
+    /// As under Compose, a check only reports and may use the service's own name, and each replica
+    /// has a name.
+    fn write_level_5_labels(&self, labels: &mut Value) {
+        if labels[REPLICA_NAME].is_null() {
+            labels[REPLICA_NAME] = json!(self.replica_name);
+        }
         if labels[HEALTH].is_null() {
             labels[HEALTH] = json!("report");
         }
         if labels[OWN_NAMES].is_null() && !self.own_names.is_empty() {
             labels[OWN_NAMES] = json!(self.own_names.join(","));
+        }
+    }
+}
+
+/// Removes the secrets or configs that no service of a stack file uses. Compose does not read them.
+fn keep_used_files(root: &mut Value, section: &str) {
+    let mounts = entries(&root["services"]).flat_map(|(_, service)| items(&service[section]));
+    let sources = mounts.filter_map(|mount| mount.as_str().or(mount["source"].as_str()));
+    let used = BTreeSet::from_iter(sources.map(str::to_owned));
+    if let Some(files) = root.get_mut(section).and_then(Value::as_object_mut) {
+        files.retain(|name, _| used.contains(name));
+        for file in files.values_mut() {
+            // Compose leaves an empty `content` out.
+            let sources = ["file", "environment", "content", "external"];
+            if sources.iter().all(|key| file[key].is_null()) {
+                file["content"] = json!("");
+            }
         }
     }
 }

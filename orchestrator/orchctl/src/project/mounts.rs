@@ -20,6 +20,8 @@ pub(super) struct Mount {
     pub source: Source,
     pub target: String,
     pub read_only: bool,
+    /// The file in its directory that it is confined to.
+    pub subpath: Option<PathBuf>,
     /// As Compose has written it.
     pub keys: Value,
 }
@@ -114,6 +116,7 @@ impl Service {
                 source,
                 target: text(&keys["target"]).to_owned(),
                 read_only,
+                subpath: None,
                 keys,
             });
         }
@@ -182,6 +185,7 @@ impl Project {
                 source,
                 target: target.to_owned(),
                 read_only,
+                subpath: None,
                 keys,
             },
         );
@@ -243,6 +247,7 @@ impl Project {
                     source: Source::Anonymous(name.to_owned()),
                     target: target.trim_end_matches('/').to_owned(),
                     read_only: false,
+                    subpath: None,
                     keys: Value::Null,
                 }),
         );
@@ -374,17 +379,9 @@ impl Project {
             let inside = all
                 .iter()
                 .filter(|(other, inner)| *other != key && inner.path.starts_with(&outer.path));
-            for (other, inner) in Vec::from_iter(inside) {
-                if inner.is_writable {
-                    outer.excluded.push(inner.path.clone());
-                }
-                if inner.is_writable || outer.is_writable {
-                    let [inner, outer] = [other, key].map(|path| super::directory::shown(path));
-                    self.warnings.push(format!(
-                        "{inner} is inside {outer}, but they are separate on a cluster: a write through one mount does not show in the other"
-                    ));
-                }
-            }
+            let writable = inside.filter(|(_, inner)| inner.is_writable);
+            let paths = Vec::from_iter(writable.map(|(_, inner)| inner.path.clone()));
+            outer.excluded.extend(paths);
         }
     }
 }

@@ -54,11 +54,13 @@ impl Project {
         for (name, service) in &mut self.services {
             let mut aliases = links.remove(name).unwrap_or_default();
             let container = take(&mut service.keys, "container_name");
+            let replica_name = format!("{}-{name}", self.name);
             aliases.push(
                 container
                     .as_str()
-                    .map_or_else(|| format!("{}-{name}-1", self.name), str::to_owned),
+                    .map_or_else(|| format!("{replica_name}-1"), str::to_owned),
             );
+            service.replica_name = container.is_null().then_some(replica_name);
             let own_names = [name.as_str()].into_iter().chain(container.as_str());
             service.own_names = own_names.map(str::to_owned).collect();
             aliases.extend(

@@ -21,7 +21,8 @@ const ON_EVERY_NODE: &[&str] = &[
     "/etc/os-release",
     "/etc/passwd",
     "/etc/resolv.conf",
-    "/etc/ssl/certs",
+    "/etc/ssl/certs/ca-bundle.crt",
+    "/etc/ssl/certs/ca-certificates.crt",
     "/etc/timezone",
     "/lib/modules",
     "/proc",
@@ -53,6 +54,7 @@ impl Placement {
 /// Whether a mount of a host's path means the same on every node.
 fn is_on_every_node(path: &Path, read_only: bool) -> bool {
     path.ends_with("docker.sock")
+        || path == Path::new("/etc/ssl/certs")
         || ON_EVERY_NODE.iter().any(|common| path.starts_with(common))
         || (read_only && path == Path::new("/"))
 }

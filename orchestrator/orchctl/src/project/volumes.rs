@@ -148,7 +148,9 @@ impl Project {
                     let mut labels = shipment.labels();
                     let former = self.directories[path].former.as_ref();
                     labels.insert(DIRECTORY.to_owned(), shown(former.unwrap_or(path)));
-                    let options = json!({"nocopy": true, "subpath": shipment.version.is_file.then_some(SINGLE_FILE)});
+                    let single_file = shipment.version.is_file.then_some(Path::new(SINGLE_FILE));
+                    let subpath = mount.subpath.as_deref().or(single_file);
+                    let options = json!({"nocopy": true, "subpath": subpath});
                     keys = declare(
                         name.clone(),
                         json!({"name": name, "labels": labels}),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use orch_content::{Blob, Digest};
 use crate::client::Client;
 use crate::commands::image;
 use crate::project::directory::{Directory, Facts, Kind, Mode, Shipment, Version, shown};
-use crate::project::{Project, normalized};
+use crate::project::{Local, Project, normalized};
 use crate::{input, output};
 
 /// Files that only keep an empty directory in version control.
@@ -32,8 +32,9 @@ pub struct Deployed {
 }
 
 impl Deployed {
-    /// The facts about the directory with this volume, as if it were empty on this machine.
-    fn facts(&self, volume: &str, empty: Version) -> Facts<'_> {
+    /// The facts about the directory with this volume, as if it were empty on this machine. Of
+    /// several deployed versions, that with the `local` archive counts.
+    fn facts(&self, volume: &str, empty: Version, local: Option<Digest>) -> Facts<'_> {
         let mounts = self
             .services
             .values()
@@ -42,15 +43,17 @@ impl Deployed {
         Facts {
             local: Ok((empty, true)),
             empty: empty.archive,
-            running: own
-                .filter_map(Shipment::of)
-                .max_by_key(|shipment| (shipment.mode != Mode::ReadOnly, shipment.sync)),
+            running: own.filter_map(Shipment::of).max_by_key(|shipment| {
+                let is_local = Some(shipment.version.archive) == local;
+                (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
+            }),
             copies: self
                 .volumes
                 .iter()
                 .filter(|copy| copy.name == volume)
                 .collect(),
             sync: None,
+            is_exact: false,
         }
     }
 
@@ -93,30 +96,32 @@ pub struct Files {
 
 impl Files {
     /// Reads all directories. Only those that are `needed` must be readable. `sync` has the paths
-    /// that the user has typed.
+    /// that the user has typed. See [`Facts::is_exact`].
     pub fn read(
         project: &Project,
         needed: &BTreeSet<PathBuf>,
         deployed: &Deployed,
-        sync: &[PathBuf],
+        (sync, is_exact): (&[PathBuf], bool),
     ) -> Result<Self> {
         let synced = sync.iter().map(|path| find(project, needed, path));
         let synced: BTreeSet<&PathBuf> = synced.collect::<Result<_>>()?;
         let mut files = Self::default();
-        let empty = files.add(Tree::default())?;
+        let empty = files.add(Tree::default(), None)?;
         for (key, directory) in &project.directories {
             let volume = project.volume_of(key);
-            let mut facts = deployed.facts(&volume, empty);
+            let local = files.scan(key, directory);
+            let archive = local.as_ref().ok().map(|(version, _)| version.archive);
+            let mut facts = deployed.facts(&volume, empty, archive);
+            facts.is_exact = is_exact;
             facts.sync = synced
                 .contains(key)
                 .then(|| Timestamp::now().as_second().unsigned_abs());
-            let local = files.scan(directory);
             let is_new = facts.running.is_none() && facts.copies.is_empty() && needed.contains(key);
             if is_new && is_imported(key, directory, &local) && !project.is_needed_everywhere(key) {
                 files.imports.insert(key.clone());
                 facts.sync = None;
             } else {
-                facts.local = local.map_err(|error| format!("{error:#}"));
+                facts.local = local.map_err(|error| with_advice(&error));
             }
             let shipment = match directory.decide(&facts) {
                 Err(_) if !needed.contains(key) => continue,
@@ -138,7 +143,7 @@ impl Files {
         Ok(files)
     }
 
-    fn scan(&mut self, directory: &Directory) -> Result<(Version, bool)> {
+    fn scan(&mut self, key: &Path, directory: &Directory) -> Result<(Version, bool)> {
         let path = &directory.path;
         ensure!(
             !directory.must_exist || path.exists(),
@@ -159,16 +164,22 @@ impl Files {
             true => path.metadata()?.len() == 0,
             false => tree.files().all(is_placeholder),
         };
-        Ok((self.add(tree)?, is_empty))
+        let depth = key
+            .components()
+            .filter(|part| matches!(part, Component::Normal(_)));
+        let checkout = path.ancestors().nth(depth.count());
+        let checkout = checkout.and_then(|checkout| checkout.metadata().ok());
+        let checkout = checkout.filter(|_| path.exists());
+        let content = checkout.map(|checkout| tree.fingerprint(&checkout));
+        Ok((self.add(tree, content.transpose()?)?, is_empty))
     }
 
-    fn add(&mut self, tree: Tree) -> io::Result<Version> {
+    fn add(&mut self, tree: Tree, content: Option<Digest>) -> io::Result<Version> {
         let (blob, is_file) = (tree.blob()?, tree.is_file());
-        let content = tree.without_git().map(|files| files.blob()).transpose()?;
         self.archives.insert(blob.digest, (tree, blob));
         Ok(Version {
             archive: blob.digest,
-            content: content.map(|blob| blob.digest),
+            content,
             is_file,
         })
     }
@@ -250,6 +261,41 @@ impl Files {
                 ));
             }
         }
+    }
+}
+
+/// Takes the files that tasks generate in another directory of the project from that one's volume.
+pub fn nest(project: &mut Project, deployed: &Deployed) {
+    let find = |path: &Path| match path.metadata() {
+        Ok(found) if found.is_file() => Local::File,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Local::Missing,
+        Ok(_) | Err(_) => Local::Other,
+    };
+    project.nest_files(&find, &deployed.services, &deployed.volumes);
+}
+
+/// Why a directory cannot be read, and what to do.
+fn with_advice(error: &anyhow::Error) -> String {
+    // An error of the directory walk wraps that of the system.
+    let mut kinds = error
+        .chain()
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .map(io::Error::kind);
+    if kinds
+        .clone()
+        .any(|kind| kind == io::ErrorKind::FileTooLarge)
+    {
+        format!(
+            "{error}: build it into an image, or list it under x-orch.data if it is a data \
+             directory"
+        )
+    } else if kinds.any(|kind| kind == io::ErrorKind::PermissionDenied) {
+        format!(
+            "{error}: run this command as a user who can read it. For a data directory, once \
+             is enough"
+        )
+    } else {
+        error.to_string()
     }
 }
 

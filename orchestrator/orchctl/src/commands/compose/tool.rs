@@ -276,7 +276,7 @@ impl Tool {
 }
 
 /// The files of `-f`, or else of `COMPOSE_FILE`.
-fn named_files(flags: &ProjectFlags) -> Vec<PathBuf> {
+pub fn named_files(flags: &ProjectFlags) -> Vec<PathBuf> {
     match environment("COMPOSE_FILE").filter(|_| flags.file.is_empty()) {
         Some(files) => {
             let separator = environment("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".to_owned());

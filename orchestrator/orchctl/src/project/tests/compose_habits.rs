@@ -38,6 +38,8 @@ fn host_paths_pin_a_service_unless_every_node_has_them() {
         ("/run/site:ro", true),
         ("bound", true),
         ("/", true),
+        ("/etc/ssl/certs/own.pem:ro", true),
+        ("/etc/ssl/certs:ro", false),
         ("/:ro", false),
         ("/etc/localtime", false),
         ("/sys/fs/cgroup:ro", false),
@@ -87,6 +89,15 @@ fn change_of_git_alone_keeps_the_deployed_version() {
     let first = decide(with_git(1, 7), None);
     assert_eq!(decide(with_git(2, 7), Some(first)), first);
     assert_eq!(decide(with_git(2, 8), Some(first)).version, with_git(2, 8));
+    let released = decide(version(1), None);
+    assert_eq!(decide(with_git(1, 7), Some(released)), released);
+    let forced = directory.decide(&Facts {
+        local: Ok((with_git(2, 7), false)),
+        running: Some(first),
+        is_exact: true,
+        ..facts(1)
+    });
+    assert_eq!(forced.unwrap().version, with_git(2, 7));
 }
 
 #[test]
@@ -259,4 +270,51 @@ fn extension_states_the_kind_of_a_directory_or_is_refused() {
         cases.map(|(is_large, is_code)| unstated.is_imported(is_large, is_code)),
         [false, true, false]
     );
+}
+
+#[test]
+fn secret_is_read_only_if_a_service_uses_it() {
+    translate(&json!({"web": {}})).unwrap();
+    let error = translate(&json!({"web": {"secrets": [{"source": "unset"}]}})).unwrap_err();
+    assert!(error.to_string().contains("UNSET"), "{error}");
+}
+
+#[test]
+fn generated_file_comes_from_its_directory_unless_it_has_a_volume_of_its_own() {
+    let mut reader = mounts(&["./certs/a.pem:ro"]);
+    reader["volumes"][0]["bind"] = json!({});
+    let services = json!({"writer": mounts(&["./certs"]), "reader": reader});
+    let deploy = |local: Local, extension: &Value, deployed: &BTreeMap<_, _>| {
+        let mut project = project(&services, extension).unwrap();
+        project.nest_files(&|_| local, deployed, &[]);
+        specs_of(&project).unwrap()
+    };
+    let is_nested = |specs: &BTreeMap<String, ServiceSpec>| {
+        let [writer, reader] =
+            ["p_writer", "p_reader"].map(|name| &container(&specs[name]).mounts[0]);
+        writer.source == reader.source && reader.volume_options.subpath == "a.pem"
+    };
+    let (plain, data, nothing) = (json!({}), json!({"data": ["./certs"]}), BTreeMap::new());
+    let nested = deploy(Local::Missing, &plain, &nothing);
+    assert!(is_nested(&nested));
+    assert_eq!(
+        nested["p_reader"].labels[GROUP],
+        nested["p_writer"].labels[GROUP]
+    );
+    assert!(is_nested(&deploy(Local::File, &plain, &nested)));
+    assert!(is_nested(&deploy(Local::File, &data, &nothing)));
+    assert!(!is_nested(&deploy(Local::Other, &data, &nothing)));
+    let mut separate = deploy(Local::File, &plain, &nothing);
+    assert!(!is_nested(&separate));
+    let task = &mut separate.get_mut("p_reader").unwrap().task_template;
+    task.container_spec.mounts[0].volume_options.subpath = "file".to_owned();
+    assert!(!is_nested(&deploy(Local::File, &data, &separate)));
+}
+
+#[test]
+fn ulimit_that_compose_prints_without_values_is_zero() {
+    let specs = translate(&json!({"web": {"ulimits": {"core": {}, "nofile": {"hard": 9}}}}));
+    let ulimits = container(&specs.unwrap()["p_web"]).ulimits.clone();
+    let limits = ulimits.iter().map(|limit| (limit.soft, limit.hard));
+    assert_eq!(Vec::from_iter(limits), [(0, 0), (0, 9)]);
 }

@@ -24,6 +24,7 @@ fn facts(number: u8) -> Facts<'static> {
         running: None,
         copies: Vec::new(),
         sync: None,
+        is_exact: false,
     }
 }
 
@@ -32,6 +33,7 @@ fn project(services: &Value, extension: &Value) -> Result<Project> {
     let volumes = json!({"a": {"name": "p_a"}, "b": {"name": "p_b"}, "bound": {"name": "p_bound", "driver_opts": {"device": "/srv"}}});
     let mut config =
         json!({"name": "p", "services": services, "volumes": volumes, "x-orch": extension});
+    config["secrets"] = json!({"unset": {"environment": "UNSET"}});
     for service in config["services"].as_object_mut().unwrap().values_mut() {
         service["image"] = json!(service["image"].as_str().unwrap_or("x"));
     }
