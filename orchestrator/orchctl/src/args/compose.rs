@@ -96,15 +96,32 @@ pub enum Pull {
     Never,
 }
 
+/// The flags that `up` and `run` share.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct StartFlags {
+    /// Build images before starting
+    #[arg(long)]
+    pub build: bool,
+    /// Do not start the services that the named ones depend on
+    #[arg(long)]
+    pub no_deps: bool,
+    /// When to pull images [default: each service's pull_policy]
+    #[arg(long, value_enum)]
+    pub pull: Option<Pull>,
+    /// Accepted for compatibility: a pull prints few lines
+    #[arg(long, hide = true)]
+    pub quiet_pull: bool,
+}
+
 /// `compose up`
 #[derive(Debug, Default, Args)]
 pub struct ComposeUp {
     /// Detached mode: do not follow the logs
     #[arg(short, long)]
     pub detach: bool,
-    /// Build images before starting
-    #[arg(long)]
-    pub build: bool,
+    /// Images and dependencies.
+    #[command(flatten)]
+    pub start: StartFlags,
     /// Build no image, and keep the deployed ones
     #[arg(long, conflicts_with = "build")]
     pub no_build: bool,
@@ -123,9 +140,6 @@ pub struct ComposeUp {
     /// How long to wait when the attached command stops the services.
     #[command(flatten)]
     pub timeout: StopTimeout,
-    /// Accepted for compatibility: a pull prints few lines
-    #[arg(long, hide = true)]
-    pub quiet_pull: bool,
     /// Accepted for compatibility: logs have no colors
     #[arg(long, hide = true)]
     pub no_color: bool,
@@ -135,12 +149,6 @@ pub struct ComposeUp {
     /// Replace tasks even if their configuration and image have not changed
     #[arg(long)]
     pub force_recreate: bool,
-    /// Do not start the services that the named ones depend on
-    #[arg(long)]
-    pub no_deps: bool,
-    /// When to pull images [default: each service's pull_policy]
-    #[arg(long, value_enum)]
-    pub pull: Option<Pull>,
     /// Remove services that are not defined in the Compose file
     #[arg(long)]
     pub remove_orphans: bool,
@@ -244,9 +252,9 @@ pub struct ComposeBuild {
 /// `compose run`
 #[derive(Debug, Args)]
 pub struct ComposeRun {
-    /// Build images before starting
-    #[arg(long)]
-    pub build: bool,
+    /// Images and dependencies.
+    #[command(flatten)]
+    pub start: StartFlags,
     /// Run in the background, and print the name of the one-off service
     #[arg(short, long, conflicts_with = "rm")]
     pub detach: bool,
@@ -256,21 +264,12 @@ pub struct ComposeRun {
     /// Publish the service's ports
     #[arg(short = 'P', long, conflicts_with = "publish")]
     pub service_ports: bool,
-    /// When to pull images [default: each service's pull_policy]
-    #[arg(long, value_enum)]
-    pub pull: Option<Pull>,
     /// Mount a volume, a directory or a path of the node
     #[arg(short, long, value_name = "[SOURCE:]TARGET[:ro]")]
     pub volume: Vec<String>,
-    /// Accepted for compatibility: a pull prints few lines
-    #[arg(long, hide = true)]
-    pub quiet_pull: bool,
     /// Override the entry point of the image
     #[arg(long, value_name = "COMMAND")]
     pub entrypoint: Option<String>,
-    /// Do not start the services that this one depends on
-    #[arg(long)]
-    pub no_deps: bool,
     /// Remove the one-off service when its command exits
     #[arg(long)]
     pub rm: bool,

@@ -36,7 +36,7 @@ pub struct Ending {
 impl Ending {
     pub fn of(project: &Project, args: &ComposeUp) -> Result<Self> {
         if let Some(name) = &args.exit_code_from {
-            let selected = project.select(&args.services, !args.no_deps)?;
+            let selected = project.select(&args.services, !args.start.no_deps)?;
             ensure!(
                 selected.contains(name),
                 "--exit-code-from: no such service: {name}"

@@ -1,6 +1,6 @@
 //! `compose down` and `compose rm`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use orch_api_types::orch::StackVolumes;
@@ -9,6 +9,7 @@ use super::tool::Tool;
 use super::{Cluster, lifecycle};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::segment;
+use crate::commands::stack::started::task::until_stopped;
 use crate::commands::stack::{self, remove_one};
 use crate::commands::{fail_with, image};
 use crate::model::Service;
@@ -26,8 +27,7 @@ pub async fn down(
     let project = needs_files
         .then(|| Tool::find(flags)?.load(&args.services))
         .transpose()?;
-    let mut services = cluster.services(&name).await?;
-    services.retain(|name, _| args.services.is_empty() || args.services.contains(name));
+    let services = cluster.selected(flags, &name, &args.services).await?;
     let (mut volumes, mut images) = (BTreeSet::new(), Vec::new());
     if let Some(project) = &project {
         if args.volumes {
@@ -54,7 +54,7 @@ pub async fn down(
         lifecycle::stop(cluster, services.clone(), args.timeout.timeout).await?;
     }
     match args.services.is_empty() {
-        true => stack::remove(&cluster.client, &name, false).await?,
+        true => remove_project(cluster, &name).await?,
         false => remove_services(cluster, &services).await?,
     }
     for image in images {
@@ -69,8 +69,12 @@ pub async fn down(
     remove_volumes(cluster, &name, volumes).await
 }
 
-pub async fn rm(cluster: &Cluster, project: &str, args: &ComposeRm) -> Result<()> {
-    let mut services = cluster.named(project, &args.services).await?;
+pub async fn rm(
+    cluster: &Cluster,
+    project: &str,
+    mut services: BTreeMap<String, Service>,
+    args: &ComposeRm,
+) -> Result<()> {
     if args.stop {
         lifecycle::stop(cluster, lifecycle::in_order(services.clone()), None).await?;
     }
@@ -103,6 +107,11 @@ fn mounts(service: &Service, volume: &str) -> bool {
         + "{{.Task.Slot}}";
     let mut mounts = service.spec.task_template.container_spec.mounts.iter();
     mounts.any(|mount| mount.source.contains(&template))
+}
+
+async fn remove_project(cluster: &Cluster, project: &str) -> Result<()> {
+    stack::remove(&cluster.client, project, true).await?;
+    until_stopped(&cluster.client, project, |_| true).await
 }
 
 async fn remove_services(cluster: &Cluster, services: &[Service]) -> Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! The archive goes into the container of a job that mounts the volume and never starts. Until it
 //! is complete, a config marks the volume, so that no later `up` starts a task on a part of the
-//! data.
+//! data. The marker is also a lock: a project has one import at a time.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,10 +17,11 @@ use orch_common::labels::placement::GROUP;
 use serde_json::{Value, json};
 
 use super::host::{PROJECT, REPORT_TIMEOUT};
-use super::run::until;
 use super::{Cluster, deployed, down};
 use crate::client::{Files, credentials, segment};
-use crate::commands::stack::{remove_one, until_ended};
+use crate::commands::fail_with;
+use crate::commands::stack::remove_one;
+use crate::commands::stack::started::task::{until, until_stopped};
 use crate::model::Created;
 use crate::project::directory::shown;
 use crate::project::{DIRECTORY, ONE_OFF, Project, cluster_name};
@@ -53,23 +54,30 @@ async fn marked(cluster: &Cluster, project: &str) -> Result<Option<String>> {
         .map(str::to_owned))
 }
 
-/// Fails if an import has left a volume behind. That is not removed here: a restored cluster can
-/// have the marker of an import that has long been complete.
-pub async fn check(cluster: &Cluster, project: &str, volumes: &[NodeVolume]) -> Result<()> {
-    let (marked, name) = (marked(cluster, project).await?, name(project));
-    match volumes
-        .iter()
-        .find(|volume| Some(&volume.name) == marked.as_ref())
-    {
-        Some(NodeVolume {
-            name: volume, node, ..
-        }) => bail!(
-            "the import into the volume {volume} on node {node} is in progress, or was interrupted. To repeat it, \
-             run \"orchctl service rm {name}\", and \"docker volume rm {volume}\" on that node. If the volume \
-             is complete, run \"orchctl config rm {name}\""
-        ),
-        None => Ok(()),
+/// Fails while the project has a marker. Only its own import or a person removes that: the import
+/// may still run, and a restored cluster can have the marker of one that has long been complete.
+pub async fn check(cluster: &Cluster, project: &Project) -> Result<()> {
+    let Some(volume) = marked(cluster, &project.name).await? else {
+        return Ok(());
+    };
+    let (name, mut steps) = (name(&project.name), Vec::new());
+    let services = cluster.services(&project.name).await?;
+    if services.values().any(|service| service.spec.name == name) {
+        steps.push(format!("orchctl service rm {name}"));
     }
+    let copies = deployed::volumes(cluster, project).await?.volumes;
+    for copy in copies.iter().filter(|copy| copy.name == volume) {
+        steps.push(format!(
+            "docker volume rm {volume}  # on node {}; skip this if services have used the volume",
+            copy.node
+        ));
+    }
+    steps.push(format!("orchctl config rm {name}"));
+    bail!(
+        "another command is importing data into the volume {volume}, or was killed while it did. \
+         If none is running, clean up and try again:\n  {}",
+        steps.join("\n  ")
+    )
 }
 
 /// Imports a directory that has no volume on any node.
@@ -78,55 +86,79 @@ pub async fn run(
     (project, stack): (&Project, &Stack),
     directory: &Path,
 ) -> Result<()> {
-    let (client, name, volume) = (
-        &cluster.client,
-        name(&project.name),
-        project.volume_of(directory),
-    );
-    let existing = deployed::volumes(cluster, project).await?;
-    ensure!(
-        existing.errors.is_empty() && existing.volumes.iter().all(|other| other.name != volume),
-        "cannot import {} while a node may have its volume {volume}: {}",
-        shown(directory),
-        existing.errors.join("; ")
-    );
-    let spec =
-        job(&name, stack, &volume, &existing.volumes).context("no service mounts the directory")?;
-    if marked(cluster, &project.name).await?.is_some() {
-        client
-            .delete(&format!("/configs/{}", segment(&name)))
-            .done()
-            .await?;
-    }
+    let (client, volume) = (&cluster.client, project.volume_of(directory));
+    let failure = || format!("cannot import {}", shown(directory));
     let mut signals = Signals::ending()?;
-    let marker = json!({"Name": name, "Labels": {PROJECT: project.name, INCOMPLETE: volume}, "Data": "Cg=="});
-    client.post("/configs/create").body(&marker)?.done().await?;
+    let marker = mark(cluster, project, &volume).await?;
+    let unmark = || client.delete(&format!("/configs/{marker}")).done();
+    let job = match create_job(cluster, (project, stack), &volume).await {
+        Ok(job) => job,
+        Err(error) => {
+            unmark().await?;
+            return Err(error.context(failure()));
+        }
+    };
     output::line(&format!(
         "Importing {} into the volume {volume}",
         shown(directory)
     ))?;
-    let auth = credentials(&spec.task_template.container_spec.image)?;
-    let created: Created = client
-        .post("/services/create")
-        .registry_auth(auth)
-        .body(&spec)?
-        .json()
-        .await?;
     let uploaded = tokio::select! {
-        uploaded = upload(cluster, &created.id, &project.directories[directory].path) => uploaded,
+        uploaded = upload(cluster, &job, &project.directories[directory].path) => uploaded,
         _ = signals.next() => Err(anyhow!("it was interrupted")),
     };
-    remove_one(client, ("service", "/services"), &name, &created.id).await?;
-    until_ended(client, &project.name, |task| task.service_id == created.id).await?;
-    match uploaded {
-        Ok(()) => await_report(cluster, project, &volume).await?,
-        Err(_) => down::remove_volumes(cluster, &project.name, BTreeSet::from([volume])).await?,
+    let cleaning = async {
+        remove_one(client, ("service", "/services"), &name(&project.name), &job).await?;
+        until_stopped(client, &project.name, |task| task.service_id == job).await?;
+        match uploaded {
+            Ok(()) => await_report(cluster, project, &volume).await?,
+            Err(_) => down::remove_volumes(cluster, &project.name, [volume].into()).await?,
+        }
+        anyhow::Ok(unmark().await?)
+    };
+    let cleaned = cleaning.await;
+    let errors = [uploaded, cleaned].into_iter().filter_map(Result::err);
+    fail_with(
+        errors
+            .map(|error| format!("{}: {error:#}", failure()))
+            .collect(),
+    )
+}
+
+/// Creates the marker, and returns its ID. Its name is unique, so only one command succeeds.
+async fn mark(cluster: &Cluster, project: &Project, volume: &str) -> Result<String> {
+    let labels = json!({PROJECT: project.name, INCOMPLETE: volume});
+    let marker = json!({"Name": name(&project.name), "Labels": labels, "Data": "Cg=="});
+    let call = cluster.client.post("/configs/create").body(&marker)?;
+    match call.json::<Created>().await {
+        Ok(created) => Ok(created.id),
+        Err(error) => {
+            check(cluster, project).await?;
+            Err(error.into())
+        }
     }
-    client
-        .delete(&format!("/configs/{}", segment(&name)))
-        .done()
-        .await?;
-    uploaded.with_context(|| format!("cannot import {}", shown(directory)))
+}
+
+/// Returns the job's ID. Fails if the volume may exist: another command may just have imported it.
+async fn create_job(
+    cluster: &Cluster,
+    (project, stack): (&Project, &Stack),
+    volume: &str,
+) -> Result<String> {
+    let existing = deployed::volumes(cluster, project).await?;
+    ensure!(
+        existing.errors.is_empty(),
+        "a node may have its volume {volume}: {}",
+        existing.errors.join("; ")
+    );
+    ensure!(
+        existing.volumes.iter().all(|other| other.name != volume),
+        "another command has created its volume {volume} meanwhile: run this one again"
+    );
+    let spec = job(&name(&project.name), stack, volume, &existing.volumes);
+    let spec = spec.context("no service mounts it")?;
+    let auth = credentials(&spec.task_template.container_spec.image)?;
+    let call = cluster.client.post("/services/create").registry_auth(auth);
+    Ok(call.body(&spec)?.json::<Created>().await?.id)
 }
 
 /// A job that goes where the users of the volume will: it has the placement of one of them, and
@@ -143,6 +175,7 @@ fn job(name: &str, stack: &Stack, volume: &str, existing: &[NodeVolume]) -> Opti
         ))
     })?;
     (own.target, own.read_only) = (format!("/{TARGET}"), false);
+    own.volume_options.subpath.clear();
     own.volume_options
         .labels
         .retain(|key, _| key == NAMESPACE || key == DIRECTORY);

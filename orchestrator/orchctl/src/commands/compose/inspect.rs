@@ -19,12 +19,15 @@ use crate::project::{ONE_OFF, cluster_name};
 use crate::stack::NAMESPACE;
 use crate::{output, view};
 
-pub async fn ps(cluster: &Cluster, project: &str, args: &ComposePs) -> Result<()> {
-    let (mut names, rows): (Vec<String>, Vec<Row>) =
-        replicas(cluster, project, &args.services, args.all)
-            .await?
-            .into_iter()
-            .unzip();
+pub async fn ps(
+    cluster: &Cluster,
+    services: BTreeMap<String, Service>,
+    args: &ComposePs,
+) -> Result<()> {
+    let (mut names, rows): (Vec<String>, Vec<Row>) = replicas(cluster, services, args.all)
+        .await?
+        .into_iter()
+        .unzip();
     if args.only_services {
         names.dedup();
         return Ok(names.iter().try_for_each(|name| output::line(name))?);
@@ -39,13 +42,12 @@ pub async fn ps(cluster: &Cluster, project: &str, args: &ComposePs) -> Result<()
 /// The rows of `ps`: the latest task of each replica, with its service.
 async fn replicas(
     cluster: &Cluster,
-    project: &str,
-    names: &[String],
+    services: BTreeMap<String, Service>,
     all: bool,
 ) -> Result<Vec<(String, Row)>> {
     let nodes: Vec<Node> = cluster.client.get("/nodes").json().await?;
     let mut rows = Vec::new();
-    for (name, service) in cluster.named(project, names).await? {
+    for (name, service) in services {
         let mut tasks = tasks(&cluster.client, json!({"service": [service.id]})).await?;
         let is_global =
             service.spec.mode.global.is_some() || service.spec.mode.global_job.is_some();
@@ -139,8 +141,8 @@ pub async fn port(cluster: &Cluster, project: &str, args: &ComposePort) -> Resul
     Ok(output::line(&format!("{address}:{}", port.published_port))?)
 }
 
-pub async fn top(cluster: &Cluster, project: &str, names: &[String]) -> Result<()> {
-    for service in cluster.named(project, names).await?.into_values() {
+pub async fn top(cluster: &Cluster, services: BTreeMap<String, Service>) -> Result<()> {
+    for service in services.into_values() {
         for running in running_tasks(cluster, &service).await? {
             output::line(&format!("{}.{}", service.spec.name, running.slot))?;
             task::processes(&cluster.client, &running.id, &[]).await?;

@@ -1,13 +1,14 @@
 //! `compose stop`, `start`, `kill`, `restart` and `scale`.
 //!
 //! A cluster keeps no stopped containers. A stopped service has no replicas, and remembers their
-//! number in a label. A stopped global service has a constraint that no node meets.
+//! number in a label. So does a job that was stopped before its end. A stopped global service or
+//! job has a constraint that no node meets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use orch_api_types::ServiceSpec;
+use anyhow::{Context as _, Result, ensure};
+use orch_api_types::{Mode, ServiceSpec};
 use serde_json::json;
 
 use super::up::{self, Prepared, Purpose};
@@ -15,10 +16,12 @@ use super::{Cluster, tool};
 use crate::args::{ComposeUp, ProjectFlags, Scale};
 use crate::client::segment;
 use crate::commands::stack::deploy::Deployment;
+use crate::commands::stack::started::task::{check_stopping, grace_period};
 use crate::commands::stack::started::{self, Before, Goal, tasks};
 use crate::model::{Service, Task};
 use crate::output;
 use crate::project::{DIRECTORY, ONE_OFF};
+use crate::spec::schedule;
 
 /// Label of a stopped service: the number of replicas that `start` gives it.
 const REPLICAS: &str = "orchctl.compose.stopped-replicas";
@@ -35,10 +38,19 @@ pub fn is_stopped(spec: &ServiceSpec) -> bool {
             .any(|constraint| constraint == NO_NODE)
 }
 
+/// The number of tasks that a service or job runs at a time, unless it is global.
+fn task_count(mode: &mut Mode) -> Option<&mut Option<u64>> {
+    match (&mut mode.replicated, &mut mode.replicated_job) {
+        (Some(replicated), _) => Some(&mut replicated.replicas),
+        (None, Some(job)) => Some(&mut job.max_concurrent),
+        (None, None) => None,
+    }
+}
+
 fn mark_stopped(spec: &mut ServiceSpec) {
-    match &mut spec.mode.replicated {
-        Some(mode) => {
-            let replicas = mode.replicas.replace(0).unwrap_or(1);
+    match task_count(&mut spec.mode) {
+        Some(count) => {
+            let replicas = count.replace(0).unwrap_or(1);
             spec.labels
                 .insert(REPLICAS.to_owned(), replicas.to_string());
         }
@@ -55,8 +67,8 @@ fn mark_started(spec: &mut ServiceSpec) {
         .labels
         .remove(REPLICAS)
         .and_then(|number| number.parse().ok());
-    if let (Some(mode), Some(replicas)) = (&mut spec.mode.replicated, replicas) {
-        mode.replicas = Some(replicas);
+    if let (Some(count), Some(replicas)) = (task_count(&mut spec.mode), replicas) {
+        *count = Some(replicas);
     }
     spec.task_template
         .placement
@@ -94,28 +106,46 @@ pub async fn with_tasks(cluster: &Cluster, services: Vec<Service>) -> Result<Vec
 
 /// Stops services, the last one first. Tasks that run for another `timeout` seconds are killed.
 pub async fn stop(cluster: &Cluster, services: Vec<Service>, timeout: Option<u32>) -> Result<()> {
+    let timeout = timeout.map(|seconds| Duration::from_secs(seconds.into()));
     for service in services.iter().rev() {
-        // Any update would run a job again.
-        let is_job = service.spec.mode.is_job();
-        if !is_job && !is_stopped(&service.spec) {
-            output::line(&format!("Stopping service {}", service.spec.name))?;
-            cluster.change(&service.id, mark_stopped).await?;
-        }
-        let timeout = timeout.map(|seconds| Duration::from_secs(seconds.into()));
-        let (started, mut is_signaled) = (Instant::now(), !is_job);
-        while !live_tasks(cluster, service).await?.is_empty() {
-            if timeout.is_some_and(|timeout| started.elapsed() >= timeout) {
-                signal(cluster, service, "SIGKILL").await?;
-            } else if !std::mem::replace(&mut is_signaled, true) {
-                signal(cluster, service, "SIGTERM").await?;
-            }
-            if is_job && started.elapsed() > timeout.unwrap_or_default() {
-                break;
-            }
-            tokio::time::sleep(POLL).await;
-        }
+        let stopped = stop_one(cluster, service, timeout).await;
+        stopped.with_context(|| format!("cannot stop service {}", service.spec.name))?;
     }
     Ok(())
+}
+
+async fn stop_one(
+    cluster: &Cluster,
+    service: &Service,
+    mut timeout: Option<Duration>,
+) -> Result<()> {
+    let mut left = live_tasks(cluster, service).await?;
+    // A job that has ended keeps its result and its log.
+    if service.spec.mode.is_job() && left.is_empty() {
+        return Ok(());
+    }
+    if !is_stopped(&service.spec) {
+        output::line(&format!("Stopping service {}", service.spec.name))?;
+        if schedule::is_asked(&service.spec.labels) {
+            // An update would only reach its later runs.
+            timeout = left.iter().map(grace_period).chain(timeout).min();
+            signal(cluster, service, "SIGTERM").await?;
+        } else {
+            cluster.change(&service.id, mark_stopped).await?;
+        }
+    }
+    let since = Instant::now();
+    loop {
+        left = live_tasks(cluster, service).await?;
+        if left.is_empty() {
+            return Ok(());
+        }
+        check_stopping(&left, since)?;
+        if timeout.is_some_and(|timeout| since.elapsed() >= timeout) {
+            signal(cluster, service, "SIGKILL").await?;
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 /// Sends a signal to the running tasks of a service.
@@ -164,14 +194,15 @@ async fn start_with(
     started.map_err(|error| anyhow::anyhow!("{}: {error}", service.spec.name))
 }
 
-pub async fn start(cluster: &Cluster, services: Vec<Service>) -> Result<()> {
+pub async fn start(cluster: &Cluster, services: BTreeMap<String, Service>) -> Result<()> {
+    let services = in_order(services);
     ensure!(
         !services.is_empty(),
         "the project has no services to start: run \"orchctl compose up\""
     );
     for service in services
         .iter()
-        .filter(|service| !service.spec.mode.is_job())
+        .filter(|service| !service.spec.mode.is_job() || is_stopped(&service.spec))
     {
         output::line(&format!("Starting service {}", service.spec.name))?;
         start_with(cluster, service, mark_started).await?;
@@ -214,7 +245,7 @@ pub async fn restart(
 ) -> Result<()> {
     let mut chosen = Vec::from_iter(
         cluster
-            .named(project, names)
+            .selected(flags, project, names)
             .await?
             .into_values()
             .map(|service| service.spec.name),
@@ -300,6 +331,7 @@ mod tests {
         for mode in [
             json!({"Replicated": {"Replicas": 3}}),
             json!({"Global": {}}),
+            json!({"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}}),
         ] {
             let original = spec(
                 json!({"Mode": mode, "TaskTemplate": {"Placement": {"Constraints": ["a==b"]}}}),
@@ -308,10 +340,7 @@ mod tests {
             mark_stopped(&mut changed);
             assert!(
                 is_stopped(&changed)
-                    && changed
-                        .mode
-                        .replicated
-                        .is_none_or(|mode| mode.replicas == Some(0))
+                    && task_count(&mut changed.mode).is_none_or(|count| *count == Some(0))
             );
             mark_started(&mut changed);
             assert_eq!(changed, original);

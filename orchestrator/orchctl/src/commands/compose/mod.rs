@@ -12,6 +12,7 @@ mod import;
 mod inspect;
 mod lifecycle;
 mod run;
+mod secrets;
 mod tool;
 mod up;
 
@@ -19,17 +20,17 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::{Artifact, CopyState};
 use orch_compose::Document;
 use serde_json::Value;
 
-use super::stack::{self as stack_commands, files::Variables};
+use super::stack as stack_commands;
 use super::{exec, fail_with, service_logs, warn};
 use crate::args::{
-    Compose, ComposeCommand, ComposeConfig, ComposeFiles, ComposeLogs, DeployedCommand, Exec,
-    LogFlags, Process, ProjectFlags,
+    Compose, ComposeCommand, ComposeConfig, ComposeLogs, DeployedCommand, Exec, LogFlags, Process,
+    ProjectFlags,
 };
 use crate::client::{self, Client, Endpoint, segment};
 use crate::model::Service;
@@ -77,19 +78,16 @@ async fn on_deployed(
     command: DeployedCommand,
 ) -> Result<()> {
     let project = &Tool::project_name(flags)?;
-    let in_order = async |names: &[String]| {
-        anyhow::Ok(lifecycle::in_order(cluster.named(project, names).await?))
-    };
+    let selected = async |names: &[String]| cluster.selected(flags, project, names).await;
+    let in_order = async |names: &[String]| selected(names).await.map(lifecycle::in_order);
     match command {
-        DeployedCommand::Ps(args) => inspect::ps(cluster, project, &args).await,
+        DeployedCommand::Ps(args) => {
+            inspect::ps(cluster, selected(&args.services).await?, &args).await
+        }
         DeployedCommand::Logs(logs) => {
-            let services = cluster.named(project, &logs.services).await?.into_values();
-            follow_logs(
-                cluster,
-                &Vec::from_iter(services.map(|service| service.spec.name)),
-                &logs,
-            )
-            .await
+            let services = selected(&logs.services).await?.into_values();
+            let names = Vec::from_iter(services.map(|service| service.spec.name));
+            follow_logs(cluster, &names, &logs).await
         }
         DeployedCommand::Exec {
             detach,
@@ -106,12 +104,14 @@ async fn on_deployed(
         }
         DeployedCommand::Cp { index, cp } => inspect::cp(cluster, project, index, &cp).await,
         DeployedCommand::Port(args) => inspect::port(cluster, project, &args).await,
-        DeployedCommand::Top { services } => inspect::top(cluster, project, &services).await,
+        DeployedCommand::Top { services } => {
+            inspect::top(cluster, selected(&services).await?).await
+        }
         DeployedCommand::Stop { timeout, services } => {
             lifecycle::stop(cluster, in_order(&services).await?, timeout.timeout).await
         }
         DeployedCommand::Start { services } => {
-            lifecycle::start(cluster, in_order(&services).await?).await
+            lifecycle::start(cluster, cluster.named(project, &services).await?).await
         }
         DeployedCommand::Kill { signal, services } => {
             lifecycle::kill(cluster, in_order(&services).await?, &signal).await
@@ -120,7 +120,9 @@ async fn on_deployed(
             lifecycle::restart(cluster, flags, project, &services, no_deps).await
         }
         DeployedCommand::Scale { scales } => lifecycle::scale(cluster, project, &scales).await,
-        DeployedCommand::Rm(args) => down::rm(cluster, project, &args).await,
+        DeployedCommand::Rm(args) => {
+            down::rm(cluster, project, selected(&args.services).await?, &args).await
+        }
     }
 }
 
@@ -147,6 +149,26 @@ impl Cluster {
                 services.contains_key(name),
                 "no such service: {name} is not deployed in project {project}"
             );
+        }
+        services.retain(|name, _| names.is_empty() || names.contains(name));
+        Ok(services)
+    }
+
+    /// Like [`Self::named`], but a service of the files that is not deployed is no error.
+    async fn selected(
+        &self,
+        flags: &ProjectFlags,
+        project: &str,
+        names: &[String],
+    ) -> Result<BTreeMap<String, Service>> {
+        let mut services = self.services(project).await?;
+        let mut unknown = Vec::from_iter(names.iter().filter(|name| !services.contains_key(*name)));
+        if !unknown.is_empty() && tool::first_file(flags).is_some() {
+            let defined = Tool::find(flags)?.all_services()?;
+            unknown.retain(|name| !defined.contains(name));
+        }
+        if let Some(name) = unknown.first() {
+            bail!("no such service: {name}");
         }
         services.retain(|name, _| names.is_empty() || names.contains(name));
         Ok(services)
@@ -181,22 +203,11 @@ fn has_terminal(process: &Process) -> bool {
 
 /// Reads the stack file that a project has become.
 fn read_stack(flags: &ProjectFlags, project: &Project, document: &Document) -> Result<Stack> {
-    // Only for secrets and configs with `environment`: Compose has filled in all other variables.
-    let directory = flags
-        .project_directory
-        .as_ref()
-        .map(|directory| directory.join("compose.yaml"));
-    let compose_file = Vec::from_iter(directory.or(flags.file.first().cloned()));
-    let files = ComposeFiles {
-        compose_file,
-        env_file: flags.env_file.clone(),
-        profile: Vec::new(),
-    };
-    let variables = std::cell::LazyCell::new(|| Variables::read(&files).ok());
+    let variables = std::cell::LazyCell::new(|| secrets::variables(flags));
     let source = stack::Project {
         name: &project.name,
         profiles: &[],
-        variables: &|name| variables.as_ref()?.get(name),
+        variables: &|name| variables.iter().find_map(|scope| scope.get(name)),
         read: &|path: &Path| std::fs::read(path),
     };
     let mut stack = stack::read(document, &source).map_err(|fault| anyhow!(fault.words))?;
@@ -208,6 +219,8 @@ fn read_stack(flags: &ProjectFlags, project: &Project, document: &Document) -> R
             .map(|warning| warning.words.clone())
             .collect(),
     )?;
+    let files = stack.secrets.iter_mut().chain(&mut stack.configs);
+    files.for_each(secrets::allow_empty);
     let mut used = Vec::new();
     for task in stack
         .services
@@ -226,14 +239,15 @@ fn read_stack(flags: &ProjectFlags, project: &Project, document: &Document) -> R
 }
 
 fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
-    let project = Tool::find(flags)?.load(&args.services)?;
+    let mut project = Tool::find(flags)?.load(&args.services)?;
     let selected = project.select(&args.services, true)?;
     if args.only_services {
         return Ok(selected.iter().try_for_each(|name| output::line(name))?);
     }
+    files::nest(&mut project, &Deployed::default());
     warn(&project.check(&selected)?);
     let directories = project.directories_of(&selected);
-    let files = Files::read(&project, &directories, &Deployed::default(), &[])?;
+    let files = Files::read(&project, &directories, &Deployed::default(), (&[], false))?;
     files.describe_data(&project, &directories, &[]);
     let document = project.stack(
         &selected,

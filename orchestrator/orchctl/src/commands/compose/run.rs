@@ -1,37 +1,30 @@
 //! `compose run`: a job with the spec of a service. Its task waits until this command has attached,
 //! so no output is lost.
 
-use std::time::Duration;
-
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use orch_api_types::{Healthcheck, Job, Mode, RestartPolicy, ServiceSpec, TaskSpec};
-use orch_common::labels::container::{ATTACHED, OWN_NAMES};
-use serde_json::json;
+use orch_common::labels::container::{ATTACHED, OWN_NAMES, REPLICA_NAME};
 
 use super::up::{self, Prepared, Purpose};
 use super::{Cluster, has_terminal};
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
 use crate::client::{Client, credentials, segment};
 use crate::commands::stack::deploy::Deployment;
-use crate::commands::stack::started::tasks;
+use crate::commands::stack::started::task::until;
 use crate::commands::{task, warn};
 use crate::container_options::split_words;
-use crate::model::{Created, Task};
+use crate::model::Created;
 use crate::output;
 use crate::project::{ANONYMOUS, MAX_NAME, ONE_OFF, cluster_name, literal};
 use crate::shell::{self, End, Session, Signals};
 use crate::spec::endpoint_options;
 use crate::stack::NAMESPACE;
 
-const POLL: Duration = Duration::from_millis(50);
-
 pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> Result<()> {
     let (client, service) = (&cluster.client, &args.process.words[0]);
     output::reserve_stdout();
     let up = ComposeUp {
-        build: args.build,
-        no_deps: args.no_deps,
-        pull: args.pull,
+        start: args.start,
         volumes: args.volume.clone(),
         services: vec![service.clone()],
         ..ComposeUp::default()
@@ -63,18 +56,14 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         .json()
         .await?;
     warn(&created.warnings);
-    if args.detach {
-        let task = until(client, &created.id, |task| task.status.is_up()).await?;
-        anyhow::ensure!(
-            task.status.is_up() || task.status.has_run_and_ended(),
-            "{}",
-            task.status.err
-        );
-        return Ok(output::print(&format!("{}\n", spec.name))?);
-    }
-    let attached = attach(client, &created.id, spec.task_template.container_spec.tty);
+    let running = async {
+        match args.detach {
+            true => detach(client, &created.id, &spec.name).await.map(|()| None),
+            false => attach(client, &created.id, spec.task_template.container_spec.tty).await,
+        }
+    };
     let (result, is_removed) = tokio::select! {
-        result = attached => match result {
+        result = running => match result {
             Ok(Some(code)) => (shell::exit_as(code), args.rm),
             Ok(None) => (Ok(()), false),
             Err(error) => (Err(error), true),
@@ -143,6 +132,7 @@ fn one_off_task(task: &mut TaskSpec, args: &ComposeRun) -> Result<()> {
         .insert(ATTACHED.to_owned(), (!args.detach).to_string());
     // The service's name must lead to the service, as in `run db psql -h db`.
     container.labels.remove(OWN_NAMES);
+    container.labels.remove(REPLICA_NAME);
     container.healthcheck = Some(Healthcheck {
         test: vec!["NONE".to_owned()],
         ..Healthcheck::default()
@@ -174,6 +164,13 @@ fn one_off_task(task: &mut TaskSpec, args: &ComposeRun) -> Result<()> {
     container.user = process.user.clone().unwrap_or(container.user.clone());
     container.dir = process.workdir.clone().unwrap_or(container.dir.clone());
     Ok(())
+}
+
+/// Prints the job's name when its task has started.
+async fn detach(client: &Client, job: &str, name: &str) -> Result<()> {
+    let status = until(client, job, |task| task.status.is_up()).await?.status;
+    ensure!(status.is_up() || status.has_run_and_ended(), status.err);
+    Ok(output::print(&format!("{name}\n"))?)
 }
 
 /// Returns the exit code; `None` if the user has detached.
@@ -217,14 +214,15 @@ async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>
     };
     // The engine keeps the connection open if the command cannot be started.
     let not_started = async {
-        match until(client, service, |task| task.status.state == "running").await {
-            Ok(task) if task.is_over() && !task.status.has_run_and_ended() => {}
-            Ok(_) | Err(_) => std::future::pending().await,
+        let task = until(client, service, |task| task.status.state == "running").await?;
+        if !task.is_over() || task.status.has_run_and_ended() {
+            std::future::pending::<()>().await;
         }
+        anyhow::Ok(())
     };
     tokio::select! {
         end = session.run(connection, sizes) => if end? == End::Detached { return Ok(None) },
-        () = not_started => {}
+        waited = not_started => waited?,
     }
     let status = until(client, service, |_| false).await?.status;
     match status
@@ -236,22 +234,5 @@ async fn attach(client: &Client, service: &str, tty: bool) -> Result<Option<i64>
             Ok(Some(code))
         }
         Some(_) | None => bail!("the task is {}: {}", status.state, status.err),
-    }
-}
-
-/// Waits until the job's task meets a condition, or has ended. Shows why it is pending.
-pub async fn until(client: &Client, service: &str, is_met: impl Fn(&Task) -> bool) -> Result<Task> {
-    let mut shown = String::new();
-    loop {
-        if let Some(task) = tasks(client, json!({"service": [service]})).await?.pop() {
-            if is_met(&task) || task.is_over() || task.desired_state == "shutdown" {
-                return Ok(task);
-            }
-            if task.status.err != shown && !task.status.err.is_empty() {
-                output::diagnostic(&task.status.err);
-                shown = task.status.err;
-            }
-        }
-        tokio::time::sleep(POLL).await;
     }
 }

@@ -10,7 +10,7 @@ use anyhow::Result;
 use jiff::Timestamp;
 use orch_content::Digest;
 
-use super::files::{Deployed, Files};
+use super::files::{self, Deployed, Files};
 use super::host::{self, Home};
 use super::images::{self, Build, Images, Wishes};
 use super::tool::Tool;
@@ -119,34 +119,23 @@ impl Prepared {
         purpose: Purpose,
     ) -> Result<Self> {
         let mut tool = Tool::find(flags)?;
-        let project = load(&mut tool, args)?;
-        let selected = project.select(&args.services, !args.no_deps)?;
+        let mut project = load(&mut tool, args)?;
+        let selected = project.select(&args.services, !args.start.no_deps)?;
+        project.check(&selected)?;
+        let deployed = read_between_imports(cluster, &project).await?;
+        files::nest(&mut project, &deployed);
         warn(&project.check(&selected)?);
-        let deployed = deployed::read(cluster, &project).await?;
-        import::check(cluster, &project.name, &deployed.volumes).await?;
         let directories = project.directories_of(&selected);
-        let mut files = Files::read(&project, &directories, &deployed, &args.sync)?;
+        let is_exact = args.force_recreate || purpose == Purpose::Restart;
+        let mut files = Files::read(&project, &directories, &deployed, (&args.sync, is_exact))?;
         files.imports.retain(|_| purpose != Purpose::Restart);
         let swaps = project.swaps(&selected, &deployed.services, &deployed.volumes);
         fail_with(Vec::from_iter(
             swaps.into_iter().chain(files.diverged.clone()),
         ))?;
-        let renewed = if args.renew_anon_volumes {
-            selected.clone()
-        } else {
-            BTreeSet::new()
-        };
-        let mut plan = Plan {
-            directories: files.shipments.clone(),
-            adopted: host::former_volumes(&cluster.client, &project.name, &deployed.services)
-                .await?,
-            generations: deployed.generations(&project, &renewed, Timestamp::now()),
-            is_below_level_5: deployed::is_below_level_5(cluster).await?,
-            images: deployed_images(&project, &deployed),
-            home: None,
-        };
-        plan.adopted
-            .retain(|(owner, _), _| !renewed.contains(owner));
+        let mut renewed = selected.clone();
+        renewed.retain(|_| args.renew_anon_volumes);
+        let mut plan = first_plan(cluster, &project, (&deployed, &files), &renewed).await?;
         // Finds the mistakes in the files before the long steps.
         read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
 
@@ -238,14 +227,43 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
     Ok(project)
 }
 
+/// What the cluster has of the project. An import that ends or begins meanwhile would show a
+/// volume with a part of the data.
+async fn read_between_imports(cluster: &Cluster, project: &Project) -> Result<Deployed> {
+    import::check(cluster, project).await?;
+    let deployed = deployed::read(cluster, project).await?;
+    import::check(cluster, project).await?;
+    Ok(deployed)
+}
+
+/// The plan with the deployed images. The `renewed` services get new anonymous volumes.
+async fn first_plan(
+    cluster: &Cluster,
+    project: &Project,
+    (deployed, files): (&Deployed, &Files),
+    renewed: &BTreeSet<String>,
+) -> Result<Plan> {
+    let client = &cluster.client;
+    let mut adopted = host::former_volumes(client, &project.name, &deployed.services).await?;
+    adopted.retain(|(owner, _), _| !renewed.contains(owner));
+    Ok(Plan {
+        directories: files.shipments.clone(),
+        adopted,
+        generations: deployed.generations(project, renewed, Timestamp::now()),
+        is_below_level_5: deployed::is_below_level_5(cluster).await?,
+        images: deployed_images(project, deployed),
+        home: None,
+    })
+}
+
 fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {
     Wishes {
-        build: match (args.build, args.no_build) {
+        build: match (args.start.build, args.no_build) {
             (true, _) => Build::All(&[]),
             (false, true) => Build::Nothing,
             (false, false) => Build::Missing,
         },
-        pull: args.pull,
+        pull: args.start.pull,
         dry_run: purpose == Purpose::DryRun,
         is_one_off: purpose == Purpose::OneOff,
     }

@@ -286,6 +286,9 @@ impl<'a> Deployment<'a> {
         ))?;
         remove_one(self.client, ("service", "/services"), name, id).await?;
         let is_its = |task: &Task| task.service_id == id;
+        if self.args.like_compose {
+            return started::task::until_stopped(self.client, self.args.stack, is_its).await;
+        }
         tokio::select! {
             ended = until_ended(self.client, self.args.stack, is_its) => ended,
             _ = self.stop.as_mut() => bail!("its tasks are still stopping: deploy again later"),

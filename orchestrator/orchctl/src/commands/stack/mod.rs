@@ -162,11 +162,7 @@ async fn until_removed(client: &Client, stack: &str) -> Result<()> {
 }
 
 /// Waits until those tasks of a stack that are `meant` have ended.
-pub(super) async fn until_ended(
-    client: &Client,
-    stack: &str,
-    meant: impl Fn(&Task) -> bool,
-) -> Result<()> {
+async fn until_ended(client: &Client, stack: &str, meant: impl Fn(&Task) -> bool) -> Result<()> {
     while has_tasks(client, stack, &meant).await? {
         tokio::time::sleep(POLL).await;
     }

@@ -2,6 +2,7 @@
 //! convergence, this ends as soon as the outcome is known, and accepts a process that exits.
 
 mod observe;
+pub mod task;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

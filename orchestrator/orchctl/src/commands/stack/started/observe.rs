@@ -8,8 +8,10 @@ use super::Before;
 use crate::model::{Service, Task};
 use crate::view::task_error;
 
-/// A rejected task may start on another node. After this many, it will not.
+/// A task that could not start may do so later, or on another node. After this many, it will not.
 const MAX_REJECTIONS: usize = 3;
+/// The exit codes that the engine gives to a container whose command is not executable, or missing.
+const BAD_COMMAND: [i64; 2] = [126, 127];
 
 /// What is waited for, of each replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,9 +143,15 @@ impl Observed<'_> {
     /// Why a replica that has not reached the goal will not reach it.
     fn failure(&self, tasks: &[&Task], goal: Goal) -> Option<Observation> {
         let is_retried = tasks.iter().any(|task| !task.is_over());
-        let mut rejected = tasks.iter().filter(|task| task.status.state == "rejected");
+        let is_job = self.service.spec.mode.is_job();
+        let is_refused = |task: &Task| {
+            task.status.state == "rejected" || (!is_job && was_kept_from_starting(task))
+        };
+        let mut rejected = tasks.iter().filter(|task| is_refused(task));
         let has_failed = |task: &&&Task| {
-            task.status.state == "failed" && !(goal == Goal::Completed && is_retried)
+            task.status.state == "failed"
+                && !is_refused(task)
+                && !(goal == Goal::Completed && is_retried)
         };
         if let Some(task) = tasks
             .iter()
@@ -213,11 +221,19 @@ fn failed(cause: String, task: &Task) -> Observation {
     }
 }
 
+/// The cluster tries again then.
+fn was_kept_from_starting(task: &Task) -> bool {
+    let container = task.status.container_status.as_ref();
+    task.status.cause() == Some(Cause::NotStarted)
+        && !container.is_some_and(|container| BAD_COMMAND.contains(&container.exit_code))
+}
+
 fn is_unhealthy(task: &Task) -> bool {
     task.desired_state == "running" && task.status.health() == Some(Check::Unhealthy)
 }
 
-fn is_stalled(task: &Task) -> bool {
+/// Whether a task waits for something that only a person can change.
+pub(super) fn is_stalled(task: &Task) -> bool {
     use Cause::{RefusedByTarget, Unschedulable, WaitsForRecovery, WaitsForVolume};
     task.is_over()
         || matches!(

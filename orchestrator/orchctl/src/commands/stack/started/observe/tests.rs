@@ -13,6 +13,9 @@ fn task(index: usize, text: &str) -> Task {
         "starting" | "running" => status["ContainerStatus"] = json!({"Health": detail}),
         _ => status["Cause"] = serde_json::to_value(cause(detail)).unwrap(),
     }
+    if detail == "no-program" {
+        status["ContainerStatus"] = json!({"ExitCode": 127});
+    }
     let created = format!("2000-01-01T00:00:0{index}Z");
     let task = json!({"ID": index.to_string(), "CreatedAt": created, "Slot": 1, "NodeID": "n", "DesiredState": "running", "Status": status});
     serde_json::from_value(task).unwrap()
@@ -22,7 +25,7 @@ fn cause(name: &str) -> Cause {
     match name {
         "no-node" => Cause::Unschedulable,
         "moving" => Cause::WaitsForOperation,
-        "no-program" => Cause::NotStarted,
+        "no-program" | "no-network" => Cause::NotStarted,
         _ => Cause::Exited,
     }
 }
@@ -62,6 +65,8 @@ fn each_goal_is_reached_waited_for_stalled_or_failed() {
         (&["failed:exit"], "RFFF"),
         (&["failed:exit", "ready"], "RFWF"),
         (&["failed:no-program"], "FFFF"),
+        (&["failed:no-network", "ready"], "WWWW"),
+        (&["failed:no-network"; 3], "FFFF"),
         (&["rejected"], "SSSS"),
         (&["rejected", "preparing"], "WWWW"),
         (&["rejected", "rejected", "rejected"], "FFFF"),
