@@ -193,6 +193,16 @@ impl Ci<'_> {
     }
 
     fn runs_a_compose_project(&self) -> Result<()> {
+        self.typed(
+            "echo 'networks: {proxy: {external: true}}
+services: {web: {scale: 1, container_name: storefront, networks: [proxy]}}' >alias.yaml",
+        )?;
+        let before = self.stage.orchctl(self.manager, "service ls --quiet")?;
+        self.refused(
+            "orchctl compose -f compose.yaml -f alias.yaml up -d",
+            "storefront",
+        )?;
+        ensure!(self.stage.orchctl(self.manager, "service ls --quiet")? == before);
         self.typed("orchctl compose up -d web")?;
         let shown = self.typed("orchctl compose exec web cat /www/build /www/conf/setting")?;
         contains(&shown, &["first build", "one"])?;

@@ -57,7 +57,8 @@ pub enum Part {
     Upgrade,
     /// The real Traefik and HAProxy in front of services that change; needs root and micromamba
     Proxies,
-    /// The same faults on Docker's own Swarm and on orchd, which must not do worse; needs root
+    /// The same faults on Docker's own Swarm and on orchd, which must not do worse, and generated
+    /// projects on Docker Compose and on orchd; needs root
     Parity,
 }
 
@@ -221,7 +222,7 @@ fn run_part(
             }
             for program in programs {
                 let mut names = program.tests(filter)?;
-                names.retain(|name| part.selects(name));
+                names.retain(|name| part.selects(program, name));
                 if part == Part::Upgrade {
                     releases::prepare_for(&names)?;
                 }
@@ -278,17 +279,21 @@ impl Part {
             Self::Vm => is(BPF) || is(VM),
             Self::Upgrade => is(UPGRADE),
             Self::Proxies => is(PROXIES),
-            Self::Parity => is(PARITY),
+            Self::Parity => is(PARITY) || is(E2E),
             Self::Unit => !is(SIM) && !PRIVILEGED.into_iter().any(is),
         }
     }
 
     /// Whether this part runs a scenario of its test programs.
-    fn selects(self, scenario: &str) -> bool {
+    fn selects(self, program: &Program, scenario: &str) -> bool {
+        if !Self::E2e.has(program) {
+            return true;
+        }
         match Tier::of(scenario) {
-            Tier::Smoke => !matches!(self, Self::Slow | Self::Heavy),
-            Tier::Slow => !matches!(self, Self::Smoke | Self::Heavy),
+            Tier::Smoke => matches!(self, Self::Smoke | Self::E2e),
+            Tier::Slow => matches!(self, Self::Slow | Self::E2e),
             Tier::Heavy => self == Self::Heavy,
+            Tier::Parity => self == Self::Parity,
         }
     }
 }
@@ -306,7 +311,7 @@ fn targets(part: Part) -> Result<Vec<String>> {
         Part::Vm => chosen(&[BPF, VM].concat()),
         Part::Upgrade => chosen(UPGRADE),
         Part::Proxies => chosen(PROXIES),
-        Part::Parity => chosen(PARITY),
+        Part::Parity => chosen(&[PARITY, E2E].concat()),
         Part::Unit => {
             let own = [SIM, HINT, &PRIVILEGED.concat()].concat();
             let all = programs::integration_tests()?;

@@ -1,7 +1,7 @@
 //! Random projects and command sequences give the same results under Docker Compose and orchd:
 //! exit codes, variables, mounted files, names, and which services have restarted.
 //!
-//! `ORCH_COMPOSE_SEEDS` names other seeds, separated by commas.
+//! `ORCH_COMPOSE_SEEDS` replaces the further seeds, separated by commas.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-const SEEDS: &str = "1,2";
+/// Those of CI.
+const FIRST_SEEDS: &str = "1,2,3";
+/// Those of `cargo xtask test parity`.
+const FURTHER_SEEDS: &str = "4,5,6,7,8,9,10,11,12";
 const SERVICES: [&str; 3] = ["api", "db", "web.1x"];
 const STEPS: usize = 6;
 
@@ -63,6 +66,8 @@ const COMMANDS: &[&str] = &[
     "inside NAME sh -c 'echo STEP >>/mnt/data/written'; compose down; compose up -d",
     "echo STEP >>conf/setting; compose restart",
     "compose restart NAME",
+    "inside NAME sh -c 'echo STEP >>/mnt/data/written'; compose up -d -V --force-recreate NAME",
+    "chmod g+w conf conf/setting; compose up -d",
     "compose stop NAME",
     "compose kill NAME",
     "compose stop NAME; compose rm -f; compose up -d",
@@ -149,8 +154,16 @@ fn write_project(directory: &Path, seed: u64) -> Result<()> {
 }
 
 #[test]
-fn generated_projects_behave_as_under_docker_compose() -> Result<()> {
-    let seeds = std::env::var("ORCH_COMPOSE_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
+fn first_projects_behave_as_under_docker_compose() -> Result<()> {
+    compare(FIRST_SEEDS)
+}
+
+#[test]
+fn further_projects_behave_as_under_docker_compose() -> Result<()> {
+    compare(&std::env::var("ORCH_COMPOSE_SEEDS").unwrap_or_else(|_| FURTHER_SEEDS.to_owned()))
+}
+
+fn compare(seeds: &str) -> Result<()> {
     let (root, mut directories) = (tempfile::tempdir()?, Vec::new());
     for seed in seeds.split(',') {
         let directory = root.path().join(format!("seed{seed}"));

@@ -154,6 +154,11 @@ impl Scene<'_> {
         )?;
         self.says("orchctl image push -d foreign", &["is for linux/s390x"])?;
         self.says(
+            "orchctl image push -d --platform linux/s390x foreign && \
+             ! orchctl image push -d --platform linux/arm64 foreign",
+            &["is for linux/s390x", "linux/arm64"],
+        )?;
+        self.says(
             "! orchctl service create --name foreign foreign",
             &["cannot run on node", "--platform linux/"],
         )

@@ -4,6 +4,7 @@
 mod data;
 mod generated;
 mod images;
+mod imports;
 mod laptop;
 mod policy;
 
@@ -42,6 +43,11 @@ fn health_checks_and_daily_commands_behave_as_under_docker_compose() -> Result<(
 }
 
 #[test]
+fn names_secrets_and_stopped_jobs_behave_as_under_docker_compose() -> Result<()> {
+    compare(&["details"])
+}
+
+#[test]
 fn data_directories_move_in_with_their_times_and_hard_links() -> Result<()> {
     compare(&["import"])
 }
@@ -67,6 +73,7 @@ fn compare(names: &[&str]) -> Result<()> {
                 "docker -H unix://{} compose",
                 single.socket(Daemon::Engine).display()
             );
+            let mut differences = Vec::new();
             for name in names {
                 let (expected, answer) = thread::scope(|scope| {
                     let expected = scope.spawn(|| play(single, name, &compose));
@@ -78,13 +85,15 @@ fn compare(names: &[&str]) -> Result<()> {
                     .context("the story panicked")?
                     .context("with Docker Compose")?;
                 let answer = answer.context("with orchd")?;
-                let is_same = !answer.is_empty() && answer == expected;
-                ensure!(
-                    is_same,
-                    "{name}: Docker Compose answers\n{expected}\nbut orchd\n{answer}"
-                );
-                stage.holds(&format!("{name} answers the same:\n{answer}"), Ok(()))?;
+                if !answer.is_empty() && answer == expected {
+                    stage.holds(&format!("{name} answers the same:\n{answer}"), Ok(()))?;
+                } else {
+                    differences.push(format!(
+                        "{name}: Docker Compose answers\n{expected}\nbut orchd\n{answer}"
+                    ));
+                }
             }
+            ensure!(differences.is_empty(), differences.join("\n"));
             Ok(())
         },
     )

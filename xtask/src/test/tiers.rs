@@ -6,6 +6,7 @@ pub const SMOKE: &[&str] = &[
     "bad_input::invalid_input",
     "balancing::",
     "compose::data::",
+    "compose::generated::first_",
     "draining::start_first_drain",
     "encryption::encrypted_network_leaks",
     "files::files_of_secrets",
@@ -47,6 +48,8 @@ pub enum Tier {
     Slow,
     /// Before a release: the module `heavy`.
     Heavy,
+    /// With the comparisons to Docker Swarm: the other generated Compose projects.
+    Parity,
 }
 
 impl Tier {
@@ -54,6 +57,8 @@ impl Tier {
     pub fn of(scenario: &str) -> Self {
         if scenario.starts_with("heavy::") {
             Self::Heavy
+        } else if scenario.starts_with("compose::generated::further_") {
+            Self::Parity
         } else if SMOKE.iter().any(|prefix| scenario.starts_with(prefix)) {
             Self::Smoke
         } else {
