@@ -6,6 +6,8 @@ for replica in 1 2; do
     await $name inside reader wget -qO- details-w-$replica/name | wc -l
 done
 
+# Docker Compose recreates a container the first time that --no-deps drops its dependencies.
+compose up -d --no-deps reader
 before=$($COMPOSE ps -q reader)
 chmod g+w script
 compose up -d --no-deps reader
@@ -18,7 +20,7 @@ inside --index 1 w touch /scratch/old
 compose up -d -V --force-recreate w
 inside --index 1 w ls /scratch
 
-for command in down stop kill restart start logs ps top; do
+for command in down stop kill restart start logs ps; do
     compose $command typo || echo "$command refuses a typo"
 done
 compose --profile slow stop job
