@@ -1,4 +1,3 @@
-//! Parts that tests of the whole system share: the simulator, and the check of a history.
+//! What tests of the whole system share: the check of a history.
 
 pub mod history;
-pub mod sim;

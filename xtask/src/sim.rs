@@ -35,7 +35,7 @@ pub fn run(options: Options) -> Result<()> {
     ];
     let cargo = workspace::cargo()
         .env("RUST_BACKTRACE", "0")
-        .words("test --workspace --quiet --test sim")
+        .words("test --quiet --test sim")
         .words(SIMULATOR)
         .words("-- --nocapture clusters");
     let cargo = variables

@@ -65,9 +65,7 @@ pub enum Part {
 /// Arguments with which cargo builds the simulator. The simulator contains planted faults that its
 /// tests can switch on. No other program may contain these faults, so it is built separately. It is
 /// also optimised. Optimising all other programs would take minutes.
-pub const SIMULATOR: &str = "--features orch-tests/planted \
-     --config profile.dev.package.orch-core.opt-level=1 \
-     --config profile.dev.package.orch-tests.opt-level=1";
+pub const SIMULATOR: &str = "--package orch-sim --features planted --profile simulator";
 /// Names of the integration tests that belong to the part `sim`. [`BPF`], [`E2E`], [`VM`],
 /// [`UPGRADE`], [`PROXIES`] and [`PARITY`] are such lists for other parts. Tests that are in no
 /// list belong to the part `unit`.
@@ -137,12 +135,12 @@ fn build_tests(parts: &[Part]) -> Result<Vec<Program>> {
         .map(|&part| targets(part))
         .collect::<Result<Vec<_>>>()?
         .concat();
-    let mut programs = timed("build the tests", || programs::build(&words))?;
+    let mut programs = timed("build the tests", || programs::build("--workspace", &words))?;
     if parts.contains(&Part::Sim) {
         let targets = SIM.iter().map(|name| format!("--test {name}"));
-        let words = [SIMULATOR.to_owned()].into_iter().chain(targets);
-        let words: Vec<String> = words.collect();
-        programs.extend(timed("build the simulator", || programs::build(&words))?);
+        let targets = Vec::from_iter(targets);
+        let build = || programs::build(SIMULATOR, &targets);
+        programs.extend(timed("build the simulator", build)?);
     }
     Ok(programs)
 }

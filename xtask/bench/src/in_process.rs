@@ -20,7 +20,7 @@ pub fn scheduler() -> Result<Results> {
     run("scheduler", "Speed of the scheduler", scheduler_headline)
 }
 
-/// Runs a benchmark of the crate `orch-tests`. `headline` makes the main results from the text that
+/// Runs a benchmark of the crate `orch-sim`. `headline` makes the main results from the text that
 /// the benchmark prints.
 fn run(
     subject: &'static str,
@@ -38,11 +38,11 @@ fn run(
     })
 }
 
-/// Builds and runs a benchmark of the crate `orch-tests`, and returns the text that it prints.
+/// Builds and runs a benchmark of the crate `orch-sim`, and returns the text that it prints.
 pub fn output(subject: &str) -> Result<String> {
     workspace::cargo()
         .words(&format!(
-            "bench --quiet --package orch-tests --bench {subject}"
+            "bench --quiet --package orch-sim --bench {subject}"
         ))
         .limit(secs(3600))
         .ok()

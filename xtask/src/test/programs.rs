@@ -64,13 +64,14 @@ impl Program {
     }
 }
 
-/// Builds the test programs that are selected by these arguments for cargo.
-pub fn build(words: &[String]) -> Result<Vec<Program>> {
+/// Builds test programs. `packages` and `words` are the arguments for cargo that select them.
+pub fn build(packages: &str, words: &[String]) -> Result<Vec<Program>> {
     if words.is_empty() {
         return Ok(Vec::new());
     }
     let cargo = workspace::cargo()
-        .words("test --workspace --no-run --quiet --message-format json-render-diagnostics");
+        .words("test --no-run --quiet --message-format json-render-diagnostics")
+        .words(packages);
     let cargo = words.iter().fold(cargo, |cargo, words| cargo.words(words));
     let mut programs = Vec::new();
     let status = cargo

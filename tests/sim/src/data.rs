@@ -1,0 +1,236 @@
+//! Checks that tasks stay with their data, outlast short outages, and do not run beside their
+//! predecessors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use orch_core::ids::{NodeId, TaskId};
+use orch_core::level::Level;
+use orch_core::objects::node::Availability;
+use orch_core::objects::options::node::DrainOrder;
+use orch_core::objects::service::UpdateOrder;
+use orch_core::objects::task::TaskOwner;
+use orch_core::objects::{Takeover, Task};
+use orch_core::store::State;
+use orch_core::task_state::{DesiredState, TaskState};
+
+use super::drains::{node_of, slot_of};
+use super::{Violation, ensure, placement, user};
+
+/// Swarm's time from the loss of a node to the start of replacements.
+const SWARM_FAILOVER: Duration = Duration::from_secs(20);
+
+/// What the checks remember of earlier entries.
+#[derive(Debug, Default)]
+pub(super) struct Data {
+    /// The node on which each replica with a volume ran last, by service name and slot.
+    last_used: BTreeMap<(String, u64), NodeId>,
+    /// Tasks beside which a replacement was allowed to start at some time.
+    may_overlap: BTreeSet<TaskId>,
+}
+
+fn has_volume(task: &Task) -> bool {
+    !task.spec.container.mounts.is_empty()
+}
+
+/// `world::storage` checks these.
+pub(super) fn is_tracked(task: &Task) -> bool {
+    !user::volumes::of(task).is_empty()
+}
+
+fn replica_with_volume(task: &Task) -> Option<(String, u64)> {
+    match &task.owner {
+        TaskOwner::Service { name, slot, .. } if has_volume(task) && !is_tracked(task) => {
+            Some((name.clone(), slot.number()?))
+        }
+        TaskOwner::Service { .. } | TaskOwner::Attachment { .. } => None,
+    }
+}
+
+impl Data {
+    /// Checks an entry.
+    pub(super) fn check(&mut self, before: &State, after: &State) -> Result<(), Violation> {
+        for change in after.changed_tasks(before) {
+            let Some(task) = change.new else { continue };
+            if change.old.is_none_or(|old| old.node.is_none()) && task.node.is_some() {
+                self.task_stays_with_its_data(before, after, task)?;
+            }
+            match change.old {
+                Some(old) => lost_task_stops_only_for_a_replacement(after, old, task)?,
+                None => stateful_task_outlasts_a_short_outage(after, task)?,
+            }
+        }
+        for change in after.changed_claims(before) {
+            if let Some(gone) = change
+                .old
+                .filter(|old| after.node(&old.current.node).is_none())
+            {
+                self.last_used
+                    .remove(&(gone.key.service.clone(), gone.key.slot));
+            }
+        }
+        for task in after.tasks() {
+            if task.occupies_node() && may_overlap(after, task) {
+                self.may_overlap.insert(task.id.clone());
+            }
+            let is_alone = || {
+                slot_of(after, task)
+                    .all(|other| other.id == task.id || !(other.is_wanted() && other.has_started()))
+            };
+            let was_wanted = task.is_wanted()
+                || before
+                    .task(&task.id)
+                    .is_some_and(|old| old.is_wanted() && task.status.state.is_terminal());
+            if let (Some(replica), Some(node)) = (replica_with_volume(task), &task.node)
+                && after.level() >= Level::FOURTH
+                && was_wanted
+                && task.has_started()
+                && is_alone()
+            {
+                self.last_used.insert(replica, node.clone());
+            }
+        }
+        switches_are_shown(before, after)
+    }
+
+    /// Checks the node that a task has just got.
+    fn task_stays_with_its_data(
+        &self,
+        before: &State,
+        after: &State,
+        task: &Task,
+    ) -> Result<(), Violation> {
+        let home = replica_with_volume(task).and_then(|replica| self.last_used.get(&replica));
+        let Some(home) = home.filter(|home| task.node.as_ref() != Some(home)) else {
+            return Ok(());
+        };
+        let could_run = [before, after].into_iter().all(|state| {
+            state.node(home).is_some_and(|node| {
+                node.may_serve()
+                    && node.spec.availability != Availability::Drain
+                    && placement::has_room(state, node, task)
+            })
+        });
+        // A task may start and end within one entry.
+        let has_just_run_there = slot_of(after, task).any(|other| {
+            other.node == task.node
+                && other.has_started()
+                && before.task(&other.id).is_some_and(|old| old.is_wanted())
+        });
+        ensure!(
+            !could_run || has_just_run_there,
+            "a task leaves its data on {home}: {task:#?}"
+        );
+        Ok(())
+    }
+
+    /// Checks a task whose process starts, against the processes that really run on all hosts.
+    pub(super) fn predecessors_have_exited<'a>(
+        &self,
+        state: &State,
+        new: &TaskId,
+        running: impl Iterator<Item = &'a TaskId>,
+    ) -> Result<(), Violation> {
+        let strict = |id: &TaskId| {
+            state
+                .task(id)
+                .filter(|task| !self.may_overlap.contains(id) && node_of(state, task).is_some())
+        };
+        let Some(new) = strict(new) else {
+            return Ok(());
+        };
+        for old in running.filter_map(strict) {
+            let is_beside =
+                old.id != new.id && (old.service(), old.slot()) == (new.service(), new.slot());
+            ensure!(
+                !is_beside,
+                "a task starts while its predecessor runs: {new:#?} {old:#?}"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Whether another task of the slot may start before this one has exited.
+fn may_overlap(state: &State, task: &Task) -> bool {
+    if task.is_canary {
+        return !task.spec.is_stateful();
+    }
+    let service = task.service().and_then(|id| state.service(id));
+    let Some((service, node)) = service.zip(node_of(state, task)) else {
+        return true;
+    };
+    let is_drained = node.spec.availability == Availability::Drain;
+    let starts_first = user::order_of(&service.spec.name) == UpdateOrder::StartFirst
+        || service.balance.is_some() && !has_volume(task)
+        || is_drained && node.spec.options().drain_order == DrainOrder::StartFirst;
+    // A slot that is emptied and filled again has no replacement.
+    let is_emptied = task.desired == DesiredState::Remove
+        || (is_drained && task.slot().is_some_and(|slot| slot.number().is_none()));
+    starts_first
+        || task.is_given_up
+        || (node.unfit.is_some() && !task.has_started())
+        || (!has_volume(task) && (node.unfit.is_some() || is_emptied))
+}
+
+/// Checks a new task: a failover does not begin early for a task that has started with a volume.
+fn stateful_task_outlasts_a_short_outage(state: &State, new: &Task) -> Result<(), Violation> {
+    if new.takeover != Some(Takeover::Failover) || !new.is_wanted() || !has_volume(new) {
+        return Ok(());
+    }
+    for old in slot_of(state, new).filter(|old| old.is_serving() && !old.is_given_up) {
+        let outage = node_of(state, old).and_then(|node| node.outage);
+        let waited = outage.map(|outage| new.meta.created_at.since(outage.since));
+        ensure!(
+            waited >= Some(SWARM_FAILOVER),
+            "a task with data is replaced after {waited:?}: {old:#?}"
+        );
+    }
+    Ok(())
+}
+
+/// Checks that a service's task on a lost or unfit node continues unless another one takes over.
+fn lost_task_stops_only_for_a_replacement(
+    state: &State,
+    old: &Task,
+    task: &Task,
+) -> Result<(), Violation> {
+    let is_stopped = old.is_serving()
+        && task.is_leaving()
+        && task.desired == DesiredState::Shutdown
+        && !task.runs_once;
+    let has_fault = node_of(state, task).is_some_and(|node| {
+        node.spec.availability != Availability::Drain && (!node.may_serve() || node.unfit.is_some())
+    });
+    if is_stopped && has_fault && task.status == old.status && state.level() >= Level::FOURTH {
+        let mut others = slot_of(state, task);
+        let is_replaced = others.any(|new| {
+            new.id != task.id && new.occupies_node() && new.status.state >= TaskState::Ready
+        });
+        ensure!(
+            is_replaced,
+            "a task is stopped without a replacement: {task:#?}"
+        );
+    }
+    Ok(())
+}
+
+/// Checks that a slot that changes its copy names the one that it has left.
+fn switches_are_shown(before: &State, after: &State) -> Result<(), Violation> {
+    for change in after.changed_claims(before) {
+        let claims = change.old.zip(change.new);
+        if let Some((old, new)) = claims.filter(|(old, _)| after.volume(&old.key.volume).is_none())
+        {
+            let node = after.node(&old.current.node);
+            // A slot returns to its earlier copy when a user deletes the current one.
+            let is_deleted =
+                old.task == new.task && node.is_some_and(|node| !node.has_volume(&old.key.volume));
+            let is_left = old.current != new.current && node.is_some() && !is_deleted;
+            ensure!(
+                !is_left || new.left_behind().any(|copy| *copy == old.current),
+                "a copy is left silently: {old:#?} {new:#?}"
+            );
+        }
+    }
+    Ok(())
+}

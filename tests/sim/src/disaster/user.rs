@@ -1,0 +1,197 @@
+//! The services of a cluster with disasters, and what its users ask for.
+
+use std::collections::BTreeMap;
+
+use orch_core::consensus::Group;
+use orch_core::control::{self, Command, VolumeCommand};
+use orch_core::objects::node::Availability;
+use orch_core::objects::operation::{Request, RestoreRequest};
+use orch_core::objects::service::ServiceMode;
+use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::{ServiceSpec, TaskSpec};
+use orch_core::store::Tx;
+use orch_core::volume_lifecycle::recovery::{self, Source};
+
+use super::Cluster;
+use crate::Violation;
+use crate::user::{mount, volumes};
+
+/// Name, volumes and consistency of each service.
+const SERVICES: [(&str, &[&str], &str); 2] = [
+    ("db", &["tracked-db", "tracked-wal"], "pause"),
+    ("kv", &["tracked-kv"], "stop"),
+];
+pub(super) const TASKS: usize = SERVICES.len();
+
+fn spec(name: &str, volumes: &[&str], consistency: &str) -> ServiceSpec {
+    let labels = [
+        ("orch.volumes", "move"),
+        ("orch.volumes.consistency", consistency),
+        ("orch.volumes.backup", "@every 40s"),
+        ("orch.volumes.backup.to", volumes::REPOSITORY),
+    ];
+    let mounts = volumes.iter().map(|volume| {
+        let mut mount = mount(volume);
+        mount.target = format!("/{volume}");
+        mount
+    });
+    ServiceSpec {
+        name: name.to_owned(),
+        labels: labels.map(|(key, value)| (key.into(), value.into())).into(),
+        task: TaskSpec {
+            container: ContainerSpec {
+                image: "image:1".to_owned(),
+                mounts: mounts.collect(),
+                ..ContainerSpec::default()
+            },
+            ..TaskSpec::default()
+        },
+        networks: Vec::new(),
+        mode: ServiceMode::Replicated { replicas: 1 },
+        update: None,
+        rollback: None,
+        endpoint: Default::default(),
+    }
+}
+
+fn set_availability(tx: &mut Tx<'_>, index: usize, availability: Availability) -> Option<()> {
+    let node = tx.nodes().nth(index)?.clone();
+    let mut spec = node.spec.clone();
+    spec.availability = availability;
+    control::update_node(tx, &node.id, node.meta.version, spec, &Group::default()).ok()
+}
+
+impl Cluster {
+    pub(super) fn deploy(&mut self) -> Result<(), Violation> {
+        self.write(volumes::create_repository)?;
+        for (name, volumes, consistency) in SERVICES {
+            self.write(|tx| control::create_service(tx, spec(name, volumes, consistency)))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn activate_all(&mut self) -> Result<(), Violation> {
+        (0..self.hosts.len()).try_for_each(|index| self.set(index, Availability::Active))
+    }
+
+    fn set(&mut self, index: usize, availability: Availability) -> Result<(), Violation> {
+        self.write(|tx| Ok(set_availability(tx, index, availability)))
+            .map(drop)
+    }
+
+    fn command(&mut self, command: VolumeCommand) -> Result<bool, Violation> {
+        self.write(|tx| control::run(tx, Command::Volume(command), &Group::default()))
+    }
+
+    /// Makes a random request, in a fifth of the steps.
+    pub(super) fn act(&mut self) -> Result<(), Violation> {
+        let names = Vec::from_iter(self.state.volumes().map(|volume| volume.name.clone()));
+        let Some(name) = self.dice.pick(&names) else {
+            return Ok(());
+        };
+        let index = self.dice.number(0..=self.hosts.len() as u64 - 1) as usize;
+        let request = match self.dice.number(0..=499) {
+            0..=29 => Request::Move { name, to: None },
+            30..=39 => Request::Backup {
+                name,
+                repository: None,
+            },
+            40 => Request::Restore(RestoreRequest {
+                name,
+                ..RestoreRequest::default()
+            }),
+            41..=43 => return self.command(VolumeCommand::Cancel(name)).map(drop),
+            44..=53 => return self.set(index, Availability::Drain),
+            54..=83 => return self.set(index, Availability::Active),
+            84..=86 => return self.update(),
+            87..=91 => return self.remove_old_copies(name),
+            92..=97 => return self.recover_all(),
+            98 => return self.adopt(name, index),
+            _ => return Ok(()),
+        };
+        self.command(VolumeCommand::Enqueue(request)).map(drop)
+    }
+
+    fn update(&mut self) -> Result<(), Violation> {
+        let services = Vec::from_iter(self.state.services().cloned());
+        let Some(service) = self.dice.pick(&services) else {
+            return Ok(());
+        };
+        let mut spec = service.spec.clone();
+        spec.task.force_update = self.dice.number(0..=u64::MAX);
+        self.write(|tx| control::update_service(tx, &service.id, service.meta.version, spec))
+            .map(drop)
+    }
+
+    fn remove_old_copies(&mut self, name: String) -> Result<(), Violation> {
+        let record = self.state.volume(&name).cloned();
+        if self.command(VolumeCommand::RemoveOldCopies(name.clone()))? {
+            let old = Vec::from_iter(record.iter().flat_map(|record| &record.old_copies));
+            let directories = self.hosts.iter().filter_map(|host| host.disk.0.get(&name));
+            let copies = directories.flat_map(|directory| directory.copies());
+            let removed = copies.filter(|(id, _)| old.iter().any(|old| old.id == **id));
+            let removed = removed.map(|(id, copy)| (id.clone(), copy.head));
+            self.history.of(&name).removed.extend(removed);
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, name: String, index: usize) -> Result<(), Violation> {
+        let (node, copy) = (self.hosts[index].id.clone(), None);
+        self.choose(name.clone(), VolumeCommand::Adopt { name, node, copy })
+    }
+
+    fn choose(&mut self, name: String, command: VolumeCommand) -> Result<(), Violation> {
+        let is_accepted = self.command(command)?;
+        self.history.of(&name).is_replaced |= is_accepted;
+        Ok(())
+    }
+
+    /// Does what `orchctl volume recover --all` does, and gives up what has no source.
+    pub(super) fn recover_all(&mut self) -> Result<(), Violation> {
+        let state = self.state.clone();
+        if orch_core::volume_binding::awaited_nodes(&state)
+            .next()
+            .is_some()
+        {
+            return Ok(());
+        }
+        let complete = self.history.snapshots().into_iter();
+        let complete = complete.filter(|snapshot| snapshot.is_complete);
+        let times = BTreeMap::from_iter(complete.map(|own| (own.volume, own.time)));
+        let lost = recovery::lost_volumes(&state);
+        for (name, source) in recovery::best_sources(&state, &lost, &times) {
+            match source {
+                Source::Copy(survivor) => {
+                    let (node, copy) = (survivor.place.node, Some(survivor.id));
+                    self.choose(name.clone(), VolumeCommand::Adopt { name, node, copy })?;
+                }
+                Source::Snapshot => {
+                    let request = RestoreRequest {
+                        name,
+                        ..RestoreRequest::default()
+                    };
+                    self.command(VolumeCommand::Restore(request))?;
+                }
+                Source::Nothing => self.choose(name.clone(), VolumeCommand::Forget(name))?,
+            }
+        }
+        if !self.has_faults {
+            self.reunite_groups()?;
+        }
+        Ok(())
+    }
+
+    /// Follows the hint of a task whose volumes are on two nodes, because a user adopted only one.
+    fn reunite_groups(&mut self) -> Result<(), Violation> {
+        for (_, volumes, _) in SERVICES {
+            let first = self.state.volume_by_name(volumes[0]);
+            let to = first.and_then(|volume| volume.owner()).cloned();
+            for name in volumes.iter().skip(1).filter(|_| to.is_some()) {
+                let (name, to) = ((*name).to_owned(), to.clone());
+                self.command(VolumeCommand::Move { name, to })?;
+            }
+        }
+        Ok(())
+    }
+}

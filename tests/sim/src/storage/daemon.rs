@@ -1,0 +1,298 @@
+//! What a host's daemon does with its volumes. The decisions are the real ones. Checks that it
+//! never deletes the last copy of a write, and that a restore takes the newest snapshot.
+
+use std::collections::BTreeMap;
+
+use orch_core::agent::deletion::{Case, Evidence, Verdict, decide};
+use orch_core::agent::volume::{Marker, differences};
+use orch_core::dispatch::Assignment;
+use orch_core::ids::CopyId;
+use orch_core::objects::disk::{DiskCopy, StagingSource};
+use orch_core::objects::operation::{
+    Backup, CopyEvent, OperationEvent, Phase, Progress, Restore, VolumeReport, Work,
+};
+use orch_core::objects::options::volumes::Consistency;
+use orch_core::objects::{Operation, Volume};
+use orch_core::snapshots::{self, Listed, Upload, Viewpoint, VolumeSnapshot};
+use orch_core::time::Timestamp;
+
+use super::disk::Copy;
+use super::{History, Saved};
+use crate::dice::Dice;
+use crate::host::Host;
+use crate::{Violation, ensure};
+
+/// One step of one host's daemon.
+pub(crate) struct Daemon<'a> {
+    pub hosts: &'a mut [Host],
+    pub index: usize,
+    /// The hosts whose daemons it can reach, itself included.
+    pub peers: Vec<usize>,
+    pub history: &'a mut History,
+    pub dice: &'a mut Dice,
+    pub now: Timestamp,
+    /// Whether operations fail and disks are short at random.
+    pub has_faults: bool,
+}
+
+fn failed(reason: &str) -> OperationEvent {
+    OperationEvent::Failed(reason.to_owned())
+}
+
+fn done() -> OperationEvent {
+    OperationEvent::Done(Progress::default())
+}
+
+impl Daemon<'_> {
+    /// Returns the reports for the leader.
+    pub(crate) fn run(&mut self) -> Result<Vec<VolumeReport>, Violation> {
+        let host = &self.hosts[self.index];
+        let Some(assignment) = host.assignment().filter(|_| host.alive).cloned() else {
+            return Ok(Vec::new());
+        };
+        let (own, mut reports) = (host.id.clone(), Vec::new());
+        let mut add = |name: &String, events: Vec<(CopyId, CopyEvent)>| {
+            reports.extend(events.into_iter().map(|(id, event)| {
+                let name = name.clone();
+                VolumeReport::Copy { name, id, event }
+            }));
+        };
+        for (name, record) in &assignment.volumes {
+            add(name, self.keep(record));
+        }
+        for (name, disk) in self.hosts[self.index].disk.inventory() {
+            let record = assignment.volumes.get(&name).map(AsRef::as_ref);
+            for copy in &disk.copies {
+                add(&name, self.dispose(&name, copy, record)?);
+            }
+        }
+        for operation in assignment.operations.values() {
+            if operation.worker == own {
+                let (id, phase) = (operation.id.clone(), operation.phase);
+                let event = self.carry_out(operation, &assignment)?;
+                reports.extend(event.map(|event| VolumeReport::Operation { id, phase, event }));
+            }
+        }
+        Ok(reports)
+    }
+
+    fn keep(&mut self, record: &Volume) -> Vec<(CopyId, CopyEvent)> {
+        let (host, mut events) = (&mut self.hosts[self.index], Vec::new());
+        if let Some(current) = record.current.iter().find(|own| own.place.node == host.id) {
+            let own = match host.disk.provide(&host.id, record) {
+                Ok(true) if !record.is_present() => Some(CopyEvent::Usable),
+                Err(why) if record.operation.is_none() && current.fault.is_none() => {
+                    Some(CopyEvent::Faulty(why.to_owned()))
+                }
+                Ok(_) | Err(_) => None,
+            };
+            events.extend(own.map(|own| (current.id.clone(), own)));
+        }
+        let disk = host.disk.0.get_mut(&record.name).map(|directory| {
+            directory.retire_if_superseded(record);
+            directory.inventory()
+        });
+        events.extend(differences(record, &host.id, &disk.unwrap_or_default()));
+        events
+    }
+
+    fn evidence(&self, name: &str, record: Option<&Volume>) -> Evidence {
+        let peers = self.peers.iter().map(|index| &self.hosts[*index]);
+        let directories = peers.clone().filter_map(|peer| peer.disk.0.get(name));
+        let owner = record.and_then(Volume::owner);
+        Evidence {
+            copies: directories.flat_map(|own| own.inventory().copies).collect(),
+            has_owner_responded: peers.clone().any(|peer| Some(&peer.id) == owner),
+        }
+    }
+
+    fn dispose(
+        &mut self,
+        name: &str,
+        copy: &DiskCopy,
+        record: Option<&Volume>,
+    ) -> Result<Vec<(CopyId, CopyEvent)>, Violation> {
+        let case = Case {
+            is_disk_short: self.has_faults && self.dice.percent(2),
+            has_snapshot: true,
+            ..Case::of(copy, record, &self.hosts[self.index].id)
+        };
+        if !case.is_candidate() {
+            return Ok(Vec::new());
+        }
+        let evidence = self.evidence(name, record);
+        let verdict = decide(&Case {
+            evidence: Some(&evidence),
+            ..case
+        });
+        let directory = self.hosts[self.index].disk.0.get_mut(name);
+        let directory = directory.filter(|_| verdict == Verdict::Delete);
+        if let Some(Copy { head, .. }) = directory.and_then(|own| own.remove(&copy.id)) {
+            let is_removed = (self.history.of(name).removed).contains(&(copy.id.clone(), head));
+            ensure!(
+                is_removed || self.history.has_survived(self.hosts, name, head),
+                "the last copy of write {head} to {name} is deleted: {case:#?} {evidence:#?}"
+            );
+        }
+        let events = case.events(verdict).into_iter();
+        Ok(events.map(|event| (copy.id.clone(), event)).collect())
+    }
+
+    fn carry_out(
+        &mut self,
+        operation: &Operation,
+        assignment: &Assignment,
+    ) -> Result<Option<OperationEvent>, Violation> {
+        if self.has_faults && self.dice.percent(2) {
+            return Ok(Some(failed("the disk is full")));
+        }
+        Ok(match (&operation.work, operation.phase) {
+            (_, Phase::Prepared | Phase::Stopping) => None,
+            _ if self.dice.percent(60) => Some(OperationEvent::Progress(Progress::default())),
+            (Work::Restore(restore), _) => Some(self.fetch(operation, restore)?),
+            (Work::Move { .. }, _) => self.copy(operation),
+            (Work::Backup(backup), Phase::Uploading) => self.save(operation, backup, assignment),
+            (Work::Backup(backup), _) => match self.copy(operation) {
+                Some(OperationEvent::Done(_)) if backup.method.consistency != Consistency::Stop => {
+                    self.save(operation, backup, assignment)
+                }
+                event => event,
+            },
+        })
+    }
+
+    fn stage(&mut self, name: &str, id: &CopyId, copy: Copy) {
+        let directory = self.hosts[self.index].disk.0.entry(name.into());
+        let directory = directory.or_default();
+        directory.marker.get_or_insert(Marker::Vacant);
+        let is_used = |known: &Copy| known.lineage.is_some();
+        if !(directory.copies()).any(|(other, known)| other == id && is_used(known)) {
+            directory.beside.insert(id.clone(), copy);
+        }
+    }
+
+    /// One pass. `None` while the source cannot serve it. A real source also checks that no
+    /// container runs during the final pass; here the leader alone must see to that.
+    fn copy(&mut self, operation: &Operation) -> Option<OperationEvent> {
+        let mut peers = self.peers.iter().copied();
+        let source = peers.find(|peer| Some(&self.hosts[*peer].id) == operation.source.as_ref())?;
+        let assignment = self.hosts[source].assignment()?.clone();
+        if assignment.operations.get(&operation.id)?.phase != operation.phase {
+            return None;
+        }
+        let is_final = operation.phase == Phase::Finishing;
+        for name in &operation.volumes {
+            let record = assignment.volumes.get(name)?;
+            let id = record.current.as_ref()?.id.clone();
+            let directory = self.hosts[source].disk.0.get_mut(name).filter(|found| {
+                found.id_in_place() == Some(&id)
+                    && !matches!(found.marker, Some(Marker::Superseded(_)))
+            });
+            let Some(directory) = directory else {
+                return Some(failed("its data is missing"));
+            };
+            if is_final && matches!(operation.work, Work::Move { .. }) {
+                let aborts = record.aborts;
+                directory.marker = Some(Marker::Released { id, aborts });
+                directory.data.release = Some((operation.id.clone(), self.now));
+            }
+            let copy = Copy {
+                head: directory.data.head,
+                staging: Some((record.staging_source(), is_final)),
+                ..Copy::default()
+            };
+            self.stage(name, &operation.id, copy);
+        }
+        Some(done())
+    }
+
+    fn save(
+        &mut self,
+        operation: &Operation,
+        backup: &Backup,
+        assignment: &Assignment,
+    ) -> Option<OperationEvent> {
+        let upload = Upload {
+            id: CopyId::from_random(self.dice.bits()),
+        };
+        let mut ids = BTreeMap::new();
+        for name in &operation.volumes {
+            let directory = self.hosts[self.index].disk.0.get(name);
+            let Some(capture) = directory.and_then(|own| own.beside.get(&operation.id)) else {
+                return Some(failed("its data is missing"));
+            };
+            let timeline = assignment.volumes.get(name)?.lineage();
+            let tags = upload.tags(name, timeline.map(|lineage| &lineage.timeline));
+            ids.insert(name.clone(), self.store(backup, tags, name, capture.head));
+        }
+        self.store(backup, upload.receipt_tags(&BTreeMap::new()), "", 0);
+        Some(OperationEvent::Saved {
+            snapshots: ids,
+            message: String::new(),
+        })
+    }
+
+    fn store(&mut self, backup: &Backup, tags: Vec<String>, volume: &str, head: u64) -> String {
+        let id = format!("{:032x}", self.dice.bits());
+        let listed = Listed {
+            id: id.clone(),
+            time: self.now,
+            host: snapshots::host(&backup.cluster),
+            tags,
+            size: None,
+        };
+        let volume = volume.to_owned();
+        self.history.repository.push(Saved {
+            listed,
+            volume,
+            head,
+        });
+        id
+    }
+
+    fn fetch(
+        &mut self,
+        operation: &Operation,
+        restore: &Restore,
+    ) -> Result<OperationEvent, Violation> {
+        let all = self.history.snapshots();
+        for (name, choice) in &restore.snapshots {
+            let viewpoint = Viewpoint {
+                volume: &choice.volume,
+                cluster: choice.cluster.as_ref(),
+                timeline: choice.timeline.as_ref(),
+            };
+            let id = match viewpoint.choose(&all, choice.id.as_deref()) {
+                Ok(chosen) => chosen.snapshot.id.clone(),
+                Err(error) => return Ok(OperationEvent::Failed(error)),
+            };
+            let mut complete = all
+                .iter()
+                .filter(|own| own.is_complete && own.volume == *name);
+            let newest = complete.next_back().map(|snapshot| &snapshot.id);
+            ensure!(
+                self.history.of(name).is_replaced || newest == Some(&id),
+                "a restore of {name} takes {id}, and not the newest snapshot: {all:#?}"
+            );
+            let mut saved = self.history.repository.iter();
+            let head = saved.find(|own| own.listed.id == id).map(|own| own.head);
+            let copy = Copy {
+                head: head.unwrap_or_default(),
+                staging: Some((StagingSource::Snapshot(id), true)),
+                ..Copy::default()
+            };
+            self.stage(name, &operation.id, copy);
+        }
+        // From here on, the leader may commit it at any time.
+        (restore.snapshots.keys()).for_each(|name| self.history.of(name).is_replaced = true);
+        Ok(done())
+    }
+}
+
+impl History {
+    /// The snapshots as a node reads them from the repository.
+    pub(crate) fn snapshots(&self) -> Vec<VolumeSnapshot> {
+        let listed = self.repository.iter().map(|saved| saved.listed.clone());
+        VolumeSnapshot::all(&Vec::from_iter(listed))
+    }
+}
