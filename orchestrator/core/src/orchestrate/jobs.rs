@@ -53,12 +53,13 @@ pub(super) fn advance(
         alarm,
     };
     turns::all(tx, &mut pass, slots);
-    turns::of_drains(tx, &mut pass, slots);
     for id in next(tx, &service, &mode, slots) {
         // Tasks of an earlier run in the same slot must stop first.
         let not_before = slots.0.get(&id).map(|_| tx.now());
         slots.create(tx, &service, &id, not_before);
     }
+    // The new tasks count toward a drain's limit of missing ones.
+    turns::of_drains(tx, &mut pass, slots);
     failover::give_up(tx, &service, slots, alarm);
     start::start_waiting(tx, slots, alarm);
     if completed(&service) != before && has_succeeded(&service, (version, &mode), slots) {

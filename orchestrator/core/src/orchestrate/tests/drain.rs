@@ -6,7 +6,7 @@ use crate::ids::ServiceId;
 use crate::objects::Task;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::options::node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
-use crate::objects::service::UpdateState;
+use crate::objects::service::{ServiceMode, UpdateState};
 use crate::objects::task::RestartCondition;
 use crate::orchestrate::drain_progress;
 use crate::task_state::{DesiredState, TaskState};
@@ -175,6 +175,27 @@ fn failed_task_counts_as_missing_during_a_drain() {
     bench.advance(5 * SECOND);
     let again = bench.wanted(&id)[0].clone();
     bench.report(&again, TaskState::Running);
+    assert!(!bench.task(&tasks[1].id).is_wanted());
+}
+
+#[test]
+fn next_task_of_a_job_counts_as_missing_during_a_drain() {
+    let mut spec = service_spec("s", 0);
+    spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 3,
+        total_completions: 4,
+    };
+    let (mut bench, id) = running(3, spec);
+    let tasks = bench.wanted(&id);
+    bench.report(&tasks[0], TaskState::Failed);
+    let node = host(&bench, &tasks[1]);
+    drain(&mut bench, node, &[(DRAIN_MAX_UNAVAILABLE, "1")]);
+    bench.advance(5 * SECOND);
+    // The missing task completes without ever being seen to run, so its place is free at once.
+    let again = bench.wanted(&id)[0].clone();
+    bench.report(&again, TaskState::Complete);
+    assert!(bench.task(&tasks[1].id).is_serving());
+    bench.simulate_nodes();
     assert!(!bench.task(&tasks[1].id).is_wanted());
 }
 
