@@ -54,6 +54,7 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         operator.run("orchctl volume restore db --as trial --to n1")?;
         same(&inside(operator.owner("trial")?, "trial", LISTING)?, &saved)?;
 
+        recover_a_lost_disk(operator)?;
         recover(operator, owner, &saved)?;
         new_cluster(
             &Operator {
@@ -105,6 +106,37 @@ fn each_mode_saves(operator: &Operator<'_>) -> Result<()> {
         "the task was not stopped"
     );
     Ok(())
+}
+
+/// The node stays up, so each volume of the service needs a restore of its own.
+fn recover_a_lost_disk(operator: &Operator<'_>) -> Result<()> {
+    operator.run(
+        "orchctl service create -q --name kv --init --constraint node.role==manager \
+           --mount src=keys,dst=/keys --mount src=log,dst=/log --label orch.volumes=move \
+           --label orch.volumes.backup.to=offsite busybox:1.35 sleep 1d
+         orchctl exec kv.1 sh -c 'echo first >/keys/file; echo second >/log/file'",
+    )?;
+    let host = operator.owner("keys")?;
+    operator.owner("log")?;
+    let docker = format!(
+        "docker -H unix://{}",
+        host.socket(lab::Daemon::Engine).display()
+    );
+    operator.run(&format!(
+        "orchctl volume backup keys
+         orchctl service scale kv=0
+         {docker} rm -f $({docker} ps -aq --filter volume=keys) || true
+         {docker} volume rm keys log
+         orchctl service scale -d kv=1"
+    ))?;
+    for volume in ["keys", "log"] {
+        operator.will_say(&format!("orchctl volume inspect {volume}"), &["missing"])?;
+    }
+    let restored = ["keys: restored on", "log: restored on"];
+    operator.says("orchctl volume recover --all --yes", &restored)?;
+    let files = "orchctl exec kv.1 cat /keys/file /log/file";
+    operator.says(files, &["first", "second"])?;
+    operator.run("orchctl service rm kv").map(drop)
 }
 
 fn recover(operator: &Operator<'_>, lost: Host, saved: &str) -> Result<()> {

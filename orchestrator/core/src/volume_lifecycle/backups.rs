@@ -218,7 +218,7 @@ pub(super) fn back_up(
         .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
 }
 
-/// Restores a volume. If it changes its node, the others of its group are restored with it.
+/// Restores a volume. If it changes its node, the others of its group there are restored with it.
 pub(super) fn restore(
     tx: &mut Tx<'_>,
     id: CopyId,
@@ -238,7 +238,11 @@ pub(super) fn restore(
     let source = volume.owner();
     let target = restore_target(tx, &volume, &group, request.node.as_ref()).map_err(refuse)?;
     let is_left = |other: &&Arc<Volume>| {
-        other.name != *name && other.owner().is_some_and(|node| *node != target)
+        // A group that is split already needs a restore or a move for each part. Only a user's
+        // choice of a node must not lead away from the intact ones.
+        let is_apart = other.owner() != source
+            && (request.node.is_none() || unavailability(tx, other).is_some());
+        other.name != *name && other.owner().is_some_and(|node| *node != target) && !is_apart
     };
     for other in group.volumes().filter(is_left) {
         let repository_of = |volume| repositories::default_repository(tx, volume);

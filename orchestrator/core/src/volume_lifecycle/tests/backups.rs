@@ -115,6 +115,34 @@ fn restore_after_a_loss_takes_the_whole_group_and_keeps_the_returning_copies() {
 }
 
 #[test]
+fn lost_volumes_of_a_group_on_two_nodes_are_restored_in_turn_on_one() {
+    let (mut bench, id) = with_backups(&[]);
+    bench.run_for(HOUR);
+    save(&mut bench);
+    bench.has_volume(1, "wal");
+    let adopt = VolumeCommand::Adopt {
+        name: "wal".to_owned(),
+        node: bench.node(1),
+        copy: None,
+    };
+    bench.command(adopt).unwrap();
+    bench.copy_all();
+    bench.lose(0);
+    bench.lose(1);
+    assert_ne!(bench.owner("data"), bench.owner("wal"));
+    for name in ["data", "wal"] {
+        let request = RestoreRequest {
+            name: name.to_owned(),
+            ..RestoreRequest::default()
+        };
+        bench.command(VolumeCommand::Restore(request)).unwrap();
+        bench.copy_all();
+        assert_eq!(bench.owner(name), Some(bench.node(2)));
+    }
+    assert_eq!(bench.serving(&id).node, Some(bench.node(2)));
+}
+
+#[test]
 fn task_waits_for_the_restore_of_a_new_volume_even_if_that_fails() {
     let (mut bench, _) = with_backups(&[]);
     let (name, repository) = ("other".to_owned(), Some("offsite".to_owned()));

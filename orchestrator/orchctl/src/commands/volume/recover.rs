@@ -32,7 +32,7 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
         let is_planned = plan.volumes.iter().any(|lost| lost.name == volume.name);
         (operation.kind == "restore" && !is_planned).then(|| (&volume.name, operation.id.clone()))
     });
-    let mut begun = Vec::from_iter(restoring);
+    let begun = Vec::from_iter(restoring);
     if plan.volumes.is_empty() && begun.is_empty() {
         return explain_nothing_lost(node, &all);
     }
@@ -46,27 +46,9 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
     if !recoverable.is_empty() {
         confirm(&question(node), yes)?;
     }
-    let mut recovered = Vec::new();
-    for volume in recoverable {
-        match begin(client, volume).await {
-            Ok(Some(id)) => begun.push((&volume.name, id)),
-            Ok(None) => recovered.push(&volume.name),
-            Err(error) => failures.push(with_causes(error.as_ref())),
-        }
-    }
-    let mut reported = BTreeSet::new();
-    for (name, id) in begun {
-        match operation::await_outcome(client, name, &id, false).await {
-            Ok(None) => return Ok(()),
-            Ok(Some(ended)) => {
-                recovered.push(name);
-                if reported.insert(id) {
-                    output::report(&format!("{name}: {}\n", ended.message))?;
-                }
-            }
-            Err(error) => failures.push(with_causes(error.as_ref())),
-        }
-    }
+    let Some(recovered) = recover(client, recoverable, begun, &mut failures).await? else {
+        return Ok(());
+    };
     failures.extend(await_services(client, &all, &recovered, &plan).await);
     if failures.is_empty() && !plan.replaced_nodes.is_empty() {
         let ids = plan.replaced_nodes.join(" ");
@@ -75,6 +57,41 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
         ));
     }
     fail_with(failures)
+}
+
+/// Recovers the `waiting` volumes, and awaits the restores that have `begun`, given as volume and
+/// ID. Returns the volumes that are back; `None` if the user has stopped waiting.
+async fn recover<'a>(
+    client: &Client,
+    mut waiting: Vec<&'a LostVolume>,
+    mut begun: Vec<(&'a String, String)>,
+    failures: &mut Vec<String>,
+) -> Result<Option<Vec<&'a String>>> {
+    let (mut recovered, mut reported) = (Vec::new(), BTreeSet::new());
+    while !waiting.is_empty() || !begun.is_empty() {
+        for volume in std::mem::take(&mut waiting) {
+            match begin(client, volume).await {
+                Ok(Some(id)) => begun.push((&volume.name, id)),
+                Ok(None) => recovered.push(&volume.name),
+                // Volumes that share a node have one restore at a time, so its turn may come.
+                Err(_) if !begun.is_empty() => waiting.push(volume),
+                Err(error) => failures.push(with_causes(error.as_ref())),
+            }
+        }
+        for (name, id) in std::mem::take(&mut begun) {
+            match operation::await_outcome(client, name, &id, false).await {
+                Ok(None) => return Ok(None),
+                Ok(Some(ended)) => {
+                    recovered.push(name);
+                    if reported.insert(id) {
+                        output::report(&format!("{name}: {}\n", ended.message))?;
+                    }
+                }
+                Err(error) => failures.push(with_causes(error.as_ref())),
+            }
+        }
+    }
+    Ok(Some(recovered))
 }
 
 async fn fetch_plan(client: &Client, node: Option<&str>) -> Result<VolumeRecovery> {
