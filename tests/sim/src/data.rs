@@ -221,11 +221,7 @@ fn switches_are_shown(before: &State, after: &State) -> Result<(), Violation> {
         let claims = change.old.zip(change.new);
         if let Some((old, new)) = claims.filter(|(old, _)| after.volume(&old.key.volume).is_none())
         {
-            let node = after.node(&old.current.node);
-            // A slot returns to its earlier copy when a user deletes the current one.
-            let is_deleted =
-                old.task == new.task && node.is_some_and(|node| !node.has_volume(&old.key.volume));
-            let is_left = old.current != new.current && node.is_some() && !is_deleted;
+            let is_left = old.current != new.current && after.node(&old.current.node).is_some();
             ensure!(
                 !is_left || new.left_behind().any(|copy| *copy == old.current),
                 "a copy is left silently: {old:#?} {new:#?}"

@@ -191,10 +191,17 @@ fn attach(tx: &mut Tx<'_>, node: &NodeId, request: &AttachRequest) -> Result<Out
     Ok(Outcome::Committed)
 }
 
+/// Hosts have no model of untracked volumes. No user deletes one, so a host has each one that a task
+/// has used on it.
 fn report_copies(tx: &mut Tx<'_>, node: &NodeId, copies: &DiskVolumes) -> Result<(), ControlError> {
+    let used = tx
+        .claims()
+        .filter(|claim| claim.current.node == *node || claim.has_left(node));
+    let names = used.map(|claim| claim.key.volume.clone());
+    let untracked = names.filter(|name| !user::volumes::is_tracked(name));
     let volumes = HostVolumes {
         copies: copies.clone(),
-        ..HostVolumes::default()
+        ..HostVolumes::of(untracked.collect())
     };
     control::report_volumes(tx, node, volumes)
 }

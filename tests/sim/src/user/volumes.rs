@@ -28,7 +28,11 @@ pub(crate) fn are_used(state: &State) -> bool {
 /// The tracked volumes of a task, by their names alone.
 pub(crate) fn of(task: &Task) -> Vec<String> {
     let names = task.local_volumes().into_iter();
-    names.filter(|name| name.starts_with("tracked-")).collect()
+    names.filter(|name| is_tracked(name)).collect()
+}
+
+pub(crate) fn is_tracked(volume: &str) -> bool {
+    volume.starts_with("tracked-")
 }
 
 /// Makes most new services users of a tracked volume.

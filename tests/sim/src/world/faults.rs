@@ -215,6 +215,8 @@ impl World<'_> {
     pub(super) fn calm(&mut self) -> Result<Option<usize>, Violation> {
         self.quiet = true;
         self.cuts.clear();
+        // A host whose admission is under way must not bring an old orchd either.
+        self.oldest = Level::CURRENT;
         for index in 0..self.hosts.len() {
             self.install(index, Level::CURRENT)?;
             self.heal(index);
