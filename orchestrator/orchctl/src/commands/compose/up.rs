@@ -22,7 +22,7 @@ use crate::commands::{fail_with, image, stack::remove_one, warn};
 use crate::output;
 use crate::project::directory::shown;
 use crate::project::outline::{self, Ties};
-use crate::project::{PinnedImage, Plan, Project};
+use crate::project::{PinnedImage, Plan, Project, cluster_name};
 use crate::stack::Stack;
 
 /// The command that a project is prepared for.
@@ -74,7 +74,12 @@ pub async fn run(
     for orphan in prepared.orphans.iter().filter(|_| args.remove_orphans) {
         remove_one(client, ("service", "/services"), orphan, orphan).await?;
     }
-    let mut deployment = Deployment::begin(client, options(&name, args), &prepared.stack).await?;
+    let forced = forced_services(&prepared.project, args)?;
+    let options = Options {
+        forced: &forced,
+        ..options(&name, args)
+    };
+    let mut deployment = Deployment::begin(client, options, &prepared.stack).await?;
     let services = Vec::from_iter(
         prepared
             .stack
@@ -96,6 +101,19 @@ pub async fn run(
     }
 }
 
+/// As in Compose, `--force-recreate` spares the dependencies of the named services.
+fn forced_services(project: &Project, args: &ComposeUp) -> Result<Vec<String>> {
+    if !args.force_recreate {
+        return Ok(Vec::new());
+    }
+    let named = project.select(&args.services, false)?;
+    Ok(Vec::from_iter(
+        named
+            .iter()
+            .map(|service| cluster_name(&project.name, service)),
+    ))
+}
+
 /// How a project is deployed.
 pub fn options<'a>(project: &'a str, args: &ComposeUp) -> Options<'a> {
     Options {
@@ -107,7 +125,7 @@ pub fn options<'a>(project: &'a str, args: &ComposeUp) -> Options<'a> {
             .wait_timeout
             .map(|seconds| i64::from(seconds) * 1_000_000_000),
         like_compose: true,
-        force: args.force_recreate,
+        forced: &[],
     }
 }
 
@@ -133,8 +151,11 @@ impl Prepared {
         fail_with(Vec::from_iter(
             swaps.into_iter().chain(files.diverged.clone()),
         ))?;
-        let mut renewed = selected.clone();
-        renewed.retain(|_| args.renew_anon_volumes);
+        // Dependencies keep their anonymous volumes.
+        let renewed = match args.renew_anon_volumes {
+            true => project.select(&args.services, false)?,
+            false => BTreeSet::new(),
+        };
         let mut plan = first_plan(cluster, &project, (&deployed, &files), &renewed).await?;
         // Finds the mistakes in the files before the long steps.
         read_stack(flags, &project, &project.stack(&selected, &plan)?)?;

@@ -50,7 +50,7 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
         with_registry_auth: args.with_registry_auth,
         timeout: args.wait_timeout.map(|limit| limit.0),
         like_compose: false,
-        force: false,
+        forced: &[],
     };
     let mut deployment = Deployment::begin(client, options, &stack).await?;
     deployment.deploy(stack.services).await?;
@@ -80,8 +80,8 @@ pub struct Options<'a> {
     /// Whether unchanged services are left alone, ended replicas start again, and dependencies are
     /// waited for as in Compose.
     pub like_compose: bool,
-    /// Whether unchanged tasks are replaced.
-    pub force: bool,
+    /// The full names of the services whose tasks are replaced even if they are unchanged.
+    pub forced: &'a [String],
 }
 
 /// Why the command stops waiting.
@@ -154,7 +154,7 @@ impl<'a> Deployment<'a> {
                     names.join(", ")
                 );
             }
-            let force = self.args.force || self.follows_restart(&service);
+            let force = self.args.forced.contains(&service.name) || self.follows_restart(&service);
             let put = self.put(&service.name, &mut service.spec, force).await;
             let (id, wish) = put.map_err(failed(format!("service {}", service.name)))?;
             if let Some(fault) = &service.privileges
