@@ -125,7 +125,7 @@ fn recover_a_lost_disk(operator: &Operator<'_>) -> Result<()> {
     operator.run(&format!(
         "orchctl volume backup keys
          orchctl service scale kv=0
-         {docker} rm -f $({docker} ps -aq --filter volume=keys) || true
+         {docker} container prune --force
          {docker} volume rm keys log
          orchctl service scale -d kv=1"
     ))?;

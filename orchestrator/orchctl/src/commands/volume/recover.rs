@@ -47,7 +47,7 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
         confirm(&question(node), yes)?;
     }
     let Some(recovered) = recover(client, recoverable, begun, &mut failures).await? else {
-        return Ok(());
+        return fail_with(failures);
     };
     failures.extend(await_services(client, &all, &recovered, &plan).await);
     if failures.is_empty() && !plan.replaced_nodes.is_empty() {
@@ -80,7 +80,15 @@ async fn recover<'a>(
         }
         for (name, id) in std::mem::take(&mut begun) {
             match operation::await_outcome(client, name, &id, false).await {
-                Ok(None) => return Ok(None),
+                Ok(None) => {
+                    failures.extend(waiting.iter().map(|volume| {
+                        format!(
+                            "the recovery of {} has not begun: recover again",
+                            volume.name
+                        )
+                    }));
+                    return Ok(None);
+                }
                 Ok(Some(ended)) => {
                     recovered.push(name);
                     if reported.insert(id) {
