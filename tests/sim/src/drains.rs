@@ -99,6 +99,7 @@ fn missing(state: &State, service: &ServiceId) -> usize {
         .tasks()
         .filter(|t| t.service() == Some(service) && !t.is_canary);
     let of_service = of_service.filter(|t| moving.is_none_or(|moving| moving.new != t.id));
+    let of_service = of_service.filter(|task| !task.is_done());
     let to_come = of_service.filter(|t| t.is_wanted() && !drained(t) && !is_settled(state, t));
     to_come
         .filter_map(|t| t.slot())

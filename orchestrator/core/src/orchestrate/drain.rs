@@ -61,9 +61,10 @@ fn staying(state: &State, slot: &Slot) -> Vec<Arc<Task>> {
     running.filter(|t| is_drained(state, t)).cloned().collect()
 }
 
-/// The slots that have no serving task yet, for any reason.
+/// The slots that have no serving task yet, for any reason. A job's finished slots need none.
 pub(super) fn missing(state: &State, slots: &Slots) -> BTreeSet<SlotId> {
-    let to_come = |task: &Arc<Task>| !is_drained(state, task) && !is_settled(state, task);
+    let to_come =
+        |task: &Arc<Task>| !task.is_done() && !is_drained(state, task) && !is_settled(state, task);
     let slots = slots
         .0
         .iter()
