@@ -88,6 +88,12 @@ impl Cause {
         Problem { cause: self, text }
     }
 
+    /// Whether a container could not be started, although nothing is wrong with its command.
+    pub fn is_start_prevented(self, exit_code: Option<i64>) -> bool {
+        // The engine gives these codes to a command that is not executable, or missing.
+        self == Self::NotStarted && !matches!(exit_code, Some(126 | 127))
+    }
+
     /// The detail that [`Self::with`] has put behind the cause's fixed words.
     pub fn detail(self, text: &str) -> &str {
         text.get(self.with("").text.len()..).unwrap_or_default()

@@ -51,8 +51,8 @@ impl Access {
         }
     }
 
-    /// Without what depends on who has made the checkout. The owner of a file still counts if
-    /// somebody has chosen it, or if other users cannot read the file.
+    /// Without the checkout's owner and umask. Both still count if the file has another owner than
+    /// the checkout, or is not world-readable.
     fn in_any_checkout(self, checkout: &Metadata, file: &Metadata) -> Self {
         const OTHERS_READ: u32 = 0o004;
         const GROUP_WRITES: u32 = 0o020;

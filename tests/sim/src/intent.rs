@@ -191,8 +191,8 @@ fn attach(tx: &mut Tx<'_>, node: &NodeId, request: &AttachRequest) -> Result<Out
     Ok(Outcome::Committed)
 }
 
-/// Hosts have no model of untracked volumes. No user deletes one, so a host has each one that a task
-/// has used on it.
+/// Hosts have no model of untracked volumes. No user deletes one, so a host has each one that a
+/// task has used on it.
 fn report_copies(tx: &mut Tx<'_>, node: &NodeId, copies: &DiskVolumes) -> Result<(), ControlError> {
     let used = tx
         .claims()

@@ -5,9 +5,6 @@ use orch_common::Cause;
 use crate::objects::Task;
 use crate::task_state::TaskState;
 
-/// The exit codes that the engine gives to a container whose command is not executable, or missing.
-const BAD_COMMAND: [i64; 2] = [126, 127];
-
 impl Task {
     /// Whether its health check has failed.
     pub fn is_unhealthy(&self) -> bool {
@@ -25,8 +22,8 @@ impl Task {
     pub fn was_kept_from_starting(&self) -> bool {
         let container = self.status.container.as_ref();
         let exit_code = container.and_then(|container| container.exit_code);
-        self.status.cause == Some(Cause::NotStarted)
-            && !exit_code.is_some_and(|code| BAD_COMMAND.contains(&code))
+        let cause = self.status.cause;
+        cause.is_some_and(|cause| cause.is_start_prevented(exit_code))
     }
 
     /// Whether its node has started its container, or tried to.

@@ -10,8 +10,6 @@ use crate::view::task_error;
 
 /// A task that could not start may do so later, or on another node. After this many, it will not.
 const MAX_REJECTIONS: usize = 3;
-/// The exit codes that the engine gives to a container whose command is not executable, or missing.
-const BAD_COMMAND: [i64; 2] = [126, 127];
 
 /// What is waited for, of each replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -221,11 +219,12 @@ fn failed(cause: String, task: &Task) -> Observation {
     }
 }
 
-/// The cluster tries again then.
+/// Whether the cluster will try to start it again.
 fn was_kept_from_starting(task: &Task) -> bool {
     let container = task.status.container_status.as_ref();
-    task.status.cause() == Some(Cause::NotStarted)
-        && !container.is_some_and(|container| BAD_COMMAND.contains(&container.exit_code))
+    let exit_code = container.map(|container| container.exit_code);
+    let cause = task.status.cause();
+    cause.is_some_and(|cause| cause.is_start_prevented(exit_code))
 }
 
 fn is_unhealthy(task: &Task) -> bool {

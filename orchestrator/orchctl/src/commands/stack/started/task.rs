@@ -54,7 +54,7 @@ pub fn grace_period(task: &Task) -> Duration {
     nanoseconds.map_or(GRACE_PERIOD, Duration::from_nanos)
 }
 
-/// Fails if one of these tasks should have ended long ago. They were told to stop at `since`.
+/// Fails if a task has exceeded its stop timeout. They were all told to stop at `since`.
 pub fn check_stopping(tasks: &[Task], since: Instant) -> Result<()> {
     for task in tasks {
         ensure!(
