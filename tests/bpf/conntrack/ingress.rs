@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 
 use orch_ebpf_common::{Be16, Delivery, Flow, FlowKey, Origin, Phase};
 
-use crate::frames::{FROM_CLIENT, TUNNEL, segment};
-use crate::world::{CLIENT, OTHER_NODE, OUTSIDE, REDIRECT, VNI, World};
+use crate::frames::{FROM_CLIENT, TUNNEL, fin, reset, segment, syn};
+use crate::world::{CLIENT, NODE, OTHER_NODE, OUTSIDE, REDIRECT, VNI, World, published};
 
 const TASK_SIDE: (Ipv4Addr, u16) = (CLIENT, 80);
 
@@ -77,4 +77,34 @@ fn direct_return_answer_has_the_host_address_and_port_that_the_client_used() {
     let frame = segment(FROM_CLIENT, TASK_SIDE, (OUTSIDE, 50000), b"hello");
     let expected = segment(FROM_CLIENT, (OTHER_NODE, 8080), (OUTSIDE, 50000), b"hello");
     assert_eq!(world.run("task_ingress", &frame), (REDIRECT, expected));
+}
+
+#[test]
+fn end_of_a_connection_counts_if_it_is_the_first_packet_after_a_move() {
+    let (client, port) = ((OUTSIDE, 50000), (NODE, 8080));
+    for (frame, phase) in [
+        (segment(FROM_CLIENT, client, port, b"x"), Phase::Established),
+        (fin(FROM_CLIENT, client, port), Phase::Closing),
+        (reset(FROM_CLIENT, client, port, 0, None), Phase::Closed),
+    ] {
+        let mut world = World::new();
+        world.serve(published(8080), 1, &[(CLIENT, Some(80))]);
+        // Another connection tells the programs' time.
+        world.run("uplink_ingress", &syn(FROM_CLIENT, (OUTSIDE, 1), port));
+        let last_seen = world.flow(&answers(1)).expect("a flow").last_seen;
+        world.set(
+            "FLOWS",
+            answers(50000),
+            Flow {
+                last_seen,
+                ..answer()
+            },
+        );
+        assert_eq!(world.run("uplink_ingress", &frame).0, REDIRECT);
+        let replies = world.proven(&answers(50000)).expect("the moved flow");
+        assert_eq!(
+            (replies.delivery, replies.phase),
+            (Delivery::Uplink as u8, phase as u8)
+        );
+    }
 }

@@ -2,7 +2,7 @@
 //! one direction of a conversation. From a flow and its key, this file also derives the key of the
 //! other direction.
 
-use orch_ebpf_common::{Address, Be16, Flow, FlowKey, Origin};
+use orch_ebpf_common::{Address, Be16, Flow, FlowKey, Origin, Phase};
 
 use crate::parse::packet::Packet;
 use crate::state::maps::{self, FLOWS, OPENING};
@@ -39,6 +39,17 @@ pub fn find(key: &FlowKey) -> Option<Shared<Flow>> {
 #[inline(always)]
 pub fn came_through(flow: &Flow, node: &Address) -> bool {
     flow.origin == REPLY || flow.node.is(node)
+}
+
+/// The phase of a connection after a packet of `flow` that ends its direction, or resets both.
+/// `other_flags` are the flags of the other direction.
+#[inline(always)]
+pub fn phase_after_end(packet: &Packet, flow: &Flow, other_flags: u8) -> Phase {
+    if packet.aborts() || flow.phase == Phase::Closed as u8 || other_flags & Flow::ENDED != 0 {
+        Phase::Closed
+    } else {
+        Phase::Closing
+    }
 }
 
 /// Counts a packet and its bytes for its flow and for its service. Several CPUs may count for the

@@ -219,14 +219,7 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
     }
     if packet.closes() {
         field!(entry.flags).set(scratch.forward.flags | Flow::ENDED);
-        let is_over = packet.aborts()
-            || scratch.forward.phase == Phase::Closed as u8
-            || field!(other.flags).get() & Flow::ENDED != 0;
-        let phase = if is_over {
-            Phase::Closed
-        } else {
-            Phase::Closing
-        };
+        let phase = flow::phase_after_end(packet, &scratch.forward, field!(other.flags).get());
         field!(entry.phase).set(phase as u8);
         field!(other.phase).set(phase as u8);
     } else if scratch.forward.phase == Phase::Opening as u8 {

@@ -92,7 +92,7 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     scratch.forward.packets = 1;
     scratch.forward.bytes = packet.frame_len().into();
     maps::count_packet(scratch.forward.service, scratch.forward.bytes);
-    write_forward(scratch)?;
+    write_forward(packet, scratch)?;
     recent::note_begin(&scratch.key);
     recent::note_begin(&scratch.reply_key);
     targets::begin(packet, scratch);
@@ -147,10 +147,16 @@ const fn is_proven(scratch: &Scratch) -> bool {
 }
 
 #[inline(always)]
-fn write_forward(scratch: &mut Scratch) -> Result<(), DropReason> {
+fn write_forward(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReason> {
     let (any, full) = (BPF_ANY.into(), |_| DropReason::FlowTableFull);
     if is_proven(scratch) {
         scratch.forward.phase = scratch.reply.phase;
+        if packet.closes() {
+            // Otherwise, a handover would restore this connection over the next one from its port.
+            let phase = flow::phase_after_end(packet, &scratch.forward, scratch.reply.flags) as u8;
+            (scratch.forward.phase, scratch.reply.phase) = (phase, phase);
+            scratch.forward.flags |= Flow::ENDED;
+        }
         _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, any);
         return FLOWS
             .insert(&scratch.key, &scratch.forward, any)

@@ -185,7 +185,12 @@ impl Connections {
             service,
             now: now(),
         };
-        self.adopted.insert(*replies);
+        let is_repeated = !self.adopted.insert(*replies);
+        let known = self.flows.get(&adopted.key(), 0);
+        if is_repeated && known.is_ok_and(|known| known.destination != replies.source) {
+            // Since an earlier round, the client has reused its port for another task.
+            return Ok(());
+        }
         let forward = (adopted.key(), adopted.forward(key == own));
         let exit = if flow.enters_here() {
             flow.ifindex
