@@ -61,6 +61,16 @@ impl<'a> Cluster<'a> {
         Self { lab, desired }
     }
 
+    /// A cluster that knows these tasks, each on its host.
+    pub fn with_tasks(lab: &'a Lab, tasks: &[&Container]) -> Self {
+        let mut cluster = Self::new(lab);
+        for task in tasks {
+            let host = lab.hosts.iter().find(|host| host.address == task.node);
+            cluster.endpoint(task, host.unwrap());
+        }
+        cluster
+    }
+
     /// The state, for changes that only one test makes.
     pub fn desired(&mut self) -> &mut DesiredNetwork {
         &mut self.desired

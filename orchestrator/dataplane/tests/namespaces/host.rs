@@ -48,19 +48,14 @@ fn addresses(task: &Container) -> [IpAddr; 4] {
 #[test]
 fn a_host_reaches_tasks_and_virtual_addresses() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     for (host, last) in [(one, 2), (two, 3)] {
         let task = host.container(last);
         let _servers = (
             Server::start(&task.namespace, "task", PORT),
             UdpServer::start(&task.namespace, "task", PORT),
         );
-        Cluster::new(&lab)
-            .endpoint(&task, host)
-            .vip(&[&task])
-            .apply();
+        Cluster::with_tasks(&lab, &[&task]).vip(&[&task]).apply();
         for address in addresses(&task) {
             assert_reaches(one, address);
         }
@@ -112,17 +107,12 @@ fn host_has_the_route_to_a_network_as_soon_as_it_is_applied_and_until_it_is_remo
 #[test]
 fn packets_forwarded_by_the_host_never_enter_cluster_networks() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let bystander = one.bystander();
     for (host, last) in [(one, 2), (two, 3)] {
         let task = host.container(last);
         let _server = Server::start(&task.namespace, "task", PORT);
-        Cluster::new(&lab)
-            .endpoint(&task, host)
-            .vip(&[&task])
-            .apply();
+        Cluster::with_tasks(&lab, &[&task]).vip(&[&task]).apply();
         for address in addresses(&task) {
             assert_reaches_tcp(one, address);
             let refused = connect(&bystander, address, PORT).unwrap_err();
@@ -144,9 +134,7 @@ fn task_cannot_reach_another_network_through_its_host() {
     let host = &lab.hosts[0];
     let (client, other) = (host.container(2), host.container(3));
     let address = host.connect(&other, 3);
-    Cluster::new(&lab)
-        .endpoint(&client, host)
-        .endpoint(&other, host)
+    Cluster::with_tasks(&lab, &[&client, &other])
         .second_endpoint(address, host)
         .apply();
     let asked = host.namespace.ping(&format!("-c 1 -W 2 {address}"));

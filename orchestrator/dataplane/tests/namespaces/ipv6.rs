@@ -48,15 +48,9 @@ fn assert_full_packet(client: &Container, server: IpAddr, mtu: usize) {
 #[test]
 fn tasks_reach_each_other_and_virtual_addresses_by_ipv6() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, near, far) = (one.container(2), one.container(3), two.container(4));
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, one)
-        .endpoint(&near, one)
-        .endpoint(&far, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &near, &far]);
     for server in [&near, &far] {
         let _servers = serve(server, "server");
         cluster.vip(&[server]).apply();
@@ -78,7 +72,7 @@ fn ipv6_virtual_address_without_backends_refuses_connections() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let client = host.container(2);
-    Cluster::new(&lab).endpoint(&client, host).vip(&[]).apply();
+    Cluster::with_tasks(&lab, &[&client]).vip(&[]).apply();
     let vip = overlay_v6(VIP);
 
     let ping = client.namespace.ping(&format!("-c 1 -W 2 {vip}"));
@@ -95,7 +89,7 @@ fn tasks_reach_the_outside_and_their_host_by_ipv6() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     let _outside = Server::start(&lab.client, "outside", PORT);
     let _host = Server::start(&host.namespace, "host", PORT);
 
@@ -135,9 +129,8 @@ fn published_ports_serve_outside_clients_and_the_hosts_by_ipv6() {
     let two = &lab.hosts[1];
     let task = two.container(2);
     let _servers = serve(&task, "task");
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
     cluster
-        .endpoint(&task, two)
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();
@@ -152,14 +145,10 @@ fn published_ports_serve_outside_clients_and_the_hosts_by_ipv6() {
 #[test]
 fn tunnels_run_between_hosts_that_have_ipv6_only() {
     let lab = Lab::over_ipv6(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _servers = serve(&task, "task");
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&client, &task])
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
@@ -179,9 +168,7 @@ fn tunnels_run_between_hosts_that_have_ipv6_only() {
 #[test]
 fn networks_with_the_same_ranges_are_separated() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let networks = [(VNI, "first"), (TWIN_VNI, "twin")];
     let clients = networks.map(|(vni, _)| one.container_on(vni, 2));
     let near = networks.map(|(vni, _)| one.container_on(vni, 3));

@@ -63,6 +63,11 @@ impl Lab {
         Self::with_nodes(hosts, &[underlay_v6], 1500)
     }
 
+    /// All hosts, to give each a name.
+    pub fn hosts<const N: usize>(&self) -> &[Host; N] {
+        self.hosts[..].try_into().unwrap()
+    }
+
     /// The nodes' addresses are of the first kind.
     fn with_nodes(hosts: u8, kinds: &[fn(u8) -> IpAddr], mtu: u32) -> Self {
         prepare();
@@ -262,6 +267,7 @@ impl Host {
             namespace.ip(&format!("route add default via {gateway}"));
         }
         Container {
+            node: self.address,
             namespace,
             address,
             address_v6,
@@ -374,6 +380,8 @@ impl Drop for Host {
 
 /// The network side of a container.
 pub struct Container {
+    /// The address of its host.
+    pub node: IpAddr,
     pub namespace: Namespace,
     /// Its IPv4 address in the overlay.
     pub address: IpAddr,

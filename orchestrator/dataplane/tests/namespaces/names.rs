@@ -47,11 +47,8 @@ fn gateway_answers_dns_questions_instead_of_the_engines_resolver() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&task, host)
-        .name("redis", &[overlay(VIP)])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
+    cluster.name("redis", &[overlay(VIP)]).apply();
 
     let answer = || resolve(&task.namespace, RESOLVER, "redis").unwrap();
     assert_eq!(answer(), (0, vec![Ipv4Addr::new(10, 0, 10, VIP)]));
@@ -77,8 +74,7 @@ fn container_whose_namespace_appears_after_its_endpoint_gets_dns_answers() {
     let host = &lab.hosts[0];
     let late = |namespace: &Namespace| format!("{}-late", namespace.file());
     let task = host.container_known_as(VNI, 2, late);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .name("redis", &[overlay(VIP)])
         .apply();
     let file = late(&task.namespace);
@@ -138,7 +134,7 @@ fn socket_with_the_daemons_mark_reaches_the_engines_resolver_in_a_container() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
 
     let ask = || {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
@@ -158,7 +154,7 @@ fn dns_queries_that_the_bpf_programs_do_not_answer_reach_the_daemons_name_server
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     // The second one replaces the first.
     for _ in 0..2 {
         let server = open_name_server(host);
@@ -191,7 +187,7 @@ fn dns_queries_over_tcp_reach_the_daemons_name_server() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     let _server = serve_questions(host);
     let stream = connect(&task.namespace, RESOLVER, PORT).unwrap();
     assert_eq!(greeting(&stream), "names 169.254.42.3");
@@ -203,7 +199,7 @@ fn name_server_is_reached_again_after_its_device_was_deleted() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     let _server = serve_questions(host);
     host.namespace.ip("link delete ov00000000053");
     assert!(connect(&task.namespace, RESOLVER, PORT).is_err());
@@ -218,12 +214,8 @@ fn container_gets_answers_while_the_host_end_of_its_device_drops_packets() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&task, host)
-        .vip(&[&task])
-        .name("redis", &[overlay(VIP)])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
+    cluster.vip(&[&task]).name("redis", &[overlay(VIP)]).apply();
     let device = format!("ov{}", &task.attachment.endpoint_id[..11]);
     let status = host.namespace.run(|| {
         let drop_all = ["qdisc", "replace", "dev", &device, "root", "blackhole"];

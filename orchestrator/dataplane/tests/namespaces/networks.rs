@@ -33,16 +33,11 @@ fn assert_published(lab: &Lab) {
 #[test]
 fn container_on_two_networks_serves_and_connects_in_both() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (both, first, other) = (one.container(2), two.container(3), two.container(4));
     let (of_both, of_other) = (one.connect(&both, 2), two.connect(&other, 4));
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&both, &first, &other]);
     cluster
-        .endpoint(&both, one)
-        .endpoint(&first, two)
-        .endpoint(&other, two)
         .second_endpoint(of_both, one)
         .second_endpoint(of_other, two)
         .name("first", &[first.address])
@@ -98,14 +93,10 @@ fn container_on_two_networks_serves_and_connects_in_both() {
 #[test]
 fn two_connections_in_different_networks_work_while_their_segments_alternate() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, server) = (one.container(2), two.container(3));
     let seconds = (one.connect(&client, 2), two.connect(&server, 3));
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&server, two)
+    Cluster::with_tasks(&lab, &[&client, &server])
         .second_endpoint(seconds.0, one)
         .second_endpoint(seconds.1, two)
         .apply();
@@ -133,9 +124,7 @@ fn two_connections_in_different_networks_work_while_their_segments_alternate() {
 #[test]
 fn internal_network_has_no_way_out_but_its_services_are_reachable() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let mut cluster = Cluster::new(&lab);
     cluster
@@ -177,14 +166,10 @@ fn internal_network_has_no_way_out_but_its_services_are_reachable() {
 #[test]
 fn udp_reaches_virtual_addresses_from_tasks_and_published_ports_from_tasks_and_hosts() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _server = UdpServer::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&client, &task])
         .vip(&[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();
@@ -206,9 +191,7 @@ fn udp_reaches_virtual_addresses_from_tasks_and_published_ports_from_tasks_and_h
 #[test]
 fn udp_answer_comes_from_the_address_that_was_asked_virtual_or_the_tasks_own() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let client = one.container(2);
     // One socket for all questions: a process that another test is starting may hold a closed one's
     // port for a moment.
@@ -225,9 +208,7 @@ fn udp_answer_comes_from_the_address_that_was_asked_virtual_or_the_tasks_own() {
     for (host, last) in [(one, 3), (two, 4)] {
         let task = host.container(last);
         let _servers = serve(&task);
-        Cluster::new(&lab)
-            .endpoint(&client, one)
-            .endpoint(&task, host)
+        Cluster::with_tasks(&lab, &[&client, &task])
             .vip(&[&task])
             .apply();
         for to in [overlay(VIP), task.address, overlay(VIP)] {

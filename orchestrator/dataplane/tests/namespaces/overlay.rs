@@ -13,15 +13,9 @@ use crate::sockets::{Server, UdpServer, connect, greeting, resolve, talk, udp_as
 #[test]
 fn tasks_reach_each_other_on_the_same_host_and_across_hosts() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, near, far) = (one.container(2), one.container(3), two.container(4));
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&near, one)
-        .endpoint(&far, two)
-        .apply();
+    Cluster::with_tasks(&lab, &[&client, &near, &far]).apply();
 
     for server in [&near, &far] {
         let _tcp = Server::start(&server.namespace, "server", PORT);
@@ -52,10 +46,7 @@ fn task_cannot_send_from_an_address_that_is_not_its_own() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let (liar, victim) = (host.container(2), host.container(3));
-    Cluster::new(&lab)
-        .endpoint(&liar, host)
-        .endpoint(&victim, host)
-        .apply();
+    Cluster::with_tasks(&lab, &[&liar, &victim]).apply();
     liar.namespace.ip("addr add 10.0.10.9/24 dev eth0");
 
     assert!(
@@ -76,7 +67,7 @@ fn tunnel_packets_from_outside_the_cluster_are_dropped() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     let (intruder, remote) = (underlay(100), host.address);
     lab.client.ip(&format!(
         "link add vx0 type vxlan id {VNI} dstport {VXLAN_PORT} local {intruder} remote {remote}"
@@ -101,9 +92,7 @@ fn tunnel_packets_from_outside_the_cluster_are_dropped() {
 #[test]
 fn virtual_address_spreads_connections_over_its_backends() {
     let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let client = one.container(2);
     let backends = [one.container(3), two.container(4), three.container(5)];
     let _servers: Vec<_> = backends
@@ -114,8 +103,7 @@ fn virtual_address_spreads_connections_over_its_backends() {
         .iter()
         .map(|task| UdpServer::start(&task.namespace, &task.address.to_string(), PORT))
         .collect();
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&client, one);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client]);
     for (task, host) in backends.iter().zip(&lab.hosts) {
         cluster.endpoint(task, host);
     }
@@ -151,18 +139,12 @@ fn virtual_address_spreads_connections_over_its_backends() {
 #[test]
 fn removed_backend_keeps_old_connections_and_gets_no_new_ones() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let client = one.container(2);
     let (leaving, staying) = (two.container(3), two.container(4));
     let _servers = [("leaving", &leaving), ("staying", &staying)]
         .map(|(name, task)| Server::start(&task.namespace, name, PORT));
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, one)
-        .endpoint(&leaving, two)
-        .endpoint(&staying, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &leaving, &staying]);
     cluster.vip(&[&leaving]).apply();
     let old = connect(&client.namespace, overlay(VIP), PORT).unwrap();
     assert!(greeting(&old).starts_with("leaving "));
@@ -179,17 +161,11 @@ fn removed_backend_keeps_old_connections_and_gets_no_new_ones() {
 #[test]
 fn virtual_address_answers_pings_only_while_it_has_a_backend() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, backend) = (one.container(2), two.container(3));
     let _server = Server::start(&backend.namespace, "backend", PORT);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, one)
-        .endpoint(&backend, two)
-        .vip(&[&backend])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &backend]);
+    cluster.vip(&[&backend]).apply();
 
     let ping = client
         .namespace
@@ -226,8 +202,7 @@ fn cluster_names_are_answered_in_the_kernel() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .name("redis", &[overlay(VIP)])
         .name("tasks.redis", &[overlay(5), overlay(6), overlay(7)])
         .name("idle", &[])
@@ -247,7 +222,7 @@ fn task_reaches_the_outside_with_its_hosts_address() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     let _outside = Server::start(&lab.client, "outside", PORT);
 
     let stream = connect(&task.namespace, underlay(100), PORT).unwrap();

@@ -24,7 +24,7 @@ fn tasks_datagram_is_refused_at_once_if_no_server_listens_outside_or_on_the_host
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
 
     assert_refused(&task.namespace, underlay(100), PORT);
     assert_refused(&task.namespace, host.address, PORT);
@@ -40,16 +40,10 @@ fn tasks_datagram_is_refused_at_once_if_no_server_listens_outside_or_on_the_host
 #[test]
 fn udp_client_of_a_service_gets_an_error_if_no_backend_listens() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let client = one.container(2);
     let (near, far) = (one.container(3), two.container(4));
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, one)
-        .endpoint(&near, one)
-        .endpoint(&far, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &near, &far]);
     for backend in [&near, &far] {
         cluster
             .vip(&[backend])

@@ -214,13 +214,9 @@ fn between_tasks(asker: &Container, task: &Container, address: IpAddr, fits: usi
 /// Sends all kinds of packets over links of one MTU.
 pub fn try_sizes(mtu: u32, offloads: bool, encryption: Encryption) {
     let lab = Lab::with_mtu(2, mtu);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (asker, task) = (one.container(2), two.container(3));
-    Cluster::new(&lab)
-        .endpoint(&asker, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&asker, &task])
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
@@ -274,13 +270,9 @@ pub fn mtu_of(container: &Container) -> String {
 #[test]
 fn mtu_of_running_tasks_follows_the_route_to_the_other_hosts() {
     let lab = Lab::with_mtu(2, 9000);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (asker, task) = (one.container(2), two.container(3));
-    Cluster::new(&lab)
-        .endpoint(&asker, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&asker, &task])
         .vip(&[&task])
         .apply();
     let _server = Server::start(&task.namespace, "task", PORT);
@@ -353,8 +345,7 @@ fn answers_leave_by_an_uplink_with_a_smaller_mtu_or_their_sender_gets_an_mtu_err
     let (lab, _) = with_narrow_uplink(2);
     for (number, host) in (2..).zip(&lab.hosts) {
         let task = host.container(number);
-        Cluster::new(&lab)
-            .endpoint(&task, host)
+        Cluster::with_tasks(&lab, &[&task])
             .publish(Protocol::Udp, &[&task])
             .apply();
         let to = SocketAddr::from(([198, 51, 100, 1], PUBLISHED));

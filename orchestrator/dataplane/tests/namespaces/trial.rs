@@ -40,7 +40,7 @@ fn test_container_of_the_doctor_resolves_names_and_serves_clients_but_reaches_no
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     // The second one replaces the first.
     drop(begin(host));
     let trial = begin(host);

@@ -53,7 +53,7 @@ fn packets_leave_with_the_address_of_the_device_that_the_route_selects() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     add_public_uplink(&lab, host);
     let _server = Server::start(&lab.client, "outside", PORT);
     for (server, source) in [
@@ -82,7 +82,7 @@ fn packets_to_outside_fit_the_mtu_of_the_hosts_route() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     add_public_uplink(&lab, host);
     // The other end of the route takes no larger packets, and reports nothing.
     host.namespace
@@ -134,7 +134,7 @@ fn udp_follows_a_changed_route_and_tcp_is_reset_when_its_address_is_removed() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     add_public_uplink(&lab, host);
     let _server = Server::start(&lab.client, "outside", PORT);
     answer_datagrams(&lab.client);
@@ -188,7 +188,7 @@ fn udp_client_that_rarely_sends_follows_a_changed_route() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     add_public_uplink(&lab, host);
     let [server, client] = [
         (&lab.client, (FAR, PORT)),
@@ -220,7 +220,7 @@ fn host_without_ip_forwarding_still_finds_the_right_uplink() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab).endpoint(&task, host).apply();
+    Cluster::with_tasks(&lab, &[&task]).apply();
     add_public_uplink(&lab, host);
     let _server = Server::start(&lab.client, "outside", PORT);
     // Writing this setting changes that of all devices.
@@ -234,9 +234,7 @@ fn host_without_ip_forwarding_still_finds_the_right_uplink() {
 #[test]
 fn uplink_without_ethernet_headers_carries_published_and_outgoing_traffic() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (here, there) = (one.container(2), two.container(3));
     let _cable = Cable::between([(&one.namespace, "tun0"), (&lab.client, "tun0")]);
     for (namespace, last) in [(&one.namespace, 1), (&lab.client, 2)] {
@@ -251,8 +249,7 @@ fn uplink_without_ethernet_headers_carries_published_and_outgoing_traffic() {
         Server::start(&one.namespace, "host", 7000),
         Server::start(&lab.client, "outside", PORT),
     ];
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&here, one).endpoint(&there, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&here, &there]);
     for (host, client) in [("10.99.0.1", "10.99.0.2"), ("fd00:99::1", "fd00:99::2")] {
         let (host, client) = (address(host), address(client));
         for task in [&here, &there] {

@@ -14,8 +14,7 @@ fn ipv6_only_socket_reaches_a_published_port_by_the_hosts_ipv6_addresses() {
     let host = &lab.hosts[0];
     let task = host.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
 
@@ -36,8 +35,7 @@ fn dual_stack_socket_reaches_a_published_port_by_an_ipv4_mapped_address() {
     let task = host.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
     let _datagrams = UdpServer::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();

@@ -31,13 +31,10 @@ fn flows(host: &Host, origin: FlowOrigin) -> Vec<FlowEntry> {
 #[test]
 fn client_can_use_one_source_port_through_two_hosts_to_the_same_task() {
     let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let task = three.container(2);
     let _servers = servers(&[&task]);
-    Cluster::new(&lab)
-        .endpoint(&task, three)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();
@@ -101,14 +98,11 @@ fn client_with_affinity_reaches_the_same_backend_through_any_host() {
 #[test]
 fn answers_with_direct_return_to_outside_clients_bypass_the_ingress_host() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let task = two.container(2);
     let _servers = servers(&[&task]);
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
     cluster
-        .endpoint(&task, two)
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .each_pool(|pool| {
@@ -163,8 +157,7 @@ fn flow_event_of_a_published_port_names_its_service_and_backend() {
     let host = &lab.hosts[0];
     let task = host.container(2);
     let _servers = servers(&[&task]);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .each_pool(|pool| pool.service = "web".into())
         .apply();
@@ -221,11 +214,8 @@ fn port_published_on_the_loopback_address_is_reached_from_the_host_only() {
     assert!(connect(&host.namespace, host.address, PUBLISHED).is_err());
     assert!(!reached(&lab, host.address));
 
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&task, host)
-        .publish_at(host.address, &[&task])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
+    cluster.publish_at(host.address, &[&task]).apply();
     assert!(reached(&lab, host.address));
     assert!(connect(&host.namespace, host.address, PUBLISHED).is_ok());
     assert!(connect(&host.namespace, loopback, PUBLISHED).is_err());

@@ -16,9 +16,8 @@ fn servers_behind_a_published_port_see_the_clients_address() {
     let task = two.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
     let _datagrams = UdpServer::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
     cluster
-        .endpoint(&task, two)
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();
@@ -45,8 +44,8 @@ fn published_port_replaces_a_server_of_the_host_until_it_is_withdrawn() {
     let task = host.container(2);
     let _old = Server::start(&host.namespace, "host", PUBLISHED);
     let _new = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&task, host).apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
+    cluster.apply();
     let places = [
         (&lab.client, host.address),
         (&host.namespace, Ipv4Addr::LOCALHOST.into()),
@@ -71,17 +70,14 @@ fn published_port_replaces_a_server_of_the_host_until_it_is_withdrawn() {
 #[test]
 fn bridge_containers_reach_published_ports_on_every_address_of_their_host() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let bystander = one.bystander();
     one.refresh();
     for (host, last) in [(one, 2), (two, 3)] {
         let task = host.container(last);
         let _server = Server::start(&task.namespace, "task", PORT);
         let _datagrams = UdpServer::start(&task.namespace, "task", PORT);
-        Cluster::new(&lab)
-            .endpoint(&task, host)
+        Cluster::with_tasks(&lab, &[&task])
             .publish(Protocol::Tcp, &[&task])
             .publish(Protocol::Udp, &[&task])
             .apply();
@@ -104,13 +100,10 @@ fn bridge_containers_reach_published_ports_on_every_address_of_their_host() {
 #[test]
 fn published_port_serves_bridge_containers_with_the_same_address_on_two_hosts() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let task = two.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
     let streams = [one, two].map(|host| {
@@ -130,14 +123,11 @@ fn published_port_serves_bridge_containers_with_the_same_address_on_two_hosts() 
 #[test]
 fn a_published_port_is_reached_from_the_hosts_themselves() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let task = two.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
     let _datagrams = UdpServer::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
         .apply();
@@ -174,14 +164,10 @@ fn a_published_port_is_reached_from_the_hosts_themselves() {
 #[test]
 fn a_task_reaches_published_ports_by_the_hosts_addresses() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&client, &task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
 

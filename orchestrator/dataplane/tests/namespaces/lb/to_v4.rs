@@ -15,12 +15,9 @@ use crate::sockets::{
 #[test]
 fn outside_ipv6_client_reaches_ipv4_tasks_through_every_host() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (near, far) = (one.container(2), two.container(3));
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&near, one).endpoint(&far, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&near, &far]);
     for task in [&near, &far] {
         let server = Server::start(&task.namespace, "task", PORT);
         let datagrams = UdpServer::start(&task.namespace, "task", PORT);
@@ -55,15 +52,11 @@ fn outside_ipv6_client_reaches_ipv4_tasks_through_every_host() {
 #[test]
 fn hosts_and_tasks_reach_published_ports_of_ipv4_tasks_by_ipv6() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
     let _datagrams = UdpServer::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&client, one)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&client, &task])
         .publish_v4(Protocol::Tcp, &[&task])
         .publish_v4(Protocol::Udp, &[&task])
         .apply();
@@ -92,14 +85,11 @@ fn hosts_and_tasks_reach_published_ports_of_ipv4_tasks_by_ipv6() {
 #[test]
 fn published_port_of_an_ipv4_task_in_its_second_network_is_reached_by_ipv6() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let task = two.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
     let second = two.connect(&task, 2);
-    Cluster::new(&lab)
-        .endpoint(&task, two)
+    Cluster::with_tasks(&lab, &[&task])
         .second_endpoint(second, two)
         .publish_second(Protocol::Tcp, second)
         .apply();
@@ -139,13 +129,10 @@ fn assert_segments(socket: &UdpSocket, sent: &[u8]) {
 #[test]
 fn udp_segmentation_offload_works_between_ipv6_clients_and_ipv4_tasks() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let sent: Vec<u8> = (0..=u8::MAX).cycle().take(SEGMENTS * SEGMENT).collect();
     let (near, far) = (one.container(2), two.container(3));
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&near, one).endpoint(&far, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&near, &far]);
     for task in [&near, &far] {
         let server = segmenting(&task.namespace, PORT);
         cluster.publish_v4(Protocol::Udp, &[task]).apply();

@@ -30,19 +30,14 @@ fn assert_reset(label: &str, mut waiting: &TcpStream) {
 /// With direct return, outside clients never see packets of their ingress host.
 fn clients_are_led_elsewhere(direct_return: bool) {
     let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let (client, task, other) = (one.container(2), two.container(3), three.container(4));
     let _servers = [
         Server::start(&task.namespace, "lost", PORT),
         Server::start(&other.namespace, "other", PORT),
     ];
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task, &other]);
     cluster
-        .endpoint(&client, one)
-        .endpoint(&task, two)
-        .endpoint(&other, three)
         .vip(&[&task])
         .publish_v4(Protocol::Tcp, &[&task])
         .each_pool(|pool| pool.direct_return = direct_return)
@@ -107,16 +102,12 @@ fn connections_with_direct_return_to_a_lost_host_are_reset_too() {
 #[test]
 fn connections_of_clients_on_a_lost_host_are_reset() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (task, client) = (one.container(2), two.container(3));
     let any = (Ipv6Addr::UNSPECIFIED, PORT);
     let server = task.namespace.run(|| TcpListener::bind(any)).unwrap();
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&task, &client]);
     cluster
-        .endpoint(&task, one)
-        .endpoint(&client, two)
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
@@ -145,9 +136,7 @@ fn connections_of_clients_on_a_lost_host_are_reset() {
 #[test]
 fn connections_to_a_task_of_a_lost_host_are_reset_only_when_the_task_is_given_up() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let client = one.container(2);
     let tasks = [3, 4, 5].map(|number| two.container(number));
     let _servers = tasks

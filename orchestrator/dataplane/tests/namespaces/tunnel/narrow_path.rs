@@ -37,8 +37,8 @@ fn stream_between_tasks_continues_with_smaller_packets_behind_a_firewall() {
     for (lab, mtu) in [(Lab::new(2), "1350"), (Lab::over_ipv6(2), "1330")] {
         let (one, two) = (&lab.hosts[0], &lab.hosts[1]);
         let (asker, task) = (one.container(2), two.container(3));
-        let mut cluster = Cluster::new(&lab);
-        cluster.endpoint(&asker, one).endpoint(&task, two).apply();
+        let mut cluster = Cluster::with_tasks(&lab, &[&asker, &task]);
+        cluster.apply();
         let _server = Server::start(&task.namespace, "task", PORT);
         let stream = connect(&asker.namespace, task.address, PORT).unwrap();
         stream.set_write_timeout(Some(PATIENCE)).unwrap();

@@ -26,9 +26,7 @@ fn probe_reports_the_full_packet_size_for_ipv4_and_ipv6_tunnels() {
         (Lab::over_ipv6(2), 1430),
     ] {
         Cluster::new(&lab).apply();
-        let [one, two] = &lab.hosts[..] else {
-            unreachable!()
-        };
+        let [one, two] = lab.hosts();
         assert_eq!(reached(one), (two.address, Reached::Whole(size)));
         assert_eq!(reached(two), (one.address, Reached::Whole(size)));
     }
@@ -38,9 +36,7 @@ fn probe_reports_the_full_packet_size_for_ipv4_and_ipv6_tunnels() {
 fn probe_reports_a_path_that_loses_large_packets() {
     let lab = Lab::new(2);
     Cluster::new(&lab).apply();
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     // The MTU of the device that packets leave by counts, not that of the device where they arrive.
     two.namespace.ip("link set eth0 mtu 1300");
     assert_eq!(reached(one), (two.address, Reached::OnlySmall(1450)));
@@ -49,9 +45,7 @@ fn probe_reports_a_path_that_loses_large_packets() {
 #[test]
 fn probe_reports_a_host_that_does_not_know_this_one_as_silent() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     Cluster::new(&lab).apply();
     // It does not know the host that asks.
     Cluster::new(&lab).alone().apply_on(two);
@@ -64,9 +58,7 @@ fn probe_reports_a_host_that_does_not_know_this_one_as_silent() {
 fn probe_reports_when_this_host_lacks_its_own_tunnel_address() {
     let lab = Lab::new(2);
     Cluster::new(&lab).apply();
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     one.namespace
         .ip(&format!("addr del {}/24 dev eth0", one.address));
     let expected = Reached::NoAddress(one.address);
@@ -77,9 +69,7 @@ fn probe_reports_when_this_host_lacks_its_own_tunnel_address() {
 fn host_answers_probes_without_its_daemon_until_it_is_cut_off() {
     let lab = Lab::new(3);
     Cluster::new(&lab).apply();
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let asked: BTreeSet<IpAddr> = [one.address, two.address, three.address].into();
     let silent = || {
         let asked = asked.clone();

@@ -48,19 +48,13 @@ pub fn dropped(host: &Host, reason: DropReason) -> u64 {
 #[test]
 fn tunnel_packets_forged_by_containers_host_processes_or_neighbours_are_dropped() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (here, there) = (one.container(2), two.container(3));
     let twin = one.container_on(TWIN_VNI, 4);
     let bystander = one.bystander();
     add_second_lan(&lab, two);
     one.refresh();
-    Cluster::new(&lab)
-        .endpoint(&here, one)
-        .endpoint(&there, two)
-        .endpoint(&twin, one)
-        .apply();
+    Cluster::with_tasks(&lab, &[&here, &there, &twin]).apply();
     let task = there.namespace.run(|| UdpSocket::bind(("0.0.0.0", PORT)));
     let task = task.unwrap();
     task.set_read_timeout(Some(PATIENCE)).unwrap();

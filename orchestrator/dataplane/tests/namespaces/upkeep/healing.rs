@@ -31,10 +31,8 @@ fn map_entries_changed_by_other_programs_are_found_and_repaired() {
     let host = &lab.hosts[0];
     let (client, task) = (host.container(2), host.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
     cluster
-        .endpoint(&client, host)
-        .endpoint(&task, host)
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
@@ -83,12 +81,8 @@ fn backends_removed_by_other_programs_are_restored() {
     let host = &lab.hosts[0];
     let (client, task) = (host.container(2), host.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, host)
-        .endpoint(&task, host)
-        .vip(&[&task])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
+    cluster.vip(&[&task]).apply();
     let mut backends =
         foreign::<orch_ebpf_common::BackendKey, orch_ebpf_common::Backend>(host, "BACKENDS");
     let keys: Vec<_> = backends.keys().map(Result::unwrap).collect();

@@ -20,15 +20,11 @@ use crate::sockets::{Server, connect, greeting, talk};
 #[test]
 fn daemon_restart_loses_no_packet_and_no_connection() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
     cluster
-        .endpoint(&client, one)
-        .endpoint(&task, two)
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
@@ -75,16 +71,13 @@ fn daemon_restart_loses_no_packet_and_no_connection() {
 #[test]
 fn address_of_a_vanished_container_can_be_used_on_another_host() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let client = one.container(2);
     // As when the engine is killed: nothing detaches the endpoint, and the kernel removes the
     // devices.
     drop(one.container(3));
     let moved = two.container(3);
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&client, one).endpoint(&moved, two);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &moved]);
     let reached = || {
         client
             .namespace
@@ -165,10 +158,7 @@ fn endpoint_gets_the_prepared_device_pair() {
     host.namespace.ip("link add ov00000000000 type veth");
     let second = host.container(3);
     assert_ne!(prepare(), ready);
-    Cluster::new(&lab)
-        .endpoint(&first, host)
-        .endpoint(&second, host)
-        .apply();
+    Cluster::with_tasks(&lab, &[&first, &second]).apply();
     let target = format!("-c 1 -W 1 {}", second.address);
     assert!(first.namespace.ping(&target).answered);
 }
@@ -178,8 +168,7 @@ fn teardown_removes_all_devices_bpf_links_and_pins() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let task = host.container(2);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
     let links = pinned_links(host);
@@ -250,17 +239,11 @@ fn doctor_finds_no_failure_on_the_test_host() {
 #[test]
 fn old_map_layout_is_used_until_the_new_one_is_filled() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
     let _server = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&client, one)
-        .endpoint(&task, two)
-        .vip(&[&task])
-        .apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
+    cluster.vip(&[&task]).apply();
     let try_vip = || connect(&client.namespace, overlay(VIP), PORT).unwrap();
     one.die();
     let layout = fs::read_dir(&one.bpf_dir)
@@ -283,12 +266,10 @@ fn old_map_layout_is_used_until_the_new_one_is_filled() {
 #[test]
 fn unusable_pinned_maps_are_replaced() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&client, one).endpoint(&task, two).apply();
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
+    cluster.apply();
     one.die();
     let layout = fs::read_dir(&one.bpf_dir)
         .unwrap()
@@ -316,8 +297,7 @@ fn device_added_later_serves_published_ports_too() {
     let host = &lab.hosts[0];
     let task = host.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
-    Cluster::new(&lab)
-        .endpoint(&task, host)
+    Cluster::with_tasks(&lab, &[&task])
         .publish(Protocol::Tcp, &[&task])
         .apply();
     let namespace = host.namespace.name();

@@ -153,14 +153,10 @@ fn program(host: &Host) -> u32 {
 /// while no daemon does, and `after` starts the new one.
 fn upgrade(before: impl Fn(&Host), after: impl Fn(&Host)) {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (client, task) = (one.container(2), two.container(3));
-    let mut cluster = Cluster::new(&lab);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
     cluster
-        .endpoint(&client, one)
-        .endpoint(&task, two)
         .vip(&[&task])
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[&task])
@@ -229,8 +225,7 @@ fn connections_that_begin_during_a_change_of_the_map_layout_survive() {
     let lab = Lab::new(1);
     let host = &lab.hosts[0];
     let (client, task) = (host.container(2), host.container(3));
-    let mut cluster = Cluster::new(&lab);
-    cluster.endpoint(&client, host).endpoint(&task, host);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
     cluster.vip(&[&task]).apply();
     let _server = Server::start(&task.namespace, "task", PORT);
     let open = || {

@@ -128,9 +128,7 @@ fn tasks_on(lab: &Lab, cluster: &mut Cluster<'_>) -> Vec<Container> {
 
 fn connections_survive(address: IpAddr, encryption: Encryption) {
     let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let mut cluster = Cluster::new(&lab);
     cluster.encryption(encryption).keys();
     let tasks = tasks_on(&lab, &mut cluster);
@@ -204,9 +202,7 @@ fn connections_survive_moves_of_a_floating_ipv6_address_on_an_encrypted_network(
 #[test]
 fn clients_that_only_listen_survive_the_loss_of_the_holder() {
     let (lab, address) = (Lab::new(3), underlay(50));
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let mut cluster = Cluster::new(&lab);
     let tasks = tasks_on(&lab, &mut cluster);
     let tasks = [&tasks[1], &tasks[2]];
@@ -267,15 +263,11 @@ fn connection_may_alternate_between_nodes_with_or_without_direct_return() {
 #[test]
 fn one_client_port_may_go_to_two_floating_ips_of_one_task() {
     let lab = Lab::new(3);
-    let [one, two, three] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two, three] = lab.hosts();
     let task = three.container(2);
     let _server = Server::start(&task.namespace, "task", PORT);
-    let mut cluster = Cluster::new(&lab);
-    cluster
-        .endpoint(&task, three)
-        .publish(Protocol::Tcp, &[&task]);
+    let mut cluster = Cluster::with_tasks(&lab, &[&task]);
+    cluster.publish(Protocol::Tcp, &[&task]);
     let holders = [
         (underlay(50), one),
         (underlay(51), two),
@@ -299,9 +291,7 @@ fn one_client_port_may_go_to_two_floating_ips_of_one_task() {
 #[test]
 fn floating_ip_answers_everywhere_without_a_daemon_and_exposes_nothing_of_the_host() {
     let lab = Lab::new(2);
-    let [one, two] = &lab.hosts[..] else {
-        unreachable!()
-    };
+    let [one, two] = lab.hosts();
     let (task, bystander) = (two.container(2), one.bystander());
     let _servers = [
         Server::start(&task.namespace, "task", PORT),
@@ -371,9 +361,7 @@ fn floating_ip_answers_everywhere_without_a_daemon_and_exposes_nothing_of_the_ho
 fn deposed_holder_falls_silent_without_its_daemon_and_stays_so_after_a_restart() {
     for address in [underlay(50), underlay_v6(50)] {
         let lab = Lab::new(2);
-        let [one, two] = &lab.hosts[..] else {
-            unreachable!()
-        };
+        let [one, two] = lab.hosts();
         let (mut stale, mut current) = (Cluster::new(&lab), Cluster::new(&lab));
         announce(stale.float(address, one, None), &[one, two], address);
         one.die();

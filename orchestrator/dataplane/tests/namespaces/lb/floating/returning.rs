@@ -37,13 +37,10 @@ fn abort(stream: TcpStream) {
 fn returning_holder_resets_no_connection_from_the_port_of_one_that_it_once_had() {
     for is_first_task_gone in [false, true] {
         let (lab, address) = (Lab::new(3), underlay(50));
-        let [one, two, three] = &lab.hosts[..] else {
-            unreachable!()
-        };
+        let [one, two, three] = lab.hosts();
         let (first, second) = (two.container(2), three.container(3));
         let _servers = [&first, &second].map(|task| Server::start(&task.namespace, "task", PORT));
-        let mut cluster = Cluster::new(&lab);
-        cluster.endpoint(&first, two).endpoint(&second, three);
+        let mut cluster = Cluster::with_tasks(&lab, &[&first, &second]);
         cluster.publish(Protocol::Tcp, &[&first]);
         announce(
             cluster.float(address, one, None),
