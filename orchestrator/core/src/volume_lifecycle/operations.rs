@@ -102,10 +102,13 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
     for operation in Vec::from_iter(tx.operations().cloned()) {
         let group = Group::of(tx, &operation.volumes);
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
-        let fault = node_fault(tx, &operation).or_else(|| task_fault(tx, &operation, &group));
+        let is_due = operation.phase == Phase::Prepared && may_stop(tx, &operation, &tasks);
+        let fault = node_fault(tx, &operation, is_due || operation.excludes_tasks())
+            .or_else(|| task_fault(tx, &operation, &group))
+            .or_else(|| outage_behind_job(tx, &operation, &tasks));
         if let Some(fault) = fault {
             abort(tx, &operation, Abort::Failed(fault));
-        } else if operation.phase == Phase::Prepared && may_stop(tx, &operation, &tasks) {
+        } else if is_due {
             enter(tx, &operation, Phase::Stopping);
         } else if operation.phase == Phase::Stopping && has_stopped(tx, &operation) {
             match operation.kind() {
@@ -118,20 +121,25 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
     }
 }
 
-/// An operation outlasts a short outage, unless tasks are waiting for it.
-fn node_fault(state: &State, operation: &Operation) -> Option<String> {
+/// An operation outlasts a short outage, unless it has stopped its tasks or is about to.
+fn node_fault(state: &State, operation: &Operation, stops_tasks: bool) -> Option<String> {
     operation.needed_nodes().find_map(|id| {
         let Some(node) = state.node(id) else {
             return Some("one of its nodes was removed".to_owned());
         };
         let is_working = node.may_serve() && node.unfit.is_none();
-        let is_down = node.is_lost() || (operation.excludes_tasks() && !is_working);
+        let is_down = node.is_lost() || (stops_tasks && !is_working);
         let is_closed = operation.kind() != OperationKind::Backup
             && *id == operation.worker
             && node.spec.availability != Availability::Active
             && Some(id) != operation.source.as_ref();
         let name = node.name();
-        (is_down.then(|| format!("node {name} is down")))
+        let describe = || match node.unfit.as_ref().filter(|_| node.may_serve()) {
+            Some(unfit) => format!("node {name} is unfit: {}", unfit.cause),
+            None => format!("node {name} is down"),
+        };
+        is_down
+            .then(describe)
             .or_else(|| is_closed.then(|| format!("node {name} takes no new tasks")))
     })
 }
@@ -172,6 +180,32 @@ fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<Str
         (is_rejected || has_no_room || has_no_address)
             .then(|| format!("node {name} cannot run a task: {error}"))
     })
+}
+
+/// Why a move gives way: it waits for a job while a replica waits for the move. The job may run for
+/// hours, or need that replica.
+fn outage_behind_job(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> Option<String> {
+    let (Work::Move { is_automatic }, Phase::Prepared) = (&operation.work, operation.phase) else {
+        return None;
+    };
+    let source = state.node(operation.source.as_ref()?)?;
+    if !is_automatic && !source.is_open() {
+        // The replica could not start there either.
+        return None;
+    }
+    let wanted = || tasks.iter().filter(|task| task.is_wanted());
+    let job = wanted().find(|task| task.runs_once && may_write(task))?;
+    // If a wanted task has ended, its restart policy has yet to decide.
+    let running = wanted().filter(|task| may_write(task) || task.status.state.is_terminal());
+    let running = BTreeSet::from_iter(running.filter_map(|task| volume_binding::replica(task)));
+    let (service, slot) = wanted()
+        .filter(|task| !task.runs_once)
+        .filter_map(|task| volume_binding::replica(task))
+        .find(|replica| !running.contains(replica))?;
+    let (job, _) = volume_binding::replica(job)?;
+    Some(format!(
+        "{service}.{slot} would be down until the job {job} has ended"
+    ))
 }
 
 /// Whether every replica of a move is prepared on the target, and no job would be interrupted.

@@ -232,9 +232,8 @@ fn replicas_move_one_at_a_time_and_the_others_keep_running() {
     );
 }
 
-#[test]
-fn move_waits_for_a_job_and_repeats_no_finished_task() {
-    let (mut bench, once) = Bench::tracking(without_restarts(db("move")));
+/// Starts a job on the volume, and a move that waits for it.
+fn move_behind_job(bench: &mut Bench) -> ServiceId {
     let mut job = with_volume(service_spec("job", 1), "data");
     job.mode = ServiceMode::ReplicatedJob {
         max_concurrent: 1,
@@ -245,6 +244,42 @@ fn move_waits_for_a_job_and_repeats_no_finished_task() {
     bench.drain(0);
     bench.finish_phase();
     assert_eq!(bench.operation().phase, Phase::Prepared);
+    job
+}
+
+#[test]
+fn replica_that_crashes_does_not_wait_for_the_job_that_delays_its_move() {
+    let (mut bench, id) = Bench::tracking(db("move"));
+    let job = move_behind_job(&mut bench);
+    bench.report(&bench.serving(&id), TaskState::Failed);
+    bench.run_for(10);
+    assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
+    bench.report(&bench.serving(&job), TaskState::Complete);
+    bench.run_for(60);
+    bench.copy_all();
+    assert_ne!(bench.serving(&id).node, Some(bench.node(0)));
+    assert_eq!(bench.tasks(&job).len(), 1);
+}
+
+#[test]
+fn move_with_an_unfit_node_fails_before_it_stops_a_task() {
+    for unfit in [0, 1] {
+        let (mut bench, id) = Bench::tracking(db("move"));
+        let old = bench.serving(&id).id;
+        bench.move_to("data", 1).unwrap();
+        bench.tell(OperationEvent::Progress(Progress::default()));
+        bench.set_unfit(unfit, true);
+        bench.finish_phase();
+        assert!(bench.task(&old).is_wanted());
+        let outcome = bench.volume("data").outcome.clone().unwrap();
+        assert_says(&outcome.message, &["is unfit: engine down"]);
+    }
+}
+
+#[test]
+fn move_waits_for_a_job_and_repeats_no_finished_task() {
+    let (mut bench, once) = Bench::tracking(without_restarts(db("move")));
+    let job = move_behind_job(&mut bench);
     for id in [&once, &job] {
         bench.report(&bench.serving(id), TaskState::Complete);
     }
