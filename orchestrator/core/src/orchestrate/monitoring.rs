@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::predicates::is_up_to_date;
-use super::slots::Slot;
+use super::slots::{Slot, should_restart};
 use crate::objects::service::{UpdateConfig, UpdateState};
 use crate::objects::task::RestartCondition;
 use crate::objects::{Service, Task};
@@ -44,9 +44,14 @@ pub(super) fn is_made_by(since: Timestamp, service: &Service, task: &Task) -> bo
     task.meta.created_at >= since && task.is_successor() && is_up_to_date(service, task)
 }
 
-/// Whether a task counts as a failure of the update in progress: it ended by itself before the time
-/// for which new tasks are watched was over.
-fn is_failure(service: &Service, task: &Task) -> bool {
+/// Whether a task was lost with its node before it ran, and its restart policy allows no other.
+pub(super) fn is_abandoned(task: &Task, slot: &Slot) -> bool {
+    task.is_given_up && task.running_since.is_none() && !should_restart(task, slot)
+}
+
+/// Whether a task counts as a failure of the update in progress: it was abandoned, or it ended by
+/// itself before the time for which new tasks are watched was over.
+fn is_failure(service: &Service, slot: &Slot, task: &Task) -> bool {
     let Some(since) = rolling_since(service) else {
         return false;
     };
@@ -58,6 +63,7 @@ fn is_failure(service: &Service, task: &Task) -> bool {
             .as_ref()
             .is_some_and(|policy| policy.condition != RestartCondition::Any);
     let ended = task.is_unhealthy()
+        || is_abandoned(task, slot)
         || matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
         || (task.status.state == TaskState::Complete && !may_finish);
     let early = task
@@ -69,5 +75,5 @@ fn is_failure(service: &Service, task: &Task) -> bool {
 /// The first task with which a slot has failed in the update in progress. A slot counts once,
 /// however often it is restarted.
 pub(super) fn first_failure<'a>(service: &Service, slot: &'a Slot) -> Option<&'a Arc<Task>> {
-    slot.0.iter().find(|task| is_failure(service, task))
+    slot.0.iter().find(|task| is_failure(service, slot, task))
 }

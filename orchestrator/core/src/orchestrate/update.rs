@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use super::monitoring::{config, first_failure, is_made_by, is_rollback, monitor, rolling_since};
+use super::monitoring::{
+    config, first_failure, is_abandoned, is_made_by, is_rollback, monitor, rolling_since,
+};
 use super::predicates::{is_drained, is_settled, is_up_to_date, lost_node, takes_tasks};
 use super::slots::{Slot, Slots};
 use super::wish::{Request, Successor, Wish};
@@ -316,7 +318,9 @@ fn is_busy(
         let end = failed.status.since.awaited(config(service).delay, tx.now());
         return end.inspect(|end| alarm.set(*end)).is_some();
     }
-    let is_new = |task: &&Arc<Task>| task.is_successor() && is_up_to_date(service, task);
+    let is_new = |task: &&Arc<Task>| {
+        task.is_successor() && is_up_to_date(service, task) && !is_abandoned(task, slot)
+    };
     let Some(task) = slot.wanted().find(is_new) else {
         return false;
     };
@@ -369,7 +373,13 @@ pub(super) fn finish(tx: &mut Tx<'_>, service: Arc<Service>, slots: &Slots, alar
     let Some(since) = rolling_since(&service) else {
         return;
     };
-    let watched = monitor(&config(&service));
+    let config = config(&service);
+    let must_be_judged = config.failure_action != FailureAction::Continue;
+    if must_be_judged && failure(&service, &config, slots).is_some() {
+        // A task was abandoned in this pass.
+        return;
+    }
+    let watched = monitor(&config);
     let now = tx.now();
     for (_, slot) in concerned(tx, slots) {
         if is_dirty(&service, slot) {
@@ -377,7 +387,7 @@ pub(super) fn finish(tx: &mut Tx<'_>, service: Arc<Service>, slots: &Slots, alar
         }
         for task in slot.wanted() {
             match task.running_since.filter(|_| is_up(task)) {
-                _ if !is_made_by(since, &service, task) => {}
+                _ if !is_made_by(since, &service, task) || is_abandoned(task, slot) => {}
                 None => return,
                 Some(start) => {
                     if let Some(end) = start.awaited(watched, now) {

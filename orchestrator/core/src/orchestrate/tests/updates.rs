@@ -369,3 +369,28 @@ fn failed_task_of_a_start_first_update_is_replaced_only_after_the_restart_delay(
     let wait = next.not_before.unwrap().since(next.meta.created_at);
     assert_eq!(wait, RestartPolicy::DEFAULT_DELAY);
 }
+
+#[test]
+fn new_task_that_is_lost_and_never_restarted_is_a_failure_of_its_update() {
+    for (failure_action, end) in [
+        (FailureAction::Pause, UpdateState::Paused),
+        (FailureAction::Continue, UpdateState::Completed),
+    ] {
+        let mut spec = with_restart(RestartCondition::None, 0);
+        spec.update = Some(UpdateConfig {
+            failure_action,
+            ..UpdateConfig::default()
+        });
+        let (mut bench, id) = Bench::running(spec);
+        let old = bench.serving(&id);
+        bench.update(&id, new_image).unwrap();
+        let new = new_tasks(&bench, &id).remove(0);
+        bench.report(&new, TaskState::Ready);
+        bench.report(&old, TaskState::Shutdown);
+        assert_eq!(bench.task(&new.id).desired, DesiredState::Running);
+        let index = (0..3).find(|index| Some(bench.node(*index)) == new.node);
+        bench.find(index.unwrap(), crate::dispatch::Finding::HostGone);
+        bench.run_for(60);
+        assert_eq!(update_state(&bench, &id), Some(end));
+    }
+}
