@@ -112,13 +112,13 @@ impl Data {
             })
         });
         // A task may start and end within one entry.
-        let has_just_run_there = slot_of(after, task).any(|other| {
-            other.node == task.node
+        let has_just_run_elsewhere = slot_of(after, task).any(|other| {
+            other.node.as_ref() != Some(home)
                 && other.has_started()
                 && before.task(&other.id).is_some_and(|old| old.is_wanted())
         });
         ensure!(
-            !could_run || has_just_run_there,
+            !could_run || has_just_run_elsewhere,
             "a task leaves its data on {home}: {task:#?}"
         );
         Ok(())

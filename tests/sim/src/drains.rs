@@ -38,7 +38,10 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
             continue;
         };
         let replaced = slot_of(after, task).any(|other| is_settled(after, other));
-        let is_taken_over = slot_of(after, task).any(|t| t.is_wanted() && t.takeover.is_some());
+        // One entry may complete a takeover, and begin an update that discards the new task.
+        let mut others = slot_of(before, task).chain(slot_of(after, task));
+        let is_taken_over =
+            others.any(|new| new.id != task.id && new.is_wanted() && new.takeover.is_some());
         if replaced || is_taken_over || !is_up_to_date(service, task) {
             continue;
         }

@@ -303,6 +303,18 @@ fn is_blocked(state: &State, task: &Task) -> bool {
     (task.status.state == TaskState::New && out_of_addresses)
         || (task.status.state == TaskState::Pending && !placement::fits_somewhere(state, task))
         || (task.status.state == TaskState::Pending && waits_for_volume(state, task))
+        || is_queued_behind_job(state, task)
+}
+
+/// Whether a job's task waits for an operation that waits for a running job. Otherwise, jobs that
+/// overlap would delay the operation forever.
+fn is_queued_behind_job(state: &State, task: &Task) -> bool {
+    let volumes = user::volumes::of(task);
+    let is_awaited = |operation: &Arc<Operation>| {
+        waits_for_job(state, operation)
+            && volumes.iter().any(|name| operation.volumes.contains(name))
+    };
+    task.runs_once && !task.has_started() && state.operations().any(is_awaited)
 }
 
 /// Whether a service has replacements prepared on the target of a move that waits for a job, each

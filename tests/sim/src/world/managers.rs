@@ -230,6 +230,9 @@ impl World<'_> {
                 term,
                 data,
             } => {
+                if at > self.ledger.last {
+                    self.trace.entry(self.now, at, &data);
+                }
                 if self.ledger.applied(self.now, at, term, &data)? {
                     self.running_addresses_are_unique()?;
                 }

@@ -4,12 +4,15 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use orch_core::level::Level;
+use orch_core::objects::{Node, Task};
+use orch_core::store::{self, Change, Object};
 use orch_core::time::Timestamp;
 
 use super::{Event, ForManager};
 
 /// Number of characters of an event that are kept.
-const WIDTH: usize = 160;
+const WIDTH: usize = 320;
 
 /// The most recent events of a run, as lines of text.
 #[derive(Debug)]
@@ -42,6 +45,17 @@ impl Trace {
         }
     }
 
+    /// Adds a line for each change of a committed entry.
+    pub(super) fn entry(&mut self, now: Timestamp, index: u64, data: &[u8]) {
+        if self.kept == 0 {
+            return;
+        }
+        let changes: Vec<Change> = store::decode(data, Level::CURRENT).unwrap_or_default();
+        for change in &changes {
+            self.note(now, &format!("entry {index}: {}", describe(change)));
+        }
+    }
+
     pub(super) fn note(&mut self, now: Timestamp, words: &str) {
         if self.kept == 0 {
             return;
@@ -56,6 +70,52 @@ impl Trace {
         self.lines
             .push_back(format!("{:9.3} {words}", since.as_secs_f64()));
     }
+}
+
+/// The fields of a change that most often explain a violation.
+fn describe(change: &Change) -> String {
+    match change {
+        Change::Put(Object::Task(task)) => describe_task(task),
+        Change::Put(Object::Node(node)) => describe_node(node),
+        Change::Put(Object::Service(service)) => format!(
+            "service {} {} {:?} {:?}",
+            service.id, service.spec.name, service.spec.mode, service.update_status
+        ),
+        Change::Put(Object::Operation(operation)) => format!(
+            "operation {:?} {:?} of {:?} from {:?} to {}",
+            operation.kind(),
+            operation.phase,
+            operation.volumes,
+            operation.source,
+            operation.worker
+        ),
+        Change::Put(_) | Change::Remove(_) => format!("{change:?}"),
+    }
+}
+
+fn describe_task(task: &Task) -> String {
+    format!(
+        "task {} of {:?} {:?} on {:?}: desired {:?}, is {:?}, for {:?} {}",
+        task.id,
+        task.service(),
+        task.slot(),
+        task.node,
+        task.desired,
+        task.status.state,
+        task.reason(),
+        task.status.error
+    )
+}
+
+fn describe_node(node: &Node) -> String {
+    format!(
+        "node {} {:?} {:?} {:?}, unfit: {}",
+        node.id,
+        node.spec.role,
+        node.spec.availability,
+        node.status.state,
+        node.unfit.is_some()
+    )
 }
 
 impl fmt::Display for Trace {

@@ -46,6 +46,15 @@ impl World<'_> {
                 }
             }
         }
+        if leaders
+            .iter()
+            .any(|leader| self.managers[*leader].paused_until > Some(self.now))
+        {
+            // A leader measures silence in ticks, and gets none while it is paused.
+            for manager in &mut self.managers {
+                manager.seen = self.now.min(manager.seen + EVERY);
+            }
+        }
         let mut led = false;
         for leader in leaders {
             let reached = self.reached_from(leader);
