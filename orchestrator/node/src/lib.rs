@@ -22,6 +22,8 @@ mod bulk;
 pub mod dns;
 pub mod doctor;
 pub mod engine;
+#[cfg(test)]
+mod fixture;
 pub mod host;
 mod listeners;
 mod locks;

@@ -165,3 +165,74 @@ fn publish(outgoing: &Outgoing, assignment: Assignment) {
         change == Change::Tasks
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use orch_core::ids::{NodeId, TaskId};
+    use orch_core::objects::SlotId;
+
+    use super::*;
+    use crate::fixture::task_in;
+
+    fn with_tasks(ids: &[u128]) -> Assignment {
+        let task = |id: &u128| Arc::new(task_in(SlotId::Number(1), *id, Default::default()));
+        Assignment {
+            tasks: ids.iter().map(task).collect(),
+            ..Assignment::default()
+        }
+    }
+
+    #[test]
+    fn change_of_traffic_is_passed_on_but_only_one_of_tasks_wakes_the_readers() {
+        let (outgoing, reader) = watch::channel(Some(Arc::new(with_tasks(&[1]))));
+        let mut next = with_tasks(&[1]);
+        let name = (orch_core::network::Vni(4096), "1.0.0.10".to_owned());
+        Arc::make_mut(&mut next.network)
+            .reverse_names
+            .insert(name, "web".to_owned());
+        publish(&outgoing, next.clone());
+        assert_eq!(reader.borrow().as_deref(), Some(&next));
+        assert!(!reader.has_changed().unwrap());
+        publish(&outgoing, with_tasks(&[1, 2]));
+        assert!(reader.has_changed().unwrap());
+    }
+
+    #[test]
+    fn slow_disk_delays_new_tasks_but_not_the_removal_of_saved_ones() {
+        let (_link, incoming) = watch::channel(Some(with_tasks(&[2, 3])));
+        let outgoing = Outgoing::new(None);
+        publish_known_tasks(&outgoing, &incoming, &with_tasks(&[1, 2]));
+        assert_eq!(outgoing.borrow().as_deref(), Some(&with_tasks(&[2])));
+    }
+
+    #[tokio::test]
+    async fn new_task_is_rejected_until_the_assignment_can_be_saved() {
+        let root = tempfile::tempdir().unwrap();
+        let seal = orchd_trust::fixtures::seal(root.path());
+        let directory = root.path().join("agent");
+        std::fs::write(&directory, "not a directory").unwrap();
+        let kept = SavedAssignment::new(&directory, NodeId::from_random(1), seal);
+        let (link, incoming) = watch::channel(None);
+        let (outgoing, mut reader) = watch::channel(Some(Arc::new(with_tasks(&[1]))));
+        let network = watch::Sender::default();
+        let mut expect = async |tasks: usize, is_rejected: bool| {
+            let is_expected = |assignment: &Assignment| {
+                let id = TaskId::from_random(2);
+                assignment.tasks.len() == tasks
+                    && assignment.unreadable.contains_key(&id) == is_rejected
+            };
+            let waiting = reader.wait_for(|next| next.as_deref().is_some_and(is_expected));
+            let seen = tokio::time::timeout(Duration::from_secs(60), waiting).await;
+            assert!(seen.is_ok(), "no assignment with {tasks} tasks");
+        };
+        let leader = async {
+            link.send_replace(Some(with_tasks(&[1, 2])));
+            expect(1, true).await;
+            std::fs::remove_file(&directory).unwrap();
+            std::fs::create_dir(&directory).unwrap();
+            expect(2, false).await;
+            drop(link);
+        };
+        tokio::join!(follow_tasks(incoming, kept, &network, &outgoing), leader);
+    }
+}

@@ -250,3 +250,96 @@ pub(super) const HAS_OPTIONS: &str = "it has driver options, so its data is outs
 fn unreadable(error: &io::Error) -> Readiness {
     Readiness::Refused(format!("its directory is unusable ({error})"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::Arc;
+
+    use orch_core::objects::mount::Mount;
+    use orch_core::objects::task::TaskSpec;
+    use orch_core::task_state::DesiredState;
+
+    use super::*;
+    use crate::fixture::{assigned_volume, current_copy, task_in};
+    use crate::volumes::layout::DATA;
+
+    fn mount(name: &str, no_copy: bool) -> Mount {
+        let source = MountSource::Volume {
+            name: Some(name.to_owned()),
+            labels: Default::default(),
+            driver: None,
+            options: Default::default(),
+            no_copy,
+            subpath: None,
+        };
+        Mount {
+            target: format!("/{name}"),
+            source,
+            read_only: false,
+        }
+    }
+
+    fn spec() -> TaskSpec {
+        let mut spec = TaskSpec::default();
+        spec.container.mounts = vec![mount("data", false), mount("cache", false)];
+        spec
+    }
+
+    #[test]
+    fn only_a_wanted_replica_waits_for_an_unverified_volume() {
+        let (replica, global) = (SlotId::Number(1), SlotId::Node(NodeId::from_random(1)));
+        for (slot, desired, is_unverified, waits) in [
+            (&replica, DesiredState::Running, true, true),
+            (&replica, DesiredState::Running, false, false),
+            (&replica, DesiredState::Shutdown, true, false),
+            (&global, DesiredState::Running, true, false),
+        ] {
+            let task = task_in(slot.clone(), 1, spec());
+            let mut assignment = assigned_volume(|volume| volume.is_unverified = is_unverified);
+            assignment.tasks.push(Arc::new(Task {
+                desired,
+                ..task.clone()
+            }));
+            assert_eq!(must_wait(&task, &assignment), waits, "{slot} {desired:?}");
+        }
+    }
+
+    #[test]
+    fn image_fills_no_volume_that_is_on_its_way() {
+        let mut container = spec().container;
+        Volumes::leave_empty(&mut container, &["data".to_owned()]);
+        assert_eq!(
+            container.mounts,
+            [mount("data", true), mount("cache", false)]
+        );
+    }
+
+    #[test]
+    fn activating_another_copy_keeps_the_data_that_it_replaces() {
+        let (old, new) = (current_copy(1), current_copy(2));
+        for (step, expected) in [(Admission::Clear, None), (Admission::Install, Some("new"))] {
+            let directory = tempfile::tempdir().unwrap();
+            let layout = Layout::at(directory.path());
+            let write = |copy: &std::path::Path, text: &str| {
+                fs::create_dir_all(copy.join(DATA)).unwrap();
+                fs::write(copy.join(DATA).join("rows"), text).unwrap();
+            };
+            let read =
+                |copy: &std::path::Path| fs::read_to_string(copy.join(DATA).join("rows")).ok();
+            write(layout.root(), "old");
+            activate(&layout, &old, Admission::Mark).unwrap();
+            if let Some(text) = expected {
+                write(&layout.partial(&new.id), text);
+                layout.seal(&new.id).unwrap();
+            }
+            activate(&layout, &new, step).unwrap();
+            assert_eq!(
+                layout.marker().unwrap(),
+                Some(Marker::Active(new.id.clone()))
+            );
+            assert_eq!(read(layout.root()).as_deref(), expected);
+            assert_eq!(read(&layout.beside(&old.id)).as_deref(), Some("old"));
+        }
+    }
+}

@@ -441,3 +441,31 @@ impl Volumes {
         Ok(preparing.await?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn final_pass_accepts_only_success_and_a_lasting_cause_is_not_retried() {
+        let full = "write failed: No space left on device (28)";
+        for (code, messages, in_pre_copy, in_final_pass) in [
+            (Some(0), "", "complete", "complete"),
+            (Some(24), "file has vanished", "complete", "fatal"),
+            (Some(23), "failed verification", "partial", "fatal"),
+            (Some(23), full, "fatal", "fatal"),
+            (Some(12), "connection unexpectedly closed", "retry", "retry"),
+            (Some(12), full, "fatal", "fatal"),
+            (None, "", "retry", "retry"),
+            (Some(2), "protocol incompatibility", "fatal", "fatal"),
+        ] {
+            let found = [false, true].map(|is_final| match judge(code, messages, is_final) {
+                Ok(true) => "complete",
+                Ok(false) => "partial",
+                Err(Fault::Transient(_)) => "retry",
+                Err(Fault::Fatal(_)) => "fatal",
+            });
+            assert_eq!(found, [in_pre_copy, in_final_pass], "{code:?} {messages}");
+        }
+    }
+}

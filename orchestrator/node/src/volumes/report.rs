@@ -147,3 +147,52 @@ async fn add_ages(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use orch_core::objects::Volume;
+
+    use super::*;
+    use crate::fixture::assigned_volume;
+
+    fn copy(id: u128, state: DiskState) -> DiskCopy {
+        DiskCopy {
+            id: CopyId::from_random(id),
+            is_in_place: state == DiskState::Active,
+            state,
+            is_empty: false,
+            lineage: None,
+            as_of: None,
+        }
+    }
+
+    fn staged_from(source: u128) -> DiskState {
+        let (id, timeline) = (CopyId::from_random(source), None);
+        DiskState::Staged {
+            source: StagingSource::Copy { id, timeline },
+            is_complete: true,
+        }
+    }
+
+    #[test]
+    fn staged_copy_is_reported_unless_its_source_is_on_the_same_disk() {
+        let reported = vec![copy(1, DiskState::Active), copy(2, staged_from(9))];
+        let disk = DiskVolume {
+            copies: [reported.clone(), vec![copy(3, staged_from(1))]].concat(),
+            has_unmarked_data: false,
+        };
+        assert_eq!(without_captures(disk).copies, reported);
+    }
+
+    #[test]
+    fn only_copies_that_a_user_may_have_to_choose_from_are_scanned() {
+        let is_scanned = |id, edit: fn(&mut Volume)| {
+            needs_age(&assigned_volume(edit), "data", &copy(id, DiskState::Active))
+        };
+        assert!(!is_scanned(1, |_| {}));
+        assert!(is_scanned(1, |volume| volume.is_unverified = true));
+        assert!(is_scanned(1, |volume| volume.current = None));
+        assert!(is_scanned(2, |_| {}));
+        assert!(!is_scanned(2, |volume| volume.operation = Some(CopyId::from_random(2))));
+    }
+}

@@ -161,7 +161,7 @@ impl Worker {
             self.pass(&mut copiers, &format!("pass {passes}"), false)
                 .await?;
             let before = std::mem::replace(&mut last, began.elapsed());
-            if passes == MAX_PRE_COPIES || last <= SHORT_PASS || last > before / 2 {
+            if !is_worth_repeating(passes, before, last) {
                 return Ok((copiers, passes, last));
             }
         }
@@ -285,6 +285,11 @@ impl Worker {
     }
 }
 
+/// Whether another pre-copy would shorten the final pass, by the durations of the last two.
+fn is_worth_repeating(passes: usize, before: Duration, last: Duration) -> bool {
+    passes < MAX_PRE_COPIES && last > SHORT_PASS && last <= before / 2
+}
+
 /// The files and the bytes of all volumes.
 fn totals(copiers: &[Copier]) -> (u64, u64) {
     let usages = copiers.iter().map(|copier| copier.usage);
@@ -322,5 +327,26 @@ pub(super) async fn guard_disk(directory: PathBuf) -> io::Error {
     tokio::select! {
         error = repeat(SPACE_INTERVAL, |directory| check_space(directory, 0)) => error,
         error = repeat(SYNC_INTERVAL, sync_file_system) => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pre_copy_ends_when_it_is_short_or_does_not_catch_up_or_has_run_three_times() {
+        let seconds = Duration::from_secs;
+        assert!(is_worth_repeating(1, Duration::MAX, seconds(600)));
+        assert!(!is_worth_repeating(1, Duration::MAX, seconds(3)));
+        assert!(is_worth_repeating(2, seconds(600), seconds(60)));
+        assert!(!is_worth_repeating(2, seconds(600), seconds(400)));
+        assert!(!is_worth_repeating(3, seconds(60), seconds(10)));
+    }
+
+    #[test]
+    fn copy_that_does_not_fit_fails_as_a_full_disk() {
+        let error = check_space(&std::env::temp_dir(), u64::MAX).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
 }

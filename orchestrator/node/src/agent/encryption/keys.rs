@@ -79,3 +79,21 @@ impl KeyFile {
             .context("cannot save the keys for encrypted networks")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_survive_a_restart_and_a_damaged_file_counts_as_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let seal = orchd_trust::fixtures::seal(directory.path());
+        let file = KeyFile::new(directory.path(), seal);
+        assert_eq!(file.load(), None);
+        let keys = Keys::fresh(b"certificate");
+        file.save(&keys).await.unwrap();
+        assert_eq!(file.load(), Some(keys));
+        std::fs::write(&file.path, "damaged").unwrap();
+        assert_eq!(file.load(), None);
+    }
+}

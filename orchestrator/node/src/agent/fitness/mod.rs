@@ -190,3 +190,34 @@ fn conclusion(host: Status, tunnels: Status) -> Option<FitnessReport> {
         isolated_for: tunnels.fault().map(|fault| fault.age),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use orch_core::fitness::HostFault;
+
+    use super::*;
+
+    #[test]
+    fn doubt_clears_no_fault_and_hides_none_of_the_host() {
+        use Status::{Failing, Passing, Unknown};
+        let fault = HostFault {
+            cause: "broken".to_owned(),
+            age: STEP,
+        };
+        let failing = || Failing(fault.clone());
+        for (host, tunnels, expected) in [
+            (Passing, Passing, Some((false, false))),
+            (Passing, failing(), Some((false, true))),
+            (Passing, Unknown, None),
+            (Unknown, Passing, None),
+            (Unknown, failing(), None),
+            (failing(), Unknown, Some((true, false))),
+            (failing(), failing(), Some((true, true))),
+        ] {
+            let report = conclusion(host.clone(), tunnels.clone());
+            let found =
+                report.map(|report| (report.fault.is_some(), report.isolated_for.is_some()));
+            assert_eq!(found, expected, "{host:?}, {tunnels:?}");
+        }
+    }
+}

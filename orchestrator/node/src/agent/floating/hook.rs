@@ -62,67 +62,82 @@ impl Hook {
     }
 
     async fn repeat(&self, address: IpAddr, epoch: u32) {
-        let (mut successes, mut failures) = (0_u32, 0_u32);
+        let mut attempts = Attempts::default();
         loop {
             self.client.connected_at_last().await;
-            let (claim, first, count) = match self.run(address).await {
-                Ok(()) => {
-                    (successes, failures) = (successes.saturating_add(1), 0);
-                    (Claim::Held, AFTER_SUCCESS, successes)
-                }
-                Err(error) => {
-                    tracing::warn!(%address, error, "the address hook has failed");
-                    failures = failures.saturating_add(1);
-                    (Claim::Failed(error), AFTER_FAILURE, failures)
-                }
-            };
-            // Once the address is here, an outage of the cloud's API is no reason to move it.
-            let obstacle = match &claim {
-                Claim::Failed(error) if successes == 0 && failures >= ATTEMPTS => {
-                    Some(Obstacle::HookFailed(error.clone()))
-                }
-                Claim::Failed(_) | Claim::Held | Claim::InUse(_) | Claim::Superseded => None,
-            };
-            let claim = Some((epoch, claim));
+            let result = run(Command::new(&self.path), address, self.timeout).await;
+            if let Err(error) = &result {
+                tracing::warn!(%address, error, "the address hook has failed");
+            }
+            let (outcome, pause) = attempts.record(epoch, result);
             self.outcomes
-                .send_modify(|all| drop(all.insert(address, Outcome { obstacle, claim })));
-            let pause = first.saturating_mul(2_u32.saturating_pow(count - 1));
-            tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
+                .send_modify(|all| drop(all.insert(address, outcome)));
+            tokio::time::sleep(pause).await;
         }
     }
+}
 
-    async fn run(&self, address: IpAddr) -> Result<(), String> {
-        let mut command = Command::new(&self.path);
-        command
-            .args(["acquire", &address.to_string()])
-            .process_group(0);
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
-        let cannot_run = |error| format!("cannot run {}: {error}", self.path.display());
-        let mut child = command.spawn().map_err(cannot_run)?;
-        let group = child.id().and_then(|pid| i32::try_from(pid).ok());
-        let group = group.map(|pid| ProcessGroup(Pid::from_raw(pid)));
-        let (stderr, mut tail) = (child.stderr.take(), Vec::new());
-        let exited = async {
-            let status = child.wait().await;
-            // Processes that it has left behind would keep standard error open.
-            drop(group);
-            status
+/// The runs of the hook in one epoch.
+#[derive(Default)]
+struct Attempts {
+    successes: u32,
+    /// Since the last success.
+    failures: u32,
+}
+
+impl Attempts {
+    /// Returns what to report about a run, and the pause before the next one.
+    fn record(&mut self, epoch: u32, result: Result<(), String>) -> (Outcome, Duration) {
+        let (claim, obstacle, first, count) = match result {
+            Ok(()) => {
+                (self.successes, self.failures) = (self.successes.saturating_add(1), 0);
+                (Claim::Held, None, AFTER_SUCCESS, self.successes)
+            }
+            Err(error) => {
+                self.failures = self.failures.saturating_add(1);
+                // Once the address is here, an outage of the cloud's API is no reason to move it.
+                let gives_up = self.successes == 0 && self.failures >= ATTEMPTS;
+                let obstacle = gives_up.then(|| Obstacle::HookFailed(error.clone()));
+                (Claim::Failed(error), obstacle, AFTER_FAILURE, self.failures)
+            }
         };
-        let both = async { tokio::join!(exited, read_tail(stderr, &mut tail)).0 };
-        let status = match tokio::time::timeout(self.timeout, both).await {
-            Ok(status) => status.map_err(cannot_run)?,
-            Err(_) => return Err(format!("timed out after {:?}", self.timeout)),
-        };
-        let text = String::from_utf8_lossy(&tail);
-        let line = text.trim_end().lines().last().unwrap_or_default();
-        match line.replace(char::is_control, " ") {
-            _ if status.success() => Ok(()),
-            line if line.is_empty() => Err(status.to_string()),
-            line => Err(format!("{line} ({status})")),
-        }
+        let pause = first.saturating_mul(2_u32.saturating_pow(count - 1));
+        let claim = Some((epoch, claim));
+        (Outcome { obstacle, claim }, pause.min(LONGEST_PAUSE))
+    }
+}
+
+async fn run(mut command: Command, address: IpAddr, timeout: Duration) -> Result<(), String> {
+    let program = PathBuf::from(command.as_std().get_program());
+    command
+        .args(["acquire", &address.to_string()])
+        .process_group(0);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let cannot_run = |error| format!("cannot run {}: {error}", program.display());
+    let mut child = command.spawn().map_err(cannot_run)?;
+    let group = child.id().and_then(|pid| i32::try_from(pid).ok());
+    let group = group.map(|pid| ProcessGroup(Pid::from_raw(pid)));
+    let (stderr, mut tail) = (child.stderr.take(), Vec::new());
+    let exited = async {
+        let status = child.wait().await;
+        // Processes that it has left behind would keep standard error open.
+        drop(group);
+        status
+    };
+    let both = async { tokio::join!(exited, read_tail(stderr, &mut tail)).0 };
+    let status = match tokio::time::timeout(timeout, both).await {
+        Ok(status) => status.map_err(cannot_run)?,
+        Err(_) => return Err(format!("timed out after {timeout:?}")),
+    };
+    let text = String::from_utf8_lossy(&tail);
+    let line = text.trim_end().lines().last().unwrap_or_default();
+    match line.replace(char::is_control, " ") {
+        _ if status.success() => Ok(()),
+        line if line.is_empty() => Err(status.to_string()),
+        line => Err(format!("{line} ({status})")),
     }
 }
 
@@ -143,5 +158,50 @@ async fn read_tail(stream: Option<impl AsyncRead + Unpin>, tail: &mut Vec<u8>) {
     while let Ok(count @ 1..) = stream.read(&mut buffer).await {
         tail.extend(&buffer[..count]);
         tail.drain(..tail.len().saturating_sub(MESSAGE_BYTES));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For each run: whether the node gives the address up, and the pause in seconds.
+    fn after<const N: usize>(successes: [bool; N]) -> [(bool, u64); N] {
+        let mut attempts = Attempts::default();
+        successes.map(|is_success| {
+            let result = is_success.then_some(()).ok_or_else(String::new);
+            let (outcome, pause) = attempts.record(1, result);
+            (outcome.obstacle.is_some(), pause.as_secs())
+        })
+    }
+
+    #[test]
+    fn third_failure_gives_an_address_up_unless_it_has_arrived() {
+        assert_eq!(after([false; 3]), [(false, 1), (false, 2), (true, 4)]);
+        assert_eq!(after([true, false, false, false])[3], (false, 4));
+        assert_eq!(after([true; 100])[99], (false, 60));
+    }
+
+    #[tokio::test]
+    async fn result_has_the_last_error_line_and_does_not_wait_for_leftover_processes() {
+        let long = Duration::from_secs(60);
+        for (script, timeout, error) in [
+            ("tail -f /dev/null &", long, None),
+            (
+                "seq 99999 >&2; echo cannot $0 $1 >&2; exit 3",
+                long,
+                Some("cannot acquire 192.0.2.1 (exit status: 3)"),
+            ),
+            (
+                "tail -f /dev/null",
+                Duration::from_millis(10),
+                Some("timed out after 10ms"),
+            ),
+        ] {
+            let mut command = Command::new("sh");
+            command.args(["-c", script]);
+            let result = run(command, [192, 0, 2, 1].into(), timeout).await;
+            assert_eq!(result.err().as_deref(), error);
+        }
     }
 }

@@ -5,12 +5,9 @@ use orch_core::ids::{ServiceId, TaskId};
 use orch_core::network::{Subnet, Vni};
 use orch_core::objects::network::NetworkSpec;
 use orch_core::objects::task::{
-    DnsConfig, LogDriver, NetworkAttachmentConfig, ResourceAmounts, Resources, TaskSpec,
-    TaskStatus, Ulimit,
+    DnsConfig, LogDriver, NetworkAttachmentConfig, ResourceAmounts, Resources, TaskSpec, Ulimit,
 };
 use orch_core::objects::{GenericAmounts, SlotId};
-use orch_core::task_state::TaskState;
-use orch_core::time::Timestamp;
 
 use super::*;
 
@@ -41,18 +38,11 @@ fn attachment(network: u128, address: &str) -> NetworkAttachment {
 }
 
 fn task(spec: TaskSpec) -> Task {
-    let owner = TaskOwner::Service {
-        labels: Default::default(),
-        id: ServiceId::from_random(1),
-        name: "web".to_owned(),
-        slot: SlotId::Number(3),
-    };
-    let status = TaskStatus::new(TaskState::Assigned, Timestamp::default(), "");
     Task {
         spec_version: 1,
         node: Some(NodeId::from_random(2)),
         attachments: vec![attachment(1, "10.0.1.5/24"), attachment(2, "10.0.2.9/24")],
-        ..Task::new(TaskId::from_random(7), owner, spec.into(), status)
+        ..crate::fixture::task_in(SlotId::Number(3), 7, spec)
     }
 }
 
