@@ -43,7 +43,12 @@ impl Platform {
 
     /// Whether it is `OS/ARCHITECTURE` of a stored image, which has no variant.
     pub fn matches(&self, stored: &str) -> bool {
-        stored.split_once('/') == Some((&self.os, &self.architecture))
+        let architecture = match self.architecture.as_str() {
+            "x86_64" => "amd64",
+            "aarch64" => "arm64",
+            other => other,
+        };
+        stored.split_once('/') == Some((&self.os, architecture))
     }
 }
 

@@ -1,7 +1,7 @@
 //! `compose up`, and the preparation that it shares with `run`.
 //!
-//! Everything that can be wrong is found before a service, network or secret changes. Only images
-//! and files are sent earlier, because the checks need them.
+//! The project is checked before anything is built or sent. It is checked again with its images,
+//! which bring their platforms and volumes, before a service, network or secret changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -157,22 +157,16 @@ impl Prepared {
             false => BTreeSet::new(),
         };
         let mut plan = first_plan(cluster, &project, (&deployed, &files), &renewed).await?;
-        // Finds the mistakes in the files before the long steps.
-        read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
-
-        let mut images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
-        if purpose != Purpose::Restart {
-            plan.images.extend(
-                images
-                    .provide((&tool, &project), &selected, &deployed.services)
-                    .await?,
-            );
-        }
         let home = choose_home(cluster, &project, &mut plan).await?;
-        let stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
         let orphans = orphans(&tool, &project, &deployed, args.remove_orphans)?;
         let frees_ports = args.remove_orphans && !orphans.is_empty();
+        let mut stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
+        let mut images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         if purpose != Purpose::Restart {
+            check::run(cluster, &project, &stack, frees_ports).await?;
+            let provided = images.provide((&tool, &project), &selected, &deployed.services);
+            plan.images.extend(provided.await?);
+            stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
             check::run(cluster, &project, &stack, frees_ports).await?;
         }
         let mut outline = changed_outline((&project, &stack), &plan, &deployed, home.as_ref());

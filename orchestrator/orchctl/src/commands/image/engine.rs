@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use orch_api_types::orch::Caller;
 use orch_content::Digest;
+use orch_content::image::Platform;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -35,6 +36,8 @@ pub struct Image {
     /// `REPOSITORY@DIGEST` for each registry that it came from, or was pushed to.
     pub repo_digests: Vec<String>,
     created: String,
+    os: String,
+    architecture: String,
     #[serde(rename = "RootFS")]
     root_fs: RootFs,
     config: Config,
@@ -68,6 +71,12 @@ impl Image {
     /// The paths of its `VOLUME` instructions.
     pub fn volumes(&self) -> Vec<String> {
         self.config.volumes.keys().cloned().collect()
+    }
+
+    /// Whether it is for this platform. containerd's store may not say which one it is for.
+    fn is_for(&self, platform: &Platform) -> bool {
+        self.architecture.is_empty()
+            || platform.matches(&format!("{}/{}", self.os, self.architecture))
     }
 
     /// When it was built.
@@ -140,6 +149,26 @@ impl Engine {
             Err(error) if error.is_not_found() => Ok(None),
             found => Ok(Some(found?)),
         }
+    }
+
+    /// Like [`Self::image`], but an image that lacks the `platform` counts as missing.
+    pub async fn image_for(&self, name: &str, platform: Option<Platform>) -> Result<Option<Image>> {
+        let image = self.image(name).await?;
+        let is_other = |wanted: &Platform| image.iter().any(|image| !image.is_for(wanted));
+        let Some(platform) = platform.filter(is_other) else {
+            return Ok(image);
+        };
+        // It may have several platforms. Engines before API 1.49 ignore the parameter.
+        let path = format!("/images/{}/json", crate::client::segment(name));
+        let call = self
+            .client
+            .get(&path)
+            .query("platform", &platform.to_json());
+        let has_platform = match call.json::<Image>().await {
+            Err(error) if error.is_not_found() => false,
+            variant => variant?.is_for(&platform),
+        };
+        Ok(image.filter(|_| has_platform))
     }
 
     /// Pulls an image, and shows the progress.

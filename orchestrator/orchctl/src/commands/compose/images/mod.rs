@@ -165,7 +165,7 @@ impl<'a> Images<'a> {
         else {
             return Ok(None);
         };
-        let local = self.local(&service.image).await?;
+        let local = self.local(service).await?;
         Ok(local.filter(|local| self.is_outdated(local, &current)).map(|local| format!(
             "service {name}: the local image {} ({}) is older than the deployed one. Add --build to build and \
              deploy this checkout, or --no-build to keep the deployed image",
@@ -207,15 +207,16 @@ impl<'a> Images<'a> {
         }
         let is_missing = match self.engines.is_empty() {
             true => self.named(&service.image).is_none(),
-            false => self.local(&service.image).await?.is_none(),
+            false => self.local(service).await?.is_none(),
         };
         Ok(is_missing || self.is_build_asked(service))
     }
 
-    /// An image of the engine that builds.
-    async fn local(&self, name: &str) -> Result<Option<Image>> {
+    /// A service's image in the engine that builds.
+    async fn local(&self, service: &Service) -> Result<Option<Image>> {
+        let platform = platform_of(service).filter(|_| !self.built.contains(&service.image));
         match self.engines.first() {
-            Some(engine) => engine.image(name).await,
+            Some(engine) => engine.image_for(&service.image, platform).await,
             None => Ok(None),
         }
     }
@@ -247,7 +248,7 @@ impl<'a> Images<'a> {
             return Ok(Some(known.clone()));
         }
         let local = if is_built {
-            self.local(name).await?
+            self.local(service).await?
         } else {
             None
         };
@@ -259,9 +260,7 @@ impl<'a> Images<'a> {
                 .is_some_and(|local| local.id == current.source_id || is_superseded(local));
             is_built
                 && self.stored(current).is_some_and(|stored| {
-                    let fits =
-                        platform_of(service).is_none_or(|wanted| wanted.matches(&stored.platform));
-                    (has_no_other && fits) || self.wishes.build == Build::Nothing
+                    (has_no_other && fits(service, stored)) || self.wishes.build == Build::Nothing
                 })
         };
         if let Some(current) = current.as_ref().filter(is_kept) {
@@ -271,12 +270,17 @@ impl<'a> Images<'a> {
             let is_named = !self.wishes.is_one_off || self.named(name).is_none();
             return self.push(0, &local, service, is_named).await;
         }
-        if let Some(artifact) = self.named(name) {
+        if let Some(artifact) = self.named(name).filter(|named| fits(service, named)) {
             return Ok(Some(pinned(name, artifact)));
         }
         if is_built && self.wishes.dry_run {
             return Ok(None);
         }
+        let is_usable = |current: &PinnedImage| {
+            self.stored(current)
+                .is_none_or(|stored| fits(service, stored))
+        };
+        let current = current.filter(is_usable);
         self.choose_unnamed(service, current).await
     }
 
@@ -290,7 +294,7 @@ impl<'a> Images<'a> {
         let mut found = None;
         for (index, engine) in self.engines.iter().enumerate().rev() {
             found = engine
-                .image(name)
+                .image_for(name, platform_of(service))
                 .await?
                 .map(|image| (index, image))
                 .or(found);
@@ -423,6 +427,11 @@ impl<'a> Images<'a> {
         self.provided.insert(key, pinned.clone());
         Ok(Some(pinned))
     }
+}
+
+/// Whether a pushed image is for the platform that a service asks for.
+fn fits(service: &Service, image: &Artifact) -> bool {
+    platform_of(service).is_none_or(|wanted| wanted.matches(&image.platform))
 }
 
 /// `None` also if the file names only a part of it, which the engine's export does not accept.
