@@ -16,6 +16,10 @@ const OUT_OF_MEMORY: &str = ": the container ran out of memory";
 /// How the message of a task begins whose container the engine refuses to stop.
 pub const CANNOT_STOP: &str = "the engine cannot stop it";
 
+/// How many [prevented starts](Cause::is_start_prevented) in a row a replica gets, whatever its
+/// restart policy. The engine reports a transient fault just as it does an unknown user.
+pub const START_ATTEMPTS: usize = 3;
+
 /// The cause of a task's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -4,5 +4,5 @@ pub mod cause;
 mod check;
 pub mod labels;
 
-pub use cause::{Cause, Problem};
+pub use cause::{Cause, Problem, START_ATTEMPTS};
 pub use check::Check;

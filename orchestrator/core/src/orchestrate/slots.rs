@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_common::START_ATTEMPTS;
+
 use crate::ids::ServiceId;
 use crate::objects::task::{RestartCondition, RestartPolicy, TaskOwner};
 use crate::objects::{Reason, Service, SlotId, Task};
@@ -203,7 +205,10 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
     let Some(policy) = &task.spec.restart else {
         return true;
     };
-    if always_fails_over(task) && !has_ended_by_itself(task) {
+    if always_fails_over(task)
+        && !has_ended_by_itself(task)
+        && failed_starts(task, slot) < START_ATTEMPTS
+    {
         return true;
     }
     let wanted = match policy.condition {
@@ -212,6 +217,16 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
         RestartCondition::None => false,
     };
     wanted && (policy.max_attempts == 0 || attempts(policy, task, slot) < policy.max_attempts)
+}
+
+/// How many tasks of the same spec in a row, up to this one, could not be started.
+fn failed_starts(task: &Task, slot: &Slot) -> usize {
+    let earlier = slot.history().rev().skip_while(|other| other.id != task.id);
+    earlier
+        .take_while(|other| {
+            other.spec_version == task.spec_version && other.was_kept_from_starting()
+        })
+        .count()
 }
 
 /// Whether a task's end is its own doing, and not that of its node.
@@ -246,7 +261,8 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
     if always_fails_over(task) {
         let is_earlier_exit =
             |t: &&Arc<Task>| t.id != task.id && has_ended_by_itself(t) && t.status.since >= since;
-        return same_spec.filter(is_earlier_exit).count() as u64;
+        let repeated_starts = failed_starts(task, slot).saturating_sub(1);
+        return (same_spec.filter(is_earlier_exit).count() + repeated_starts) as u64;
     }
     let all = Vec::from_iter(same_spec);
     let first = all

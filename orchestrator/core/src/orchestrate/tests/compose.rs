@@ -134,6 +134,27 @@ fn failed_start_is_repeated_without_a_restart_policy_unless_the_command_is_at_fa
 }
 
 #[test]
+fn restart_policy_decides_after_three_failed_starts_in_a_row() {
+    for (condition, max_attempts, expected) in [
+        (RestartCondition::None, 0, 3),
+        (RestartCondition::OnFailure, 6, 7),
+        (RestartCondition::Any, 0, 10),
+    ] {
+        let spec = with_restart(condition, max_attempts);
+        let (mut bench, id) = Bench::running(with_labels(spec, &[(FAILOVER, "always")]));
+        let mut starts = 0;
+        while starts < 10 && !bench.wanted(&id).is_empty() {
+            let mut task = Task::clone(&bench.serving(&id));
+            task.status.cause = Some(orch_common::Cause::NotStarted);
+            bench.report(&task, TaskState::Failed);
+            bench.run_for(30);
+            starts += 1;
+        }
+        assert_eq!(starts, expected, "{condition:?}");
+    }
+}
+
+#[test]
 fn leaving_unchanged_files_is_not_a_switch_unless_a_late_report_shows_a_write() {
     let (mut bench, id) = Bench::running(with_volume(service_spec("web", 1), "conf"));
     let report = |bench: &mut Bench, is_unchanged: bool| {

@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_common::{Cause, Check};
+use orch_common::{Cause, Check, START_ATTEMPTS};
 
 use super::Before;
 use crate::model::{Service, Task};
 use crate::view::task_error;
-
-/// A task that could not start may do so later, or on another node. After this many, it will not.
-const MAX_REJECTIONS: usize = 3;
 
 /// What is waited for, of each replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,7 +151,8 @@ impl Observed<'_> {
         if let Some(task) = tasks
             .iter()
             .find(has_failed)
-            .or(rejected.nth(MAX_REJECTIONS - 1))
+            .or(rejected.nth(START_ATTEMPTS - 1))
+            .or(tasks.last().filter(|task| is_given_up(task)))
         {
             let why = format!("see \"orchctl why {}\"", self.service.spec.name);
             return Some(failed(format!("{}: {why}", task_error(task)), task));
@@ -219,7 +217,14 @@ fn failed(cause: String, task: &Task) -> Observation {
     }
 }
 
-/// Whether the cluster will try to start it again.
+/// Whether the newest task of a replica could not be started, and gets no successor.
+fn is_given_up(task: &Task) -> bool {
+    task.status.state == "failed"
+        && task.desired_state == "shutdown"
+        && was_kept_from_starting(task)
+}
+
+/// Whether the cluster may try to start it again.
 fn was_kept_from_starting(task: &Task) -> bool {
     let container = task.status.container_status.as_ref();
     let exit_code = container.map(|container| container.exit_code);
