@@ -7,7 +7,7 @@ use orch_api_types::ServiceSpec;
 
 use super::Cluster;
 use crate::commands::fail_with;
-use crate::commands::stack::deploy;
+use crate::commands::stack::{deploy, remade};
 use crate::model::Network;
 use crate::project::Project;
 use crate::stack::Stack;
@@ -44,6 +44,7 @@ pub async fn run(
         let lacking = deploy::check(&cluster.client, &project.name, stack).await;
         problems.extend(lacking.err().map(|error| error.to_string()));
     }
+    problems.extend(lost_tasks(cluster, project, stack).await?);
     let mut published = BTreeSet::new();
     for service in &stack.services {
         let name = project.name_of(&service.name);
@@ -66,6 +67,18 @@ pub async fn run(
         );
     }
     fail_with(problems)
+}
+
+async fn lost_tasks(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<Vec<String>> {
+    let names = remade::with_lost_tasks(&cluster.client, &project.name, &stack.services).await?;
+    let refusal = |name| {
+        format!(
+            "services.{} must be recreated, but a task may still run on a node that is down. \
+             Wait for that node, or run \"orchctl service rm {name}\" if it is switched off",
+            project.name_of(name)
+        )
+    };
+    Ok(names.into_iter().map(refusal).collect())
 }
 
 /// The ports that a service takes on every node, each with the address that it is confined to.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::{Reasons, Suitability};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::remade::{self, mode};
 use super::resources::{check_encryption, check_external, keep_files, make_networks};
 use super::started::Goal;
-use super::{failed, files, objects, remove_one, started, text, until_ended};
+use super::{failed, files, has_tasks, objects, remove_one, started, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
@@ -286,11 +286,20 @@ impl<'a> Deployment<'a> {
         ))?;
         remove_one(self.client, ("service", "/services"), name, id).await?;
         let is_its = |task: &Task| task.service_id == id;
-        if self.args.like_compose {
-            return started::task::until_stopped(self.client, self.args.stack, is_its).await;
-        }
+        let (client, args) = (self.client, self.args);
+        let ending = async {
+            if !args.like_compose {
+                return until_ended(client, args.stack, is_its).await;
+            }
+            started::task::until_stopped(client, args.stack, is_its).await?;
+            ensure!(
+                !has_tasks(client, args.stack, &is_its).await?,
+                "a task may still run on a node that is down: deploy again once it has stopped"
+            );
+            Ok(())
+        };
         tokio::select! {
-            ended = until_ended(self.client, self.args.stack, is_its) => ended,
+            ended = ending => ended,
             _ = self.stop.as_mut() => bail!("its tasks are still stopping: deploy again later"),
         }
     }

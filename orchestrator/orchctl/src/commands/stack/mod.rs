@@ -3,7 +3,7 @@
 mod config;
 pub(super) mod deploy;
 pub(super) mod files;
-mod remade;
+pub mod remade;
 mod resources;
 pub(super) mod started;
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use orch_api_types::Mode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::client;
+use super::{objects, started};
+use crate::client::{self, Client};
 use crate::commands::fail_with;
 use crate::stack::Service;
 use crate::view::mode_name;
@@ -42,4 +43,29 @@ pub fn check(services: &[Service], there: &BTreeMap<String, Value>) -> Result<()
         }
     }
     fail_with(changes)
+}
+
+/// The names of those services that must be recreated, but have a task on a node that is down. It
+/// may still run, and would do its work beside the new service.
+pub async fn with_lost_tasks<'a>(
+    client: &Client,
+    stack: &str,
+    services: &'a [Service],
+) -> Result<Vec<&'a str>> {
+    let (deployed, mut names) = (objects(client, "/services", stack).await?, Vec::new());
+    for service in services {
+        if let Some(before) = deployed.get(&service.name)
+            && has_other_mode(&mode(before)?, &service.spec.mode)
+        {
+            let lost = started::lost_nodes(client).await?;
+            let tasks = started::tasks(client, json!({"service": [before["ID"]]})).await?;
+            if tasks
+                .iter()
+                .any(|task| !task.is_over() && lost.contains(&task.node_id))
+            {
+                names.push(service.name.as_str());
+            }
+        }
+    }
+    Ok(names)
 }
