@@ -81,6 +81,13 @@ impl Scene<'_> {
         self.typed(&format!(
             "{COMPOSE} stop && orchctl compose up -d && {COMPOSE} rm -f"
         ))?;
+        let labeled = "docker -H $ENGINE_HOST ps -f label=com.docker.compose.project=site \
+                       -f label=com.docker.compose.service=writer";
+        // Docker Compose does not take the tasks for its own containers.
+        self.says(
+            &format!("{COMPOSE} down --remove-orphans; {labeled}"),
+            &["site_writer.1."],
+        )?;
         self.says("orchctl compose exec reader cat /shared/a", &["named"])?;
         self.says("orchctl compose exec writer cat /cache/a", &["anonymous"])?;
         for node in ["n1", "n2", "n3"] {

@@ -51,7 +51,10 @@ pub const EARLIER_IMAGES: &str = "orchctl.compose.earlier-images";
 pub const MAX_NAME: usize = 63;
 /// Label of the services of `compose run`.
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
-/// Label of a service whose name in the project differs from its [`stack_key`]: that name.
+/// The label that Docker Compose gives a project's objects.
+pub const PROJECT: &str = "com.docker.compose.project";
+/// Label of a container: its service's name in the project. The service has it too, if that name
+/// differs from its [`stack_key`].
 pub const SERVICE: &str = "com.docker.compose.service";
 
 /// A project, as Docker Compose has loaded it.
@@ -245,7 +248,7 @@ impl Project {
                 image.write_labels(&mut keys["deploy"]["labels"]);
             }
             if !plan.is_below_level_5 {
-                service.write_level_5_labels(&mut keys["labels"]);
+                service.write_level_5_labels((&self.name, name), &mut keys["labels"]);
             }
             if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
                 let all = std::mem::take(needed).into_iter();
@@ -322,8 +325,10 @@ impl Project {
 
 impl Service {
     /// As under Compose, a check only reports and may use the service's own name, and each replica
-    /// has a name.
-    fn write_level_5_labels(&self, labels: &mut Value) {
+    /// has a name. Docker Compose takes only containers with its `config-hash` label for its own.
+    fn write_level_5_labels(&self, (project, name): (&str, &str), labels: &mut Value) {
+        labels[PROJECT] = json!(project);
+        labels[SERVICE] = json!(name);
         if labels[REPLICA_NAME].is_null() {
             labels[REPLICA_NAME] = json!(self.replica_name);
         }

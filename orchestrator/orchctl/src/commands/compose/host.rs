@@ -10,10 +10,8 @@ use serde_json::{Value, json};
 use crate::client::{Client, segment};
 use crate::model::{Network, Node};
 use crate::output;
-use crate::project::{ANONYMOUS, ONE_OFF};
+use crate::project::{ANONYMOUS, ONE_OFF, PROJECT};
 
-/// The label that Docker Compose gives a project's objects.
-pub const PROJECT: &str = "com.docker.compose.project";
 /// Label of the config that remembers a project's home node. It is not part of the stack, so it
 /// outlives `down`, as the data on that node does.
 const HOME: &str = "orch.compose.node";
@@ -40,7 +38,7 @@ pub async fn former_volumes(
         Err(error) if error.is_forbidden() => Vec::new(),
         listed => listed?,
     };
-    // Images that Compose has built pass their labels on to tasks.
+    // Tasks have the label too, as do all containers of images that Compose has built.
     containers.retain(|container| {
         container["Labels"][ONE_OFF].is_string()
             && container["Labels"]["com.docker.swarm.task.id"].is_null()

@@ -16,7 +16,7 @@ use orch_common::labels::container::{ATTACHED, NO_NETWORK};
 use orch_common::labels::placement::GROUP;
 use serde_json::{Value, json};
 
-use super::host::{PROJECT, REPORT_TIMEOUT};
+use super::host::REPORT_TIMEOUT;
 use super::{Cluster, deployed, down};
 use crate::client::{Files, credentials, segment};
 use crate::commands::fail_with;
@@ -24,7 +24,7 @@ use crate::commands::stack::remove_one;
 use crate::commands::stack::started::task::{until, until_stopped};
 use crate::model::Created;
 use crate::project::directory::shown;
-use crate::project::{DIRECTORY, ONE_OFF, Project, cluster_name};
+use crate::project::{DIRECTORY, ONE_OFF, PROJECT, Project, cluster_name};
 use crate::shell::Signals;
 use crate::stack::{NAMESPACE, Stack};
 use crate::{copy, output};
