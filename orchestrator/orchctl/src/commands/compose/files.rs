@@ -32,18 +32,22 @@ pub struct Deployed {
 }
 
 impl Deployed {
+    /// What the services' mounts say about the directory with this volume.
+    fn shipments(&self, volume: &str) -> impl Iterator<Item = Shipment> {
+        let specs = self.services.values();
+        specs
+            .flat_map(|spec| &spec.task_template.container_spec.mounts)
+            .filter(move |mount| is_of_volume(&mount.source, volume))
+            .filter_map(Shipment::of)
+    }
+
     /// The facts about the directory with this volume, as if it were empty on this machine. Of
     /// several deployed versions, that with the `local` archive counts.
     fn facts(&self, volume: &str, empty: Version, local: Option<Digest>) -> Facts<'_> {
-        let mounts = self
-            .services
-            .values()
-            .flat_map(|spec| &spec.task_template.container_spec.mounts);
-        let own = mounts.filter(|mount| is_of_volume(&mount.source, volume));
         Facts {
             local: Ok((empty, true)),
             empty: empty.archive,
-            running: own.filter_map(Shipment::of).max_by_key(|shipment| {
+            running: self.shipments(volume).max_by_key(|shipment| {
                 let is_local = Some(shipment.version.archive) == local;
                 (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
             }),
@@ -84,8 +88,9 @@ impl Deployed {
 pub struct Files {
     /// What each one is.
     pub shipments: BTreeMap<PathBuf, Shipment>,
-    /// The local files, by the digests of their archives.
-    archives: BTreeMap<Digest, (Tree, Blob)>,
+    /// The local files, by the digests of their archives. Those that have the fingerprint of a
+    /// deployed archive are listed under that, without a blob.
+    archives: BTreeMap<Digest, (Tree, Option<Blob>)>,
     /// The data directories that are still to be [imported](super::import).
     pub imports: BTreeSet<PathBuf>,
     /// A refusal for each directory whose replicas have written to separate copies.
@@ -109,7 +114,9 @@ impl Files {
         let empty = files.add(Tree::default(), None)?;
         for (key, directory) in &project.directories {
             let volume = project.volume_of(key);
-            let local = files.scan(key, directory);
+            let known = deployed.shipments(&volume).filter(|_| !is_exact);
+            let known = Vec::from_iter(known.map(|shipment| shipment.version));
+            let local = files.scan(key, directory, &known);
             let archive = local.as_ref().ok().map(|(version, _)| version.archive);
             let mut facts = deployed.facts(&volume, empty, archive);
             facts.is_exact = is_exact;
@@ -143,7 +150,13 @@ impl Files {
         Ok(files)
     }
 
-    fn scan(&mut self, key: &Path, directory: &Directory) -> Result<(Version, bool)> {
+    /// Reads the files only once if they are those of a `known` version.
+    fn scan(
+        &mut self,
+        key: &Path,
+        directory: &Directory,
+        known: &[Version],
+    ) -> Result<(Version, bool)> {
         let path = &directory.path;
         ensure!(
             !directory.must_exist || path.exists(),
@@ -171,12 +184,18 @@ impl Files {
         let checkout = checkout.and_then(|checkout| checkout.metadata().ok());
         let checkout = checkout.filter(|_| path.exists());
         let content = checkout.map(|checkout| tree.fingerprint(&checkout));
-        Ok((self.add(tree, content.transpose()?)?, is_empty))
+        let content = content.transpose()?;
+        let is_same = |version: &&Version| content.is_some() && version.content == content;
+        if let Some(version) = known.iter().find(is_same) {
+            self.archives.entry(version.archive).or_insert((tree, None));
+            return Ok((*version, is_empty));
+        }
+        Ok((self.add(tree, content)?, is_empty))
     }
 
     fn add(&mut self, tree: Tree, content: Option<Digest>) -> io::Result<Version> {
         let (blob, is_file) = (tree.blob()?, tree.is_file());
-        self.archives.insert(blob.digest, (tree, blob));
+        self.archives.insert(blob.digest, (tree, Some(blob)));
         Ok(Version {
             archive: blob.digest,
             content,
@@ -222,8 +241,11 @@ impl Files {
                 .iter()
                 .any(|artifact| artifact.id == id && super::is_available(artifact));
             if !is_stored && let Some((tree, blob)) = self.archives.remove(&id) {
-                image::push_files(client, &shown(key), tree, blob).await?;
-                pushed.insert(id);
+                let blob = blob.map_or_else(|| tree.blob(), Ok)?;
+                if blob.digest == id {
+                    image::push_files(client, &shown(key), tree, blob).await?;
+                    pushed.insert(id);
+                }
             }
         }
         Ok(pushed)
