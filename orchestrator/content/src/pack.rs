@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use orch_units::{Blob, Digest};
+use serde::{Deserialize, Serialize};
 use tar::{EntryType, Header};
 use walkdir::WalkDir;
 
@@ -35,15 +36,15 @@ struct Entry {
 }
 
 /// The mode and owner of a file.
-#[derive(Debug, Clone, Copy)]
-struct Access {
-    mode: u32,
-    uid: u32,
-    gid: u32,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Access {
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
 }
 
 impl Access {
-    fn of(metadata: &Metadata) -> Self {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
         Self {
             mode: metadata.mode() & 0o7777,
             uid: metadata.uid(),

@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::pack::{MAX_BYTES, Tree};
-use crate::unpack::{Directory, Update, Wanted};
+use crate::unpack::{Directory, Update, Wanted, Writes};
 use crate::{Blob, Store, digest_of, image};
 
 fn store() -> (TempDir, Store) {
@@ -199,6 +199,60 @@ fn update_replaces_and_removes_files_until_a_task_writes() {
         [project.read("a").unwrap(), project.read("upload").unwrap()],
         ["3", "data"]
     );
+}
+
+#[test]
+fn every_kind_of_write_is_noticed_but_no_mount_point() {
+    for (script, expected) in [
+        ("mkdir -p mount/point; mkfifo pipe", Writes::None),
+        ("touch installed", Writes::Metadata),
+        ("mkdir -p mount/other", Writes::Metadata),
+        ("chmod 400 sub/a", Writes::Metadata),
+        ("chmod 711 .", Writes::Metadata),
+        ("rm sub/a", Writes::Content),
+        ("mv sub other", Writes::Content),
+        (": >sub/a", Writes::Content),
+        ("ln -s sub link", Writes::Content),
+    ] {
+        let project = Project::with(&[("sub/a", "1")]);
+        project.ship(Update::UnlessWritten, 0).unwrap();
+        let volume = &project.volume;
+        volume.expect_mount_points(&["mount/point".into()]).unwrap();
+        let mut shell = std::process::Command::new("sh");
+        let status = shell.args(["-ec", script]).current_dir(&volume.0).status();
+        assert!(status.unwrap().success());
+        assert_eq!(volume.writes(), expected, "{script}");
+    }
+}
+
+#[test]
+fn update_keeps_empty_files_and_modes_also_with_the_record_of_an_earlier_release() {
+    let project = Project::with(&[("key", "1")]);
+    let (local, volume) = (&project.local, &project.volume);
+    let chmod = |path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    chmod(local.join("key"), 0o644);
+    project.ship(Update::UnlessWritten, 0).unwrap();
+    let path = project.root.path().join(crate::unpack::RECORD);
+    let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    record.as_object_mut().unwrap().remove("details").unwrap();
+    fs::write(path, record.to_string()).unwrap();
+    assert!(volume.is_unchanged());
+    volume.expect_mount_points(&[]).unwrap();
+    assert!(volume.is_unchanged());
+
+    chmod(volume.0.join("key"), 0o600);
+    fs::write(volume.0.join("installed"), "").unwrap();
+    chmod(local.join("key"), 0o744);
+    for content in ["2", "3"] {
+        fs::write(local.join("key"), content).unwrap();
+        project.ship(Update::UnlessWritten, 0).unwrap();
+        assert_eq!(project.read("key").unwrap(), content);
+        assert_eq!(
+            volume.0.join("key").metadata().unwrap().mode() & 0o777,
+            0o700
+        );
+        assert!(project.read("installed").is_some() && !volume.is_unchanged());
+    }
 }
 
 #[test]

@@ -87,6 +87,8 @@ pub struct NodeVolume {
     pub labels: Labels,
     /// Whether it has only the files that orchd has put there.
     pub unchanged: bool,
+    /// Whether tasks have only added empty files or directories, or changed owners or modes.
+    pub only_metadata_changed: bool,
     /// Whether the scheduler knows of it yet.
     pub reported: bool,
 }

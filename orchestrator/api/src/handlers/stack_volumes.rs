@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use http::Method;
 use orch_api_types::orch::{NodeVolume, StackVolumes};
+use orch_content::unpack::Writes;
 use orch_core::control::{Command, VolumeCommand};
 use orch_core::objects::Node;
 use orch_core::objects::token::OWNER_LABELS;
@@ -143,11 +144,12 @@ pub async fn list_here(
     let (names, mut found) = (names(&params), StackVolumes::default());
     for volume in api.engine().volumes().await.map_err(io::Error::other)? {
         if belongs_to(&volume, &stack) || names.contains(volume.name.as_str()) {
-            let unchanged = volume.is_unchanged().await;
+            let writes = volume.writes().await;
             found.volumes.push(NodeVolume {
                 name: volume.name,
                 labels: volume.labels,
-                unchanged,
+                unchanged: writes == Writes::None,
+                only_metadata_changed: writes == Writes::Metadata,
                 ..NodeVolume::default()
             });
         }

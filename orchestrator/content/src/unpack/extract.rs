@@ -9,7 +9,8 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, ResolveFlags, Uid};
 use tar::EntryType;
 
-use super::record::{Files, Stamp, key};
+use super::details::key;
+use super::record::{Files, Stamp};
 use crate::{at, invalid};
 
 pub(super) fn extract(root: &OwnedFd, archive: impl Read) -> io::Result<Files> {

@@ -6,6 +6,7 @@
 //! Root writes here while containers may replace any directory with a symbolic link. Every path is
 //! therefore resolved by `openat2(2)`, which follows none.
 
+mod details;
 mod extract;
 mod record;
 mod swap;
@@ -16,8 +17,9 @@ use std::path::PathBuf;
 
 use orch_units::Digest;
 
-pub use record::RECORD;
+use details::{Details, key};
 use record::{Files, Record};
+pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
@@ -51,7 +53,35 @@ pub struct Directory(pub PathBuf);
 impl Directory {
     /// Whether it has exactly the files that were put there.
     pub fn is_unchanged(&self) -> bool {
-        Record::load(&self.0).is_some_and(|record| record.matches(&self.0))
+        self.writes() == Writes::None
+    }
+
+    /// Compares it with the files that were put there.
+    pub fn writes(&self) -> Writes {
+        Record::load(&self.0).map_or(Writes::Content, |record| record.writes(&self.0))
+    }
+
+    /// Notes the relative paths that the engine is about to create for a container, so that they
+    /// do not count as writes.
+    pub fn expect_mount_points(&self, paths: &[PathBuf]) -> io::Result<()> {
+        let Some(mut record) = Record::load(&self.0) else {
+            return Ok(());
+        };
+        let mut is_changed = record.details.is_none();
+        let details = record.details.get_or_insert_with(|| {
+            let mut details = Details::of(&self.0);
+            details
+                .access
+                .retain(|path, _| path.is_empty() || record.files.contains_key(path));
+            details
+        });
+        for path in paths.iter().flat_map(|path| path.ancestors()) {
+            is_changed |= details.mount_points.insert(key(path));
+        }
+        match is_changed {
+            true => record.save(&self.0),
+            false => Ok(()),
+        }
     }
 
     /// Whether it has no files but those that were put there. It may never have got them.
@@ -77,6 +107,7 @@ impl Directory {
         }
         let is_sync = wanted.sync > record.sync;
         (record.archive, record.staged) = (Digest::LOWEST, staged?);
+        let details = swap.keep_access(&record)?;
         record.is_complete &= is_sync;
         record.save(&self.0)?;
         // A sync lists what it overwrites, and deletes nothing.
@@ -91,6 +122,7 @@ impl Directory {
             is_complete: true,
             files: record.staged,
             staged: Files::new(),
+            details: Some(details),
         };
         updated.save(&self.0)
     }
@@ -122,6 +154,7 @@ impl Directory {
             is_complete: fs::read_dir(&self.0).map_err(at(&self.0))?.next().is_some(),
             files: Files::new(),
             staged: Files::new(),
+            details: None,
         })
     }
 

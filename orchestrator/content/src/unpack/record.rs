@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -11,6 +10,7 @@ use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
+use super::details::{Details, key};
 use crate::at;
 
 /// The record's file name.
@@ -18,10 +18,6 @@ pub const RECORD: &str = "orchd-files.json";
 
 /// By path, with bytes outside of ASCII escaped. Directories have no stamp.
 pub(super) type Files = BTreeMap<String, Option<Stamp>>;
-
-pub(super) fn key(path: &Path) -> String {
-    path.as_os_str().as_bytes().escape_ascii().to_string()
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -34,10 +30,23 @@ pub(super) struct Record {
     /// The files of an update in progress, each of which may be in place already.
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub staged: Files,
+    /// Version 0.4.0 has none. They are added when the next task starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Details>,
 }
 
-/// Changes when a file is written or replaced, but not with its owner or mode: entry points
-/// commonly run `chown -R`.
+/// What tasks have done to the files in a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writes {
+    /// Nothing, so the archive can replace the volume.
+    None,
+    /// They have added empty files or directories, or changed owners or modes. Updates keep that.
+    Metadata,
+    /// They have written, added, renamed or deleted files.
+    Content,
+}
+
+/// Changes when a file is written or replaced, but not with its owner or mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     size: u64,
@@ -77,24 +86,39 @@ impl Record {
         self.files.get(&key) == Some(&stamp) || self.staged.get(&key) == Some(&stamp)
     }
 
-    /// Whether the volume has exactly the recorded files. Empty files and directories that were
-    /// added do not count, because the engine creates them as mount points.
+    /// Whether the volume's files have the recorded contents.
     pub(super) fn matches(&self, volume: &Path) -> bool {
-        let mut missing = self.files.len();
-        for found in WalkDir::new(volume).min_depth(1) {
+        self.writes(volume) != Writes::Content
+    }
+
+    pub(super) fn has_details(&self, path: &Path, metadata: &fs::Metadata) -> bool {
+        self.details
+            .iter()
+            .all(|details| details.has(path, metadata))
+    }
+
+    pub(super) fn writes(&self, volume: &Path) -> Writes {
+        let (mut missing, mut writes) = (self.files.len(), Writes::None);
+        for found in WalkDir::new(volume) {
             let Ok((metadata, found)) = found.and_then(|found| Ok((found.metadata()?, found)))
             else {
-                return false;
+                return Writes::Content;
             };
             let path = found.path().strip_prefix(volume).unwrap_or(found.path());
             let is_listed = self.files.contains_key(&key(path));
-            let is_mount_point = !is_listed && (metadata.is_dir() || metadata.len() == 0);
-            if !self.has(path, &metadata) && !is_mount_point {
-                return false;
+            let has_no_content = found.depth() == 0 || metadata.is_dir() || metadata.len() == 0;
+            if !self.has(path, &metadata) && (is_listed || !has_no_content) {
+                return Writes::Content;
+            }
+            if !self.has_details(path, &metadata) {
+                writes = Writes::Metadata;
             }
             missing -= usize::from(is_listed);
         }
-        missing == 0 || !self.is_complete
+        match missing > 0 && self.is_complete {
+            true => Writes::Content,
+            false => writes,
+        }
     }
 
     /// Records which staged files an interrupted update has put in place, and forgets the others.

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{self as sys, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
-use walkdir::WalkDir;
 
+use super::details::{Details, entries, key};
 use super::extract::{extract, open_entry, open_parent};
-use super::record::{Files, Record, key};
+use super::record::{Files, Record};
 use crate::{at, open_for_writing};
 
 /// Beside the volume's directory, where no container can reach them.
@@ -48,6 +48,17 @@ impl Swap {
         let files = extract(&File::open(&self.incoming)?.into(), archive)?;
         sys::syncfs(&self.root)?;
         Ok(files)
+    }
+
+    /// Gives the staged files the owners and modes that tasks have set. Returns the details for the
+    /// next record.
+    pub(super) fn keep_access(&self, record: &Record) -> io::Result<Details> {
+        let mut next = Details::of(&self.incoming);
+        if let Some(details) = &record.details {
+            details.carry_over(&self.volume, &self.incoming)?;
+            next.mount_points.clone_from(&details.mount_points);
+        }
+        Ok(next)
     }
 
     /// Removes the files that only the old archive had, unless a task has changed them.
@@ -172,12 +183,7 @@ impl Swap {
 
 /// The entries below a directory by relative path, each directory before its contents.
 fn list(directory: &Path) -> Listing {
-    let entries = WalkDir::new(directory).min_depth(1).into_iter().flatten();
-    let listed = entries.filter_map(|found| {
-        let path = found.path().strip_prefix(directory).ok()?;
-        Some((path.to_owned(), found.metadata().ok()?))
-    });
-    listed.collect()
+    entries(directory).skip(1).collect()
 }
 
 fn place_file(

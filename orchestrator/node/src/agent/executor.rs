@@ -224,7 +224,7 @@ impl Executor {
             .connect_container(id, new.further_networks)
             .await?;
         let _admitted = self.volumes.admit(task, assignment).await?;
-        self.artifacts.place_files(&task.spec.container).await?;
+        self.artifacts.place_files(id, &task.spec.container).await?;
         self.engine.start_container(id).await?;
         if engine_rules::are_in(task) {
             let started = vec![id.to_owned()];

@@ -4,6 +4,7 @@
 //! predecessor has stopped, and cannot write any more.
 
 use std::io;
+use std::path::{Path, PathBuf};
 
 use orch_content::unpack::{Update, Wanted};
 use orch_core::objects::mount::{Mount, MountSource};
@@ -41,6 +42,20 @@ fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Mount, &String, Wante
     })
 }
 
+fn subpath(mount: &Mount) -> Option<&str> {
+    let MountSource::Volume { subpath, .. } = &mount.source else {
+        return None;
+    };
+    subpath.as_deref()
+}
+
+/// Where a path of the container is in a mount's volume, if it is below that mount.
+fn inside(mount: &Mount, path: &str) -> Option<PathBuf> {
+    let rest = Path::new(path).strip_prefix(&mount.target).ok()?;
+    let base = Path::new(subpath(mount).unwrap_or_default());
+    rest.file_name().map(|_| base.join(rest))
+}
+
 fn failed(mount: &Mount) -> impl Fn(io::Error) -> EngineError + '_ {
     |error| {
         SpecError::Artifact(format!(
@@ -73,16 +88,27 @@ impl Artifacts {
     }
 
     /// Updates the volumes of a container that exists and is about to start.
-    pub(crate) async fn place_files(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
+    pub(crate) async fn place_files(
+        &self,
+        id: &str,
+        spec: &ContainerSpec,
+    ) -> Result<(), EngineError> {
+        if volumes(spec).next().is_none() {
+            return Ok(());
+        }
+        let targets = self.engine.mount_points(id).await?;
         self.fetch_files(spec, &|_| {}).await?;
         for (mount, name, wanted) in Vec::from_iter(volumes(spec)) {
             let volume = self.engine.volume(name).await?;
+            let mount_points =
+                Vec::from_iter(targets.iter().filter_map(|path| inside(mount, path)));
             let placing = async {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
                 self.on_disk(move |store| {
                     let _permit = permit;
-                    directory.update(&wanted, || store.open(&wanted.archive))
+                    directory.update(&wanted, || store.open(&wanted.archive))?;
+                    directory.expect_mount_points(&mount_points)
                 })
                 .await
             };

@@ -101,6 +101,22 @@ impl Engine {
         Ok(())
     }
 
+    /// The paths in a container that its start creates if they are missing: the targets of all
+    /// mounts, with the image's and the engine's own, and the working directory.
+    pub async fn mount_points(&self, id: &str) -> Result<Vec<String>, EngineError> {
+        const BUILT_IN: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let seen = docker.inspect_container(id, None::<InspectContainerOptions>);
+        let seen = seen.await.map_err(self.error())?;
+        let mounts = seen.mounts.into_iter().flatten();
+        let mut paths = Vec::from_iter(mounts.filter_map(|mount| mount.destination));
+        let in_memory = seen.host_config.and_then(|config| config.tmpfs);
+        paths.extend(in_memory.unwrap_or_default().into_keys());
+        paths.extend(seen.config.and_then(|config| config.working_dir));
+        paths.extend(BUILT_IN.map(str::to_owned));
+        Ok(paths)
+    }
+
     /// Starts a container; one that runs already is fine.
     pub async fn start_container(&self, id: &str) -> Result<(), EngineError> {
         let docker = self.docker(START_TIMEOUT)?;

@@ -6,7 +6,7 @@ use bollard::models::{ContainerSummaryStateEnum, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
 };
-use orch_content::unpack::Directory;
+use orch_content::unpack::{Directory, Writes};
 use orch_core::ids::{NodeId, TaskId};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::token::OWNER_LABELS;
@@ -71,12 +71,20 @@ impl EngineVolume {
 
     /// Whether it is writable, and still has only the files that orchd has put there.
     pub async fn is_unchanged(&self) -> bool {
+        self.writes().await == Writes::None
+    }
+
+    /// What tasks have done to it. Without writable files from orchd, all of it is theirs.
+    pub async fn writes(&self) -> Writes {
+        if self
+            .files_mode()
+            .is_none_or(|mode| mode == FilesMode::ReadOnly)
+        {
+            return Writes::Content;
+        }
         let directory = self.directory.clone();
-        self.files_mode()
-            .is_some_and(|mode| mode != FilesMode::ReadOnly)
-            && tokio::task::spawn_blocking(move || directory.is_unchanged())
-                .await
-                .unwrap_or(false)
+        let writes = tokio::task::spawn_blocking(move || directory.writes());
+        writes.await.unwrap_or(Writes::Content)
     }
 }
 

@@ -149,7 +149,8 @@ impl Directory {
             Some(running) if is_same(version, running.version) => (running.version, is_empty),
             Some(_) | None => (version, is_empty),
         });
-        let is_written = facts.copies.iter().any(|copy| !copy.unchanged);
+        let changed = || facts.copies.iter().filter(|copy| !copy.unchanged);
+        let is_written = changed().any(|copy| !copy.only_metadata_changed);
         let running = facts
             .running
             .filter(|running| running.mode != Mode::ReadOnly);
@@ -161,7 +162,7 @@ impl Directory {
             is_data: false,
         };
         let mode = match self.stated {
-            Some(Kind::Files) | None if !self.is_writable && !is_written => {
+            Some(Kind::Files) | None if !self.is_writable && changed().count() == 0 => {
                 return Ok(files(Mode::ReadOnly, local?.0));
             }
             Some(Kind::Files) => return Ok(files(Mode::Files, local?.0)),
