@@ -48,6 +48,11 @@ fn names_secrets_and_stopped_jobs_behave_as_under_docker_compose() -> Result<()>
 }
 
 #[test]
+fn directory_inside_another_one_is_the_same_data() -> Result<()> {
+    compare(&["nested"])
+}
+
+#[test]
 fn data_directories_move_in_with_their_times_and_hard_links() -> Result<()> {
     compare(&["import"])
 }

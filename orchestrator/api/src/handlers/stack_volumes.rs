@@ -30,7 +30,8 @@ pub const NODE_PATH: &str = "/orch/stack-volumes/{stack}";
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// `GET`: the stack's volumes, and any others in `names=A,B`.
+/// `GET`: the stack's volumes, and any others in `names=A,B`. `paths` has a line
+/// `VOLUME/PATH` for each path that is to be searched for writes.
 pub async fn list(
     State(api): State<Api>,
     caller: Caller,
@@ -84,9 +85,10 @@ fn names(params: &Params) -> BTreeSet<&str> {
 async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
-        "{}?names={}",
+        "{}?names={}&paths={}",
         NODE_PATH.replace("{stack}", &encode(stack)),
-        encode(params.text("names"))
+        encode(params.text("names")),
+        encode(params.text("paths"))
     );
     let timeout = if method == Method::GET {
         LIST_TIMEOUT
@@ -145,16 +147,39 @@ pub async fn list_here(
     for volume in api.engine().volumes().await.map_err(io::Error::other)? {
         if belongs_to(&volume, &stack) || names.contains(volume.name.as_str()) {
             let writes = volume.writes().await;
+            let written_paths = written_paths(&volume, &stack, &params).await;
             found.volumes.push(NodeVolume {
                 name: volume.name,
                 labels: volume.labels,
                 unchanged: writes == Writes::None,
                 only_metadata_changed: writes == Writes::Metadata,
+                written_paths,
                 ..NodeVolume::default()
             });
         }
     }
     Ok(Json(found))
+}
+
+/// See [`NodeVolume::written_paths`]. Only the stack's own volumes are searched.
+async fn written_paths(volume: &EngineVolume, stack: &str, params: &Params) -> Option<Vec<String>> {
+    let lines = params.text("paths").lines();
+    let own = lines.filter_map(|line| line.strip_prefix(&volume.name)?.strip_prefix('/'));
+    let paths = Vec::from_iter(own.map(str::to_owned));
+    if paths.is_empty() || volume.has_options || !belongs_to(volume, stack) {
+        return None;
+    }
+    let directory = volume.directory.clone();
+    let search = move || {
+        let mut written = Vec::new();
+        for path in paths {
+            if directory.is_written_at(path.as_ref()).ok()? {
+                written.push(path);
+            }
+        }
+        Some(written)
+    };
+    tokio::task::spawn_blocking(search).await.ok()?
 }
 
 /// Responds to `DELETE` at [`NODE_PATH`].

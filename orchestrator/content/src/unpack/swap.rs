@@ -226,7 +226,7 @@ fn copy_owner_and_mode(from: &Metadata, to: &OwnedFd) -> io::Result<()> {
 }
 
 /// Whether a task has removed a directory, or put something else in its place.
-fn is_displaced(error: &io::Error) -> bool {
+pub(super) fn is_displaced(error: &io::Error) -> bool {
     let errors = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP];
     Errno::from_io_error(error).is_some_and(|error| errors.contains(&error))
 }

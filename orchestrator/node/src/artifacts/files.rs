@@ -6,6 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use orch_content::pack::SINGLE_FILE;
 use orch_content::unpack::{Update, Wanted};
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
@@ -56,6 +57,17 @@ fn inside(mount: &Mount, path: &str) -> Option<PathBuf> {
     rest.file_name().map(|_| base.join(rest))
 }
 
+/// The directories that the engine needs in a mount's volume, but does not create: its subpath, and
+/// the mount points of other shipped directories if it is read-only.
+fn needed_directories(spec: &ContainerSpec, mount: &Mount) -> Vec<PathBuf> {
+    let others = volumes(spec).filter(|(other, ..)| mount.read_only && subpath(other).is_none());
+    let own = subpath(mount).filter(|path| *path != SINGLE_FILE);
+    others
+        .filter_map(|(other, ..)| inside(mount, &other.target))
+        .chain(own.map(PathBuf::from))
+        .collect()
+}
+
 fn failed(mount: &Mount) -> impl Fn(io::Error) -> EngineError + '_ {
     |error| {
         SpecError::Artifact(format!(
@@ -102,13 +114,17 @@ impl Artifacts {
             let volume = self.engine.volume(name).await?;
             let mount_points =
                 Vec::from_iter(targets.iter().filter_map(|path| inside(mount, path)));
+            let needed = needed_directories(spec, mount);
             let placing = async {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
                 self.on_disk(move |store| {
                     let _permit = permit;
                     directory.update(&wanted, || store.open(&wanted.archive))?;
-                    directory.expect_mount_points(&mount_points)
+                    directory.expect_mount_points(&mount_points)?;
+                    needed
+                        .iter()
+                        .try_for_each(|path| directory.create_if_missing(path))
                 })
                 .await
             };

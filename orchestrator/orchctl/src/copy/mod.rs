@@ -4,7 +4,7 @@ mod pack;
 mod place;
 mod unpack;
 
-pub use pack::pack;
+pub use pack::{pack, pack_without};
 pub use place::{Existing, Location, Place, Side};
 pub use unpack::{pass_on, unpack};
 

@@ -14,6 +14,17 @@ use tar::{Builder, EntryType, Header};
 /// Writes an archive in which `source` is called `name`. With an empty name, the archive has only
 /// the content of the folder. Symbolic links stay links.
 pub fn pack(source: &Path, name: &Path, out: impl Write) -> Result<()> {
+    pack_without(source, name, &[], out)
+}
+
+/// Like [`pack`], but leaves out the contents of the `excluded` directories, by their names in the
+/// archive.
+pub fn pack_without(
+    source: &Path,
+    name: &Path,
+    excluded: &[PathBuf],
+    out: impl Write,
+) -> Result<()> {
     let mut packer = Packer {
         archive: Builder::new(out),
         linked: HashMap::new(),
@@ -25,6 +36,7 @@ pub fn pack(source: &Path, name: &Path, out: impl Write) -> Result<()> {
         waiting.extend(
             children
                 .iter()
+                .filter(|_| !excluded.contains(&name))
                 .map(|child| (path.join(child), name.join(child))),
         );
     }

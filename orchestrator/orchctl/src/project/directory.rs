@@ -30,6 +30,8 @@ pub struct Directory {
     pub former: Option<PathBuf>,
     /// Directories inside it that are mounted by themselves, or that other mounts hide.
     pub excluded: Vec<PathBuf>,
+    /// The relative paths in it at which its services get the volumes of other directories.
+    pub overlaid: Vec<PathBuf>,
 }
 
 /// The lists of `x-orch`.
@@ -126,6 +128,7 @@ impl Directory {
             stated: None,
             former: None,
             excluded: Vec::new(),
+            overlaid: Vec::new(),
         }
     }
 

@@ -35,7 +35,7 @@ use serde_json::{Map, Value, json};
 
 pub use keys::PullPolicy;
 pub use mounts::normalized;
-pub use nested::Local;
+pub use nested::{Local, Surroundings};
 pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, is_anonymous_of};
 
 use directory::{Directory, Shipment};
@@ -222,12 +222,9 @@ impl Project {
             lines.collect()
         };
         match all(|service| &service.refusals).join("\n") {
-            refusals if refusals.is_empty() => Ok([
-                self.warnings.clone(),
-                self.separations(),
-                all(|service| &service.warnings),
-            ]
-            .concat()),
+            refusals if refusals.is_empty() => {
+                Ok([self.warnings.clone(), all(|service| &service.warnings)].concat())
+            }
             refusals => bail!(refusals),
         }
     }

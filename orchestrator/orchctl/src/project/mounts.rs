@@ -20,7 +20,7 @@ pub(super) struct Mount {
     pub source: Source,
     pub target: String,
     pub read_only: bool,
-    /// The file in its directory that it is confined to.
+    /// The path in its directory that it is confined to.
     pub subpath: Option<PathBuf>,
     /// As Compose has written it.
     pub keys: Value,

@@ -101,7 +101,7 @@ impl Project {
             .contains(directory)
     }
 
-    fn is_global(&self, service: &str) -> bool {
+    pub(super) fn is_global(&self, service: &str) -> bool {
         text(&self.services[service].keys["deploy"]["mode"]).starts_with("global")
     }
 

@@ -31,6 +31,7 @@ pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolume
     let call = cluster
         .client
         .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
+    let call = call.query("paths", &project.inner_paths().join("\n"));
     Ok(call.query("names", &names.join(",")).json().await?)
 }
 
@@ -48,6 +49,7 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
             .collect(),
         mounted,
         volumes: Vec::new(),
+        is_below_level_5: is_below_level_5(cluster).await?,
     };
     let mounts = deployed
         .services
@@ -113,7 +115,7 @@ async fn mounted(
     Ok(mounted)
 }
 
-pub async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
+async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
     let versions: Versions = cluster.client.get_orch("/versions").json().await?;
     Ok(versions.level < 5)
 }

@@ -14,7 +14,7 @@ use orch_content::{Blob, Digest};
 use crate::client::Client;
 use crate::commands::image;
 use crate::project::directory::{Directory, Facts, Kind, Mode, Shipment, Version, shown};
-use crate::project::{Local, Project, normalized};
+use crate::project::{Local, Project, Surroundings, normalized};
 use crate::{input, output};
 
 /// Files that only keep an empty directory in version control.
@@ -29,6 +29,8 @@ pub struct Deployed {
     pub mounted: BTreeSet<(String, String)>,
     /// Its volumes on all nodes.
     pub volumes: Vec<NodeVolume>,
+    /// Whether a node lacks feature level 5.
+    pub is_below_level_5: bool,
 }
 
 impl Deployed {
@@ -172,7 +174,6 @@ impl Files {
             path.display()
         );
         let tree = Tree::scan(path, &directory.excluded)?;
-        let is_placeholder = |file: &Path| PLACEHOLDERS.iter().any(|name| file.ends_with(name));
         let is_empty = match tree.is_file() {
             true => path.metadata()?.len() == 0,
             false => tree.files().all(is_placeholder),
@@ -286,14 +287,31 @@ impl Files {
     }
 }
 
-/// Takes the files that tasks generate in another directory of the project from that one's volume.
+/// Makes the paths inside other directories of the project the same data in all their mounts.
 pub fn nest(project: &mut Project, deployed: &Deployed) {
-    let find = |path: &Path| match path.metadata() {
+    project.nest(&Surroundings {
+        find: &find_local,
+        deployed: &deployed.services,
+        volumes: &deployed.volumes,
+        is_below_level_5: deployed.is_below_level_5,
+    });
+}
+
+fn find_local(path: &Path) -> Local {
+    let is_empty =
+        |entries: std::fs::ReadDir| entries.flatten().all(|entry| is_placeholder(&entry.path()));
+    match path.symlink_metadata() {
         Ok(found) if found.is_file() => Local::File,
+        Ok(found) if !found.is_dir() => Local::Other,
+        Ok(_) if path.read_dir().is_ok_and(is_empty) => Local::Empty,
+        Ok(_) => Local::Directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Local::Missing,
-        Ok(_) | Err(_) => Local::Other,
-    };
-    project.nest_files(&find, &deployed.services, &deployed.volumes);
+        Err(_) => Local::Other,
+    }
+}
+
+fn is_placeholder(file: &Path) -> bool {
+    PLACEHOLDERS.iter().any(|name| file.ends_with(name))
 }
 
 /// Why a directory cannot be read, and what to do.

@@ -23,7 +23,7 @@ use crate::commands::fail_with;
 use crate::commands::stack::remove_one;
 use crate::commands::stack::started::task::{until, until_stopped};
 use crate::model::Created;
-use crate::project::directory::shown;
+use crate::project::directory::{Directory, shown};
 use crate::project::{DIRECTORY, ONE_OFF, PROJECT, Project, cluster_name};
 use crate::shell::Signals;
 use crate::stack::{NAMESPACE, Stack};
@@ -103,7 +103,7 @@ pub async fn run(
         shown(directory)
     ))?;
     let uploaded = tokio::select! {
-        uploaded = upload(cluster, &job, &project.directories[directory].path) => uploaded,
+        uploaded = upload(cluster, &job, &project.directories[directory]) => uploaded,
         _ = signals.next() => Err(anyhow!("it was interrupted")),
     };
     let cleaning = async {
@@ -230,7 +230,7 @@ fn job(name: &str, stack: &Stack, volume: &str, existing: &[NodeVolume]) -> Opti
     })
 }
 
-async fn upload(cluster: &Cluster, job: &str, path: &Path) -> Result<()> {
+async fn upload(cluster: &Cluster, job: &str, directory: &Directory) -> Result<()> {
     let task = until(&cluster.client, job, |task| task.status.state == "ready").await?;
     let container = task
         .status
@@ -241,16 +241,23 @@ async fn upload(cluster: &Cluster, job: &str, path: &Path) -> Result<()> {
     let progress = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
     progress.set_style(ProgressStyle::with_template("Importing - {decimal_bytes}")?);
     let (path, files) = (
-        path.canonicalize()?,
+        directory.path.canonicalize()?,
         Files::new(
             &cluster.client,
             &format!("/containers/{}", segment(&container.container_id)),
         ),
     );
+    let overlaid = directory.overlaid.iter();
+    let excluded = Vec::from_iter(overlaid.map(|subpath| Path::new(TARGET).join(subpath)));
     // Only as an entry of the archive does the directory itself get its owner and mode.
     files
         .upload(Path::new("/"), false, move |out| {
-            copy::pack(&path, Path::new(TARGET), progress.wrap_write(out))
+            copy::pack_without(
+                &path,
+                Path::new(TARGET),
+                &excluded,
+                progress.wrap_write(out),
+            )
         })
         .await
 }

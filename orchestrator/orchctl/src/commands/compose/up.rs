@@ -140,7 +140,7 @@ impl Prepared {
         let mut project = load(&mut tool, args)?;
         let selected = project.select(&args.services, !args.start.no_deps)?;
         project.check(&selected)?;
-        let deployed = read_between_imports(cluster, &project).await?;
+        let deployed = read_between_imports(cluster, &mut project).await?;
         files::nest(&mut project, &deployed);
         warn(&project.check(&selected)?);
         let directories = project.directories_of(&selected);
@@ -244,9 +244,12 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
 
 /// What the cluster has of the project. An import that ends or begins meanwhile would show a
 /// volume with a part of the data.
-async fn read_between_imports(cluster: &Cluster, project: &Project) -> Result<Deployed> {
+async fn read_between_imports(cluster: &Cluster, project: &mut Project) -> Result<Deployed> {
     import::check(cluster, project).await?;
-    let deployed = deployed::read(cluster, project).await?;
+    let mut deployed = deployed::read(cluster, project).await?;
+    if project.recall_directories(&deployed.volumes) {
+        deployed.volumes = deployed::volumes(cluster, project).await?.volumes;
+    }
     import::check(cluster, project).await?;
     Ok(deployed)
 }
@@ -265,7 +268,7 @@ async fn first_plan(
         directories: files.shipments.clone(),
         adopted,
         generations: deployed.generations(project, renewed, Timestamp::now()),
-        is_below_level_5: deployed::is_below_level_5(cluster).await?,
+        is_below_level_5: deployed.is_below_level_5,
         images: deployed_images(project, deployed),
         home: None,
     })

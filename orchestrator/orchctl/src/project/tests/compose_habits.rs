@@ -280,38 +280,6 @@ fn secret_is_read_only_if_a_service_uses_it() {
 }
 
 #[test]
-fn generated_file_comes_from_its_directory_unless_it_has_a_volume_of_its_own() {
-    let mut reader = mounts(&["./certs/a.pem:ro"]);
-    reader["volumes"][0]["bind"] = json!({});
-    let services = json!({"writer": mounts(&["./certs"]), "reader": reader});
-    let deploy = |local: Local, extension: &Value, deployed: &BTreeMap<_, _>| {
-        let mut project = project(&services, extension).unwrap();
-        project.nest_files(&|_| local, deployed, &[]);
-        specs_of(&project).unwrap()
-    };
-    let is_nested = |specs: &BTreeMap<String, ServiceSpec>| {
-        let [writer, reader] =
-            ["p_writer", "p_reader"].map(|name| &container(&specs[name]).mounts[0]);
-        writer.source == reader.source && reader.volume_options.subpath == "a.pem"
-    };
-    let (plain, data, nothing) = (json!({}), json!({"data": ["./certs"]}), BTreeMap::new());
-    let nested = deploy(Local::Missing, &plain, &nothing);
-    assert!(is_nested(&nested));
-    assert_eq!(
-        nested["p_reader"].labels[GROUP],
-        nested["p_writer"].labels[GROUP]
-    );
-    assert!(is_nested(&deploy(Local::File, &plain, &nested)));
-    assert!(is_nested(&deploy(Local::File, &data, &nothing)));
-    assert!(!is_nested(&deploy(Local::Other, &data, &nothing)));
-    let mut separate = deploy(Local::File, &plain, &nothing);
-    assert!(!is_nested(&separate));
-    let task = &mut separate.get_mut("p_reader").unwrap().task_template;
-    task.container_spec.mounts[0].volume_options.subpath = "file".to_owned();
-    assert!(!is_nested(&deploy(Local::File, &data, &separate)));
-}
-
-#[test]
 fn ulimit_that_compose_prints_without_values_is_zero() {
     let specs = translate(&json!({"web": {"ulimits": {"core": {}, "nofile": {"hard": 9}}}}));
     let ulimits = container(&specs.unwrap()["p_web"]).ulimits.clone();

@@ -8,6 +8,7 @@ use super::directory::{Facts, Kind, Mode, Version};
 use super::*;
 
 mod compose_habits;
+mod nested;
 
 fn version(number: u8) -> Version {
     Version {
