@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use jiff::Timestamp;
-use orch_api_types::orch::{StackVolumes, Versions};
+use orch_api_types::orch::{NodeVolume, StackVolumes, Versions};
 use serde_json::json;
 
 use super::Cluster;
@@ -121,6 +121,20 @@ async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
 }
 
 impl Deployed {
+    /// The volumes, and those that services mount but no node has listed: their node may be down.
+    pub fn possible_volumes(&self) -> Vec<NodeVolume> {
+        let specs = self.services.values();
+        let unlisted = specs
+            .flat_map(|spec| &spec.task_template.container_spec.mounts)
+            .filter(|mount| self.volumes.iter().all(|copy| copy.name != mount.source))
+            .map(|mount| NodeVolume {
+                name: mount.source.clone(),
+                labels: mount.volume_options.labels.clone(),
+                ..NodeVolume::default()
+            });
+        unlisted.chain(self.volumes.clone()).collect()
+    }
+
     /// The generation of each service's anonymous volumes. A deployed service keeps its volumes,
     /// unless it is to be `renewed`. Another one must not find those that `down` has left.
     pub fn generations(

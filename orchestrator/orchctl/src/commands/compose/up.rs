@@ -247,7 +247,7 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
 async fn read_between_imports(cluster: &Cluster, project: &mut Project) -> Result<Deployed> {
     import::check(cluster, project).await?;
     let mut deployed = deployed::read(cluster, project).await?;
-    if project.recall_directories(&deployed.volumes) {
+    if project.recall_directories(&deployed.possible_volumes()) {
         deployed.volumes = deployed::volumes(cluster, project).await?.volumes;
     }
     import::check(cluster, project).await?;
