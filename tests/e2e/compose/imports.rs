@@ -10,8 +10,14 @@ use crate::harness::in_lab_with_faults;
 /// `importing` starts an `up`, and returns when the job of its import exists.
 const PRELUDE: &str = r#"exec 2>&1
 importing() {
+    rm -f log; mkfifo log
     orchctl compose up -d >log 2>&1 &
-    until grep -q Importing log; do kill -0 $! || { cat log; return 1; }; sleep 0.1; done
+    exec 3<log
+    while read -r line <&3; do
+        echo "$line"
+        case $line in Importing*) return ;; esac
+    done
+    return 1
 }
 "#;
 
@@ -27,7 +33,7 @@ fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> 
         says("mkdir stated; echo rows >stated/table", &[])?;
         stage.orchctl(host, "node update --availability pause n1")?;
         says(
-            "importing; ! orchctl compose up -d; kill $!; wait $! || cat log",
+            "importing; ! orchctl compose up -d; kill $!; wait $! || cat <&3",
             &["another command is importing", "it was interrupted"],
         )?;
         says(
@@ -37,14 +43,13 @@ fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> 
         )?;
         says("importing; kill -KILL $!", &[])?;
         stage.orchctl(host, "node update --availability active n1")?;
+        let tasks = "service ps import_orchctl-import --format {{.CurrentState}}";
+        stage.orchctl_until(host, tasks, "the job has its volume", |text| {
+            contains(text, &["Ready"])
+        })?;
         says(
-            r#"until docker -H $ENGINE_HOST ps -a | grep orchctl-import; do sleep 0.1; done
-            if orchctl compose up -d 2>steps; then exit 1; fi
-            cat steps
-            grep '^  ' steps | while read -r step; do
-                until DOCKER_HOST=$ENGINE_HOST sh -c "$step"; do sleep 0.2; done
-            done"#,
-            &["service rm", "docker volume rm", "config rm"],
+            "if orchctl compose up -d 2>steps; then exit 1; fi; grep '^  ' steps | sh -ex",
+            &["down orchctl-import", "volume rm", "config rm"],
         )?;
         says(
             "orchctl compose up -d && orchctl compose exec -T db cat /stated/table </dev/null",

@@ -62,14 +62,14 @@ pub async fn check(cluster: &Cluster, project: &Project) -> Result<()> {
     };
     let (name, mut steps) = (name(&project.name), Vec::new());
     let services = cluster.services(&project.name).await?;
-    if services.values().any(|service| service.spec.name == name) {
-        steps.push(format!("orchctl service rm {name}"));
+    if let Some((job, _)) = services.iter().find(|(_, job)| job.spec.name == name) {
+        // Unlike `service rm`, this waits until the container has released the volume.
+        steps.push(format!("orchctl compose -p {} down {job}", project.name));
     }
     let copies = deployed::volumes(cluster, project).await?.volumes;
-    for copy in copies.iter().filter(|copy| copy.name == volume) {
+    if copies.iter().any(|copy| copy.name == volume) {
         steps.push(format!(
-            "docker volume rm {volume}  # on node {}; skip this if services have used the volume",
-            copy.node
+            "orchctl volume rm {volume}  # skip this if services have used the volume"
         ));
     }
     steps.push(format!("orchctl config rm {name}"));
