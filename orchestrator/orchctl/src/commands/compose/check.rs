@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use orch_api_types::ServiceSpec;
+use orch_content::Digest;
 
 use super::Cluster;
 use crate::commands::fail_with;
@@ -67,6 +68,17 @@ pub async fn run(
         );
     }
     fail_with(problems)
+}
+
+/// A stack whose images are none that the cluster has. A pushed one for the wrong platform must
+/// not prevent the build that replaces it.
+pub fn without_images(mut stack: Stack) -> Stack {
+    for service in &mut stack.services {
+        let image = &mut service.spec.task_template.container_spec.image;
+        let name = image.split('@').next().unwrap_or_default();
+        *image = format!("{name}@{}", Digest::LOWEST);
+    }
+    stack
 }
 
 async fn lost_tasks(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<Vec<String>> {

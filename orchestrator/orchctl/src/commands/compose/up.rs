@@ -163,7 +163,13 @@ impl Prepared {
         let mut stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
         let mut images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         if purpose != Purpose::Restart {
-            check::run(cluster, &project, &stack, frees_ports).await?;
+            check::run(
+                cluster,
+                &project,
+                &check::without_images(stack),
+                frees_ports,
+            )
+            .await?;
             let provided = images.provide((&tool, &project), &selected, &deployed.services);
             plan.images.extend(provided.await?);
             stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
