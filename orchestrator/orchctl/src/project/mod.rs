@@ -12,6 +12,7 @@
 
 pub mod directory;
 mod keys;
+mod links;
 mod mounts;
 mod nested;
 mod network;

@@ -287,8 +287,9 @@ impl Files {
     }
 }
 
-/// Makes the paths inside other directories of the project the same data in all their mounts.
+/// Makes linked paths, and those inside other directories, the same data in all their mounts.
 pub fn nest(project: &mut Project, deployed: &Deployed) {
+    project.unify_links(&|path| path.canonicalize().ok(), &deployed.volumes);
     project.nest(&Surroundings {
         find: &find_local,
         deployed: &deployed.services,

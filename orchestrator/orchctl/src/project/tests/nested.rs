@@ -122,3 +122,20 @@ fn outer_mount_keeps_the_inner_data_when_its_service_is_gone() {
     case.project = project(&json!({"a": mounts(&["./app"])}), &json!({})).unwrap();
     assert_eq!(case.up(), "./app:/0 ./app/v1.2:/0/v1.2");
 }
+
+#[test]
+fn symbolic_link_shares_the_volume_that_has_data() {
+    for (written, expected) in [
+        (&[][..], "./app:/0 | ./app:/0"),
+        (&["link"], "./link:/0 | ./link:/0"),
+        (&["app", "link"], "./app:/0 | ./link:/0"),
+    ] {
+        let mut case = Case::new("", &json!({}));
+        let services = json!({"a": mounts(&["./app"]), "b": mounts(&["./link"])});
+        case.project = project(&services, &json!({})).unwrap();
+        written.iter().for_each(|key| case.write(key, "n1", None));
+        case.project
+            .unify_links(&|_| Some("/p/app".into()), &case.volumes);
+        assert_eq!(case.up(), expected);
+    }
+}
