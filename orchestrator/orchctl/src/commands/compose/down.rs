@@ -49,13 +49,17 @@ pub async fn down(
             .chain(images.iter().map(|name| format!("image {name}")));
         return Ok(all.try_for_each(|object| output::line(&format!("Would remove {object}")))?);
     }
-    let services = lifecycle::in_order(services);
     if args.timeout.timeout.is_some() || !args.services.is_empty() {
-        lifecycle::stop(cluster, services.clone(), args.timeout.timeout).await?;
+        lifecycle::stop(
+            cluster,
+            lifecycle::in_order(services.clone()),
+            args.timeout.timeout,
+        )
+        .await?;
     }
     match args.services.is_empty() {
         true => remove_project(cluster, &name).await?,
-        false => remove_services(cluster, &services).await?,
+        false => remove_services(cluster, &name, &services).await?,
     }
     for image in images {
         output::line(&format!("Removing image {image}"))?;
@@ -95,7 +99,7 @@ pub async fn rm(
         // Those of earlier generations stay until `down -v`.
         volumes.retain(|volume| services.values().any(|service| mounts(service, volume)));
     }
-    remove_services(cluster, &Vec::from_iter(services.into_values())).await?;
+    remove_services(cluster, project, &services).await?;
     remove_volumes(cluster, project, volumes).await
 }
 
@@ -114,14 +118,23 @@ async fn remove_project(cluster: &Cluster, project: &str) -> Result<()> {
     until_stopped(&cluster.client, project, |_| true).await
 }
 
-async fn remove_services(cluster: &Cluster, services: &[Service]) -> Result<()> {
-    for service in services {
+/// Returns when their tasks have ended.
+async fn remove_services(
+    cluster: &Cluster,
+    project: &str,
+    services: &BTreeMap<String, Service>,
+) -> Result<()> {
+    for service in services.values() {
         remove_one(
             &cluster.client,
             ("service", "/services"),
             &service.spec.name,
             &service.id,
         )
+        .await?;
+        until_stopped(&cluster.client, project, |task| {
+            task.service_id == service.id
+        })
         .await?;
     }
     Ok(())
