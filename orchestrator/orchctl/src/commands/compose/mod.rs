@@ -58,16 +58,18 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
     match args.command {
         ComposeCommand::Config(args) => config(flags, &args),
         ComposeCommand::Version { short } => inspect::version(flags, short),
-        ComposeCommand::Up(up) => up::run(&connect()?, flags, &up, args.dry_run).await,
+        ComposeCommand::Up(up) => Box::pin(up::run(&connect()?, flags, &up, args.dry_run)).await,
         ComposeCommand::Down(down) => down::down(&connect()?, flags, &down, args.dry_run).await,
         _ if args.dry_run => Err(anyhow!("--dry-run is for up and down only")),
-        ComposeCommand::Run(args) => run::run(&connect()?, flags, &args).await,
+        ComposeCommand::Run(args) => Box::pin(run::run(&connect()?, flags, &args)).await,
         ComposeCommand::Build(args) => build::build(&connect()?, flags, &args).await,
         ComposeCommand::Pull(args) => build::pull(&connect()?, flags, &args).await,
         ComposeCommand::Ls { all, format, quiet } => {
             inspect::ls(&connect()?, all, format.as_deref(), quiet).await
         }
-        ComposeCommand::Deployed(command) => on_deployed(&connect()?, flags, command).await,
+        ComposeCommand::Deployed(command) => {
+            Box::pin(on_deployed(&connect()?, flags, command)).await
+        }
     }
 }
 

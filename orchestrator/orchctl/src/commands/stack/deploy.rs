@@ -332,7 +332,7 @@ impl<'a> Deployment<'a> {
         if let Some(before) = &known
             && remade::has_other_mode(&mode(before)?, &spec.mode)
         {
-            self.remove(name, &text(&before["ID"])).await?;
+            Box::pin(self.remove(name, &text(&before["ID"]))).await?;
             known = None;
         }
         if self.args.like_compose {
