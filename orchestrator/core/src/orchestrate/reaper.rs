@@ -1,7 +1,9 @@
 //! Deletes tasks: those that were to be removed and have stopped, and old history.
 
+use orch_common::START_ATTEMPTS;
+
 use super::monitoring::first_failure;
-use super::slots::{Slot, Slots};
+use super::slots::{Slot, Slots, always_fails_over};
 use crate::ids::TaskId;
 use crate::objects::Task;
 use crate::scope::Scope;
@@ -54,6 +56,11 @@ fn surplus(state: &State, slot: &Slot) -> Vec<TaskId> {
         attempts => usize::try_from(attempts)
             .unwrap_or(usize::MAX)
             .saturating_add(1),
+    };
+    let has_failed_start = slot.history().any(|task| task.was_kept_from_starting());
+    let counted = match has_failed_start && always_fails_over(newest) {
+        true => counted.max(START_ATTEMPTS),
+        false => counted,
     };
     let excess = slot
         .history()

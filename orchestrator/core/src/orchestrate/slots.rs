@@ -236,7 +236,7 @@ fn has_ended_by_itself(task: &Task) -> bool {
 
 /// Whether only the exits of a task's process count for its restart policy. A job never runs again
 /// against its policy.
-fn always_fails_over(task: &Task) -> bool {
+pub(super) fn always_fails_over(task: &Task) -> bool {
     let TaskOwner::Service { labels, .. } = &task.owner else {
         return false;
     };

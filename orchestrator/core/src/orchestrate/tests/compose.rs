@@ -142,6 +142,7 @@ fn restart_policy_decides_after_three_failed_starts_in_a_row() {
     ] {
         let spec = with_restart(condition, max_attempts);
         let (mut bench, id) = Bench::running(with_labels(spec, &[(FAILOVER, "always")]));
+        update_cluster(&mut bench, |cluster| cluster.task_history_limit = 1);
         let mut starts = 0;
         while starts < 10 && !bench.wanted(&id).is_empty() {
             let mut task = Task::clone(&bench.serving(&id));
