@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::predicates::{is_expendable, node_of};
+use super::predicates::{is_expendable, is_newer, node_of};
 use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
@@ -48,7 +48,7 @@ pub(super) fn ends_at_once(
         && (task.desired == DesiredState::Ready
             || slot
                 .wanted()
-                .any(|older| older.meta.created_at < task.meta.created_at && !task.is_serving())
+                .any(|older| is_newer(task, older) && !task.is_serving())
             || (task.runs_once && !should_restart(task, slot))
             || tx.level() < Level::FOURTH)
 }

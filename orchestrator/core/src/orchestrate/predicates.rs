@@ -16,6 +16,17 @@ pub fn is_up_to_date(service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version || same()
 }
 
+/// Whether a task was created after another one of its slot. Their times count last, because they
+/// may come from leaders whose clocks differ.
+pub(super) fn is_newer(task: &Task, other: &Task) -> bool {
+    let replaces = |new: &Task, old: &Task| {
+        let mut replacement = new.replaces.iter();
+        replacement.any(|replacement| replacement.task.as_ref() == Some(&old.id))
+    };
+    replaces(task, other)
+        || (!replaces(other, task) && task.meta.created_at > other.meta.created_at)
+}
+
 /// The service as its slots must run it: with the stable spec while a canary tries the new one.
 /// The result must not be stored.
 pub(super) fn stable(service: &Service) -> Cow<'_, Service> {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::failover;
-use super::predicates::{is_drained, is_up_to_date, lost_node, node_of, runs_on_paused_node};
+use super::predicates::{
+    is_drained, is_newer, is_up_to_date, lost_node, node_of, runs_on_paused_node,
+};
 use super::slots::{Slot, should_restart};
 use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
@@ -75,7 +77,7 @@ fn is_replaced(state: &State, service: &Service, slot: &Slot, ended: &Task) -> b
     let mut staying = slot
         .wanted()
         .filter(|task| task.id != ended.id && stays(task));
-    staying.any(|task| is_up_to_date(service, task) || task.meta.created_at > ended.meta.created_at)
+    staying.any(|task| is_up_to_date(service, task) || is_newer(task, ended))
 }
 
 /// Whether a wanted task has ended, or its node was removed. A task that ended while it waited for

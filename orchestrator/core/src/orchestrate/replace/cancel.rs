@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Pass;
 use crate::objects::{Reason, Task};
 use crate::orchestrate::failover::is_displaced;
-use crate::orchestrate::predicates::{is_up_to_date, node_of};
+use crate::orchestrate::predicates::{is_newer, is_up_to_date, node_of};
 use crate::orchestrate::relocate::is_unused;
 use crate::orchestrate::slots::{Slot, should_restart};
 use crate::store::Tx;
@@ -36,9 +36,9 @@ fn after_recovery(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
             && node_of(tx, task).is_some()
             && !is_displaced(tx, pass.service, task, pass.alarm)
     });
-    if let Some(created_at) = back.map(|task| task.meta.created_at) {
+    if let Some(back) = back.cloned() {
         slot.stop(tx, DesiredState::Remove, |task| {
-            is_idle(task) && (task.is_wanted() || task.meta.created_at >= created_at)
+            is_idle(task) && (task.is_wanted() || !is_newer(&back, task))
         });
     }
 }
@@ -48,12 +48,12 @@ fn after_recovery(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
 /// to leave, it gets another replacement.
 fn after_rollback(tx: &mut Tx<'_>, pass: &Pass<'_>, slot: &mut Slot) {
     let current = slot.wanted().find(|task| is_up_to_date(pass.service, task));
-    let Some(created_at) = current.map(|task| task.meta.created_at) else {
+    let Some(current) = current.cloned() else {
         return;
     };
     let is_outdated = |task: &Task| {
         task.is_wanted()
-            && task.meta.created_at > created_at
+            && is_newer(task, &current)
             && !task.is_serving()
             && !is_up_to_date(pass.service, task)
     };

@@ -168,3 +168,29 @@ fn rollback_cancels_the_replacements_of_tasks_that_have_to_leave_their_node() {
         assert_eq!(state, Some(UpdateState::RollbackCompleted), "{name}");
     }
 }
+
+#[test]
+fn task_that_ends_gets_no_second_successor_after_the_clock_was_set_back() {
+    let mut bench = Bench::with_nodes(1).upgraded();
+    let earlier = bench.now;
+    bench.advance(60 * SECOND);
+    let id = bench.create(with_volume(service_spec("db", 2), "data"));
+    bench.settle();
+    let old = bench.wanted(&id);
+    bench.now = earlier;
+    // The second update has no turn for one of the slots, whose successor is outdated.
+    for parallelism in [2, 1] {
+        let update = |spec: &mut ServiceSpec| {
+            spec.task.force_update += 1;
+            spec.update = Some(UpdateConfig {
+                parallelism,
+                ..UpdateConfig::default()
+            });
+        };
+        bench.update(&id, update).unwrap();
+    }
+    for task in &old {
+        bench.report(task, TaskState::Failed);
+    }
+    assert_eq!(bench.slots(&id), [1, 2]);
+}
