@@ -82,8 +82,11 @@ pub async fn rm(
     if args.stop {
         lifecycle::stop(cluster, lifecycle::in_order(services.clone()), None).await?;
     }
-    let running = lifecycle::with_tasks(cluster, services.values().cloned().collect()).await?;
-    services.retain(|_, service| running.iter().all(|other| other.id != service.id));
+    for (name, service) in services.clone() {
+        if !lifecycle::live_tasks(cluster, &service).await?.is_empty() {
+            services.remove(&name);
+        }
+    }
     if services.is_empty() {
         return Ok(output::line("No stopped services")?);
     }

@@ -36,6 +36,7 @@ compose --profile slow stop job
 $COMPOSE --profile slow ps -q job | wc -l
 
 compose run -d -p 8113:80 w
+compose rm -f
 get 127.0.0.1:8113/name | wc -l
 compose --profile slow down -v --remove-orphans --rmi local
 case $COMPOSE in
