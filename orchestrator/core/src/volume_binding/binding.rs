@@ -91,7 +91,8 @@ impl Binding {
 
     /// Whether a prepared task must not start yet.
     pub fn holds(&self, task: &Task) -> bool {
-        let is_elsewhere = self.owner().is_some() && task.node.as_ref() != self.owner();
+        let mut owners = self.volumes.iter().filter_map(|volume| volume.owner());
+        let is_elsewhere = owners.any(|owner| task.node.as_ref() != Some(owner));
         let is_excluded = self.operation().is_some_and(Operation::excludes_tasks);
         let is_unverified = self.volumes.iter().any(|volume| volume.is_unverified);
         is_elsewhere || is_unverified || (is_excluded && !planted::is(Fault::StartDuringFinalPass))

@@ -225,7 +225,10 @@ fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> bool {
         .filter(|task| may_write(task) && task.is_wanted());
     active.all(|task| match (task.runs_once, operation.kind()) {
         (true, _) => !is_up(task),
-        (false, OperationKind::Move) => tasks.iter().any(|new| is_replacement(task, new)),
+        // In a split group, a task may be on the target already.
+        (false, OperationKind::Move) => {
+            task.node != operation.source || tasks.iter().any(|new| is_replacement(task, new))
+        }
         (false, OperationKind::Backup | OperationKind::Restore) => true,
     })
 }

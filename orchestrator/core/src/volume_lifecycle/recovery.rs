@@ -57,13 +57,13 @@ fn is_missing(state: &State, volume: &Volume) -> bool {
         && owner.is_some_and(|node| node.reports_copies() && !node.has_volume(&volume.name))
 }
 
-/// A lost volume without a source that keeps this one from being restored, because they must be on
-/// one node.
+/// A lost volume without a source that keeps this one from being recovered, because they must be
+/// on one node.
 pub fn blocker(state: &State, name: &String, sources: &BTreeMap<String, Source>) -> Option<String> {
     let group = Group::of(state, [name]);
     let mut others = group.volumes().filter(|other| other.owner().is_some());
     let blocker = others.find(|other| sources.get(&other.name) == Some(&Source::Nothing))?;
-    (sources.get(name) == Some(&Source::Snapshot)).then(|| blocker.name.clone())
+    (*sources.get(name)? != Source::Nothing).then(|| blocker.name.clone())
 }
 
 /// The best source of each of the `lost` volumes. `snapshots` has the time of the snapshot that a

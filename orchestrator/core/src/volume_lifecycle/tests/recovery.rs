@@ -84,6 +84,10 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
         Some("empty")
     );
 
+    let mut incomplete = older;
+    incomplete.insert("empty".to_owned(), Source::Nothing);
+    assert!(blocker(&bench.state, &name, &incomplete).is_some());
+
     let snapshots = BTreeMap::from([
         (name.clone(), NOON.before(minute)),
         ("empty".to_owned(), NOON + minute),
