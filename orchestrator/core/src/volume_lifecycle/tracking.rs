@@ -17,7 +17,7 @@ use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind, VolumeUser}
 use crate::objects::{Level, Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
 use crate::scope::Scope;
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::TaskState;
+use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
 use crate::volume_binding::{self, Group, Sighting};
 
@@ -192,7 +192,17 @@ fn in_use(state: &State) -> InUse {
     let placed = state.tasks().filter(|t| t.is_wanted() && t.occupies_node());
     // A global task uses whatever its node has, which says nothing about the replicas' data.
     for task in placed.filter(|task| volume_binding::replica(task).is_some()) {
-        for name in task.local_volumes() {
+        let mut names = task.local_volumes();
+        if task.desired == DesiredState::Ready {
+            // It has no files yet, and its predecessor may have just made its own into data.
+            for (name, _) in task
+                .volume_mounts()
+                .filter(|(_, mount)| mount.files().is_some())
+            {
+                names.remove(&name);
+            }
+        }
+        for name in names {
             in_use.entry(name).or_default().extend(task.node.clone());
         }
     }

@@ -78,7 +78,11 @@ impl Executor {
             (Action::Start, Some(task), Some(id)) => self.start(task, id, assignment).await,
             (Action::Stop, task, Some(id)) => {
                 let grace = task.and_then(|task| task.spec.container.stop_grace_period);
-                self.engine.stop_container(id, grace).await
+                self.engine.stop_container(id, grace).await?;
+                if let Some(task) = task {
+                    self.volumes.report_first_writes(task).await;
+                }
+                Ok(())
             }
             (Action::Remove, _, Some(id)) => self.engine.remove_container(id).await,
             // Without a container, there is nothing to stop or remove. The next inspection shows

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
-use orch_core::objects::HostVolumes;
 use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
+use orch_core::objects::options::files::FilesMode;
+use orch_core::objects::{HostVolumes, Task};
 use orch_core::time::Timestamp;
 use tokio::time::{Instant, timeout};
 
@@ -107,6 +108,20 @@ impl Volumes {
                 () = self.disk_changed.notified() => {}
                 _ = self.next_change(&assignment, PERIOD) => {}
             }
+        }
+    }
+
+    /// Call this between a task's exit and the report of it. If the task has just turned shipped
+    /// files into data, its successor must not start with the files on another node.
+    pub(crate) async fn report_first_writes(&self, task: &Task) {
+        let may_be_news = task.volume_mounts().any(|(name, mount)| {
+            mount
+                .files()
+                .is_some_and(|files| files.mode == FilesMode::Auto)
+                && !self.is_tracked(&name)
+        });
+        if may_be_news {
+            self.flush_report().await;
         }
     }
 

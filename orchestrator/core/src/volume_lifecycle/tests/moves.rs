@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use orch_common::labels::files::FILES;
+use orch_units::Digest;
+
 use super::*;
+use crate::objects::mount::MountSource;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateState};
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::{Takeover, Task};
@@ -382,4 +386,59 @@ fn replacement_whose_predecessor_is_stopping_runs_on_the_source_during_the_preco
     assert_eq!(bench.serving(&id).id, new.id);
     bench.copy_all();
     assert_eq!(bench.serving(&id).node, Some(bench.node(1)));
+}
+
+#[test]
+fn move_that_joins_a_split_group_starts_no_task_before_its_commit() {
+    let (mut bench, id) = Bench::tracking(with_volume(db("move"), "wal"));
+    bench.has_volume(1, "wal");
+    let adopt = VolumeCommand::Adopt {
+        name: "wal".to_owned(),
+        node: bench.node(1),
+        copy: None,
+    };
+    bench.report(&bench.serving(&id), TaskState::Failed);
+    bench.command(adopt).unwrap();
+    bench.copy_all();
+    bench.run_for(10);
+    bench.move_to("data", 1).unwrap();
+    bench.tell(OperationEvent::Progress(Progress::default()));
+    assert!(bench.wanted(&id).iter().all(|task| !task.has_started()));
+    bench.copy_all();
+    assert_eq!(bench.owner("data"), Some(bench.node(1)));
+    assert_eq!(bench.serving(&id).node, Some(bench.node(1)));
+}
+
+#[test]
+fn files_that_a_drained_task_writes_as_it_stops_move_before_the_next_one_starts() {
+    let mut spec = db("move");
+    if let MountSource::Volume { labels, .. } = &mut spec.task.container.mounts[0].source {
+        labels.insert(FILES.to_owned(), Digest::LOWEST.to_string());
+    }
+    let mut bench = Bench::with_nodes(3).upgraded();
+    let id = bench.create(service_spec("db", 1));
+    // A user would have to push the files first.
+    let mut service = bench.service(&id);
+    (service.spec, service.spec_version) = (spec, service.spec_version + 1);
+    bench.change(|tx| tx.put(service));
+    bench.run_for(10);
+    let old = bench.serving(&id);
+    assert!(bench.state.volume_by_name("data").is_none());
+    let index = (0..3)
+        .find(|index| Some(bench.node(*index)) == old.node)
+        .unwrap();
+    bench.update_node(index, |spec| spec.availability = Availability::Drain);
+    bench.report(&bench.wanted(&id)[0].clone(), TaskState::Ready);
+    bench.has_volume(index, "data");
+    bench.settle();
+    assert_eq!(bench.owner("data"), old.node);
+    let tasks = bench.tasks(&id);
+    assert!(
+        tasks
+            .iter()
+            .all(|task| !task.has_started() || task.node == old.node)
+    );
+    bench.copy_all();
+    assert_ne!(bench.owner("data"), old.node);
+    assert_eq!(bench.serving(&id).node, bench.owner("data"));
 }
