@@ -18,6 +18,9 @@ pub struct Reasons {
     pub hosts: Vec<Suitability>,
     pub is_job: bool,
     pub exhausted: Vec<String>,
+    /// The volumes without which the `exhausted` slots cannot start again, with the ways out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_volumes: Vec<String>,
     pub volume_switches: Vec<String>,
     /// The status message of an update in its canary phase.
     #[serde(skip_serializing_if = "Option::is_none")]

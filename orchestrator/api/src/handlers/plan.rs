@@ -74,6 +74,14 @@ pub async fn why(
     Ok(Json(reasons))
 }
 
+fn lost_volumes(state: &Store, service: &Service) -> Vec<String> {
+    let lost = state.volumes_of(&service.id).filter_map(|volume| {
+        let reason = orch_core::volume_binding::unavailability(state, volume)?;
+        Some(format!("volume {}: {reason}", volume.name))
+    });
+    lost.collect()
+}
+
 fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons {
     let state = usage.state();
     let mut exhausted = exhausted_slots(state, service);
@@ -129,6 +137,10 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
         ejections: None,
         memory: Some(next_task(usage, service)),
         is_job: service.runs_once(),
+        lost_volumes: match exhausted.is_empty() {
+            true => Vec::new(),
+            false => lost_volumes(state, service),
+        },
         exhausted,
         volume_switches: crate::handlers::volumes::switches(state, service),
     }

@@ -23,13 +23,14 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         hosts,
         is_job,
         exhausted,
+        lost_volumes,
         volume_switches,
         canary,
         ejections,
         memory,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
-    for note in canary.iter().chain(volume_switches) {
+    for note in canary.iter().chain(volume_switches).chain(lost_volumes) {
         out += &format!("{note}\n");
     }
     if !exhausted.is_empty() {
