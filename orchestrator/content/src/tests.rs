@@ -256,20 +256,15 @@ fn update_keeps_empty_files_and_modes_also_with_the_record_of_an_earlier_release
 }
 
 #[test]
-fn writes_are_found_by_path_and_no_link_is_followed() {
+fn missing_directories_are_created_and_no_link_is_followed() {
     let project = Project::with(&[("conf/a", "1"), ("logs/a", "1")]);
     project.ship(Update::UnlessWritten, 0).unwrap();
     let volume = &project.volume;
-    fs::write(volume.0.join("logs/empty"), "").unwrap();
     symlink(&project.local, volume.0.join("link")).unwrap();
     for path in ["new/sub", "conf/a", "link/new"] {
         volume.create_if_missing(path.as_ref()).unwrap();
     }
     assert!(volume.0.join("new/sub").is_dir() && !project.local.join("new").exists());
-    for path in ["logs", "conf", "new", "missing/a", "link/conf"] {
-        assert_eq!(volume.is_written_at(path.as_ref()).unwrap(), path == "logs");
-    }
-    assert!(volume.is_written_at("../local".as_ref()).is_err());
 }
 
 #[test]

@@ -89,9 +89,8 @@ pub struct NodeVolume {
     pub unchanged: bool,
     /// Whether tasks have only added empty files or directories, or changed owners or modes.
     pub only_metadata_changed: bool,
-    /// Those of the requested paths at or below which tasks have written files, if the node says.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub written_paths: Option<Vec<String>>,
+    /// Whether the cluster tracks the volume, and its current copy is on another node.
+    pub superseded: bool,
     /// Whether the scheduler knows of it yet.
     pub reported: bool,
 }

@@ -30,8 +30,8 @@ pub const NODE_PATH: &str = "/orch/stack-volumes/{stack}";
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// `GET`: the stack's volumes, and any others in `names=A,B`. `paths` has a line
-/// `VOLUME/PATH` for each path that is to be searched for writes.
+/// `GET`: the stack's volumes, and any others in `names=A,B`. With `prefixed=1`, a node that does
+/// not respond contributes all that are named like the stack's: its reports have no labels.
 pub async fn list(
     State(api): State<Api>,
     caller: Caller,
@@ -40,7 +40,16 @@ pub async fn list(
 ) -> Result<Json<StackVolumes>, ApiError> {
     let manager = api.manager()?;
     authorize(&manager, &caller, &stack, &params)?;
-    Ok(Json(ask_all(manager, Method::GET, &stack, &params).await))
+    let state = manager.state();
+    let mut found = ask_all(manager, Method::GET, &stack, &params).await;
+    found.volumes.retain(|copy| {
+        !copy.labels.is_empty()
+            || caller
+                .actor()
+                .authorize_volume(&state, &stack, &copy.name)
+                .is_ok()
+    });
+    Ok(Json(found))
 }
 
 /// `DELETE`: removes those of the stack's volumes that are in `names=A,B`.
@@ -85,10 +94,9 @@ fn names(params: &Params) -> BTreeSet<&str> {
 async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
-        "{}?names={}&paths={}",
+        "{}?names={}",
         NODE_PATH.replace("{stack}", &encode(stack)),
-        encode(params.text("names")),
-        encode(params.text("paths"))
+        encode(params.text("names"))
     );
     let timeout = if method == Method::GET {
         LIST_TIMEOUT
@@ -98,7 +106,9 @@ async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params)
     let mut all = StackVolumes::default();
     for (node, response) in call::all(&manager, method.clone(), &path, timeout).await {
         let own = response.unwrap_or_else(|error| StackVolumes {
-            volumes: Vec::from_iter(reported(&node, params).filter(|_| method == Method::GET)),
+            volumes: Vec::from_iter(
+                reported(&node, stack, params).filter(|_| method == Method::GET),
+            ),
             errors: vec![error.to_string()],
         });
         all.errors.extend(
@@ -110,15 +120,36 @@ async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params)
             .extend(own.volumes.into_iter().map(|volume| NodeVolume {
                 node: node.name().to_owned(),
                 reported: node.has_volume(&volume.name),
+                superseded: is_superseded(&manager, &node, &volume.name),
                 ..volume
             }));
     }
     all
 }
 
-/// The named volumes in a node's last report.
-fn reported<'a>(node: &'a Node, params: &'a Params) -> impl Iterator<Item = NodeVolume> + 'a {
-    names(params)
+fn is_superseded(manager: &Control, node: &Node, name: &str) -> bool {
+    let state = manager.state();
+    let current = state
+        .volume_by_name(name)
+        .and_then(|volume| volume.current.as_ref());
+    current.is_some_and(|current| current.place.node != node.id)
+}
+
+/// The requested volumes in a node's last report.
+fn reported<'a>(
+    node: &'a Node,
+    stack: &str,
+    params: &'a Params,
+) -> impl Iterator<Item = NodeVolume> + use<'a> {
+    let (mut names, prefix) = (names(params), format!("{stack}_"));
+    if params.text("prefixed") == "1" {
+        let all = node.description.iter().flat_map(|known| &known.volumes);
+        names.extend(
+            all.map(String::as_str)
+                .filter(|name| name.starts_with(&prefix)),
+        );
+    }
+    names
         .into_iter()
         .filter(|name| node.has_volume(name))
         .map(|name| NodeVolume {
@@ -147,39 +178,16 @@ pub async fn list_here(
     for volume in api.engine().volumes().await.map_err(io::Error::other)? {
         if belongs_to(&volume, &stack) || names.contains(volume.name.as_str()) {
             let writes = volume.writes().await;
-            let written_paths = written_paths(&volume, &stack, &params).await;
             found.volumes.push(NodeVolume {
                 name: volume.name,
                 labels: volume.labels,
                 unchanged: writes == Writes::None,
                 only_metadata_changed: writes == Writes::Metadata,
-                written_paths,
                 ..NodeVolume::default()
             });
         }
     }
     Ok(Json(found))
-}
-
-/// See [`NodeVolume::written_paths`]. Only the stack's own volumes are searched.
-async fn written_paths(volume: &EngineVolume, stack: &str, params: &Params) -> Option<Vec<String>> {
-    let lines = params.text("paths").lines();
-    let own = lines.filter_map(|line| line.strip_prefix(&volume.name)?.strip_prefix('/'));
-    let paths = Vec::from_iter(own.map(str::to_owned));
-    if paths.is_empty() || volume.has_options || !belongs_to(volume, stack) {
-        return None;
-    }
-    let directory = volume.directory.clone();
-    let search = move || {
-        let mut written = Vec::new();
-        for path in paths {
-            if directory.is_written_at(path.as_ref()).ok()? {
-                written.push(path);
-            }
-        }
-        Some(written)
-    };
-    tokio::task::spawn_blocking(search).await.ok()?
 }
 
 /// Responds to `DELETE` at [`NODE_PATH`].

@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use orch_units::Digest;
 use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
-use walkdir::WalkDir;
 
 use details::{Details, key};
 use extract::{open_entry, open_parent};
@@ -63,27 +62,6 @@ impl Directory {
     /// Compares it with the files that were put there.
     pub fn writes(&self) -> Writes {
         Record::load(&self.0).map_or(Writes::Content, |record| record.writes(&self.0))
-    }
-
-    /// Whether it has a file at or below a relative path that is not from the archive.
-    pub fn is_written_at(&self, path: &Path) -> io::Result<bool> {
-        let (root, record) = (fs::File::open(&self.0)?.into(), self.record()?);
-        let entry = open_parent(&root, path)
-            .and_then(|(parent, name)| open_entry(&parent, name, OFlags::PATH));
-        match entry {
-            Err(error) if swap::is_displaced(&error) => return Ok(false),
-            entry => drop(entry?),
-        }
-        for found in WalkDir::new(self.0.join(path)).follow_root_links(false) {
-            let found = found?;
-            let path = found.path().strip_prefix(&self.0).unwrap_or(found.path());
-            let metadata = found.metadata()?;
-            let is_mount_point = metadata.len() == 0 && record.has_details(path, &metadata);
-            if !metadata.is_dir() && !is_mount_point && !record.has(path, &metadata) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Creates a directory with its parents, unless something is at that relative path.

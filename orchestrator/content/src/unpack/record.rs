@@ -91,7 +91,7 @@ impl Record {
         self.writes(volume) != Writes::Content
     }
 
-    pub(super) fn has_details(&self, path: &Path, metadata: &fs::Metadata) -> bool {
+    fn has_details(&self, path: &Path, metadata: &fs::Metadata) -> bool {
         self.details
             .iter()
             .all(|details| details.has(path, metadata))

@@ -32,6 +32,8 @@ pub struct Directory {
     pub excluded: Vec<PathBuf>,
     /// The relative paths in it at which its services get the volumes of other directories.
     pub overlaid: Vec<PathBuf>,
+    /// Whether only its volume tells of it: no enabled service names it.
+    pub is_recalled: bool,
 }
 
 /// The lists of `x-orch`.
@@ -129,6 +131,7 @@ impl Directory {
             former: None,
             excluded: Vec::new(),
             overlaid: Vec::new(),
+            is_recalled: false,
         }
     }
 

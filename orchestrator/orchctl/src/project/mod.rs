@@ -19,6 +19,7 @@ mod network;
 pub mod outline;
 mod placement;
 mod proxies;
+mod recall;
 pub mod swaps;
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,7 @@ use serde_json::{Map, Value, json};
 pub use keys::PullPolicy;
 pub use mounts::normalized;
 pub use nested::{Local, Surroundings};
-pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, is_anonymous_of};
+pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, OVERLAID, is_anonymous_of};
 
 use directory::{Directory, Shipment};
 use mounts::Mount;
@@ -67,6 +68,8 @@ pub struct Project {
     pub services: BTreeMap<String, Service>,
     /// The directories and files that its services mount by relative paths.
     pub directories: BTreeMap<PathBuf, Directory>,
+    /// What `x-orch.moved` says about other paths.
+    unmounted_moves: BTreeMap<PathBuf, PathBuf>,
     /// The top-level `networks`, `volumes`, `secrets` and `configs`.
     sections: Map<String, Value>,
     warnings: Vec<String>,
@@ -158,6 +161,7 @@ impl Project {
             name: text(&config["name"]).to_owned(),
             services: BTreeMap::new(),
             directories: BTreeMap::new(),
+            unmounted_moves: BTreeMap::new(),
             sections: Map::new(),
             warnings: Vec::new(),
         };

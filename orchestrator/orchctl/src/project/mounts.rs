@@ -338,9 +338,13 @@ impl Project {
             let former = normalized(Path::new(former.as_text().ok_or_else(invalid)?));
             match self.directories.get_mut(&normalized(Path::new(path))) {
                 Some(directory) => directory.former = Some(former),
-                None => self.warnings.push(format!(
-                    "{EXTENSION}.moved has {path}, which no enabled service mounts"
-                )),
+                None => {
+                    self.unmounted_moves
+                        .insert(normalized(Path::new(path)), former);
+                    self.warnings.push(format!(
+                        "{EXTENSION}.moved has {path}, which no enabled service mounts"
+                    ));
+                }
             }
         }
         Ok(())

@@ -2,18 +2,21 @@
 //!
 //! The inner path is a subpath of the outer volume if that is data anyway. Otherwise it keeps a
 //! volume of its own, which the outer directory's services mount too: `./pgdata` must not turn `.`
-//! into data. Neither may hide what tasks have written, so existing volumes decide first.
+//! into data. That choice is made once, before the outer volume exists, and is one of its labels.
+//! Afterwards a new mount could hide what tasks write, so a new inner path is a subpath.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use orch_api_types::ServiceSpec;
+use anyhow::{Result, anyhow, ensure};
 use orch_api_types::orch::NodeVolume;
+use orch_api_types::{Labels, ServiceSpec};
 use orch_content::pack::SINGLE_FILE;
 
-use super::directory::{Directory, Kind, shown};
+use super::directory::{Kind, shown};
 use super::mounts::{Mount, Source};
-use super::{DIRECTORY, Project, entries, normalized, text};
+use super::volumes::OVERLAID;
+use super::{Project, entries, text};
 
 /// What this machine has at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +39,9 @@ pub struct Surroundings<'a> {
     pub find: &'a dyn Fn(&Path) -> Local,
     /// The specs by service.
     pub deployed: &'a BTreeMap<String, ServiceSpec>,
-    /// The volumes of all nodes, searched for the [`Project::inner_paths`].
+    /// The volumes of all nodes. Those of a node that does not respond have no labels.
     pub volumes: &'a [NodeVolume],
-    /// Whether a node may neither search its volumes nor create directories in them.
+    /// Whether a node may not create directories in its volumes.
     pub is_below_level_5: bool,
 }
 
@@ -56,106 +59,98 @@ impl Surroundings<'_> {
         self.volumes.iter().filter(move |copy| copy.name == volume)
     }
 
-    fn mounts(&self) -> impl Iterator<Item = &Vec<orch_api_types::Mount>> {
+    pub(super) fn mounts(&self) -> impl Iterator<Item = &orch_api_types::Mount> {
         let specs = self.deployed.values();
-        specs.map(|spec| &spec.task_template.container_spec.mounts)
+        specs.flat_map(|spec| &spec.task_template.container_spec.mounts)
     }
 
-    /// Whether the outer volume has writes at the inner path; `None` if a node has not said.
-    fn has_writes(&self, outer: &Outer) -> Option<bool> {
-        let mut written = self.copies(&outer.volume).filter(|copy| !copy.unchanged);
-        written.try_fold(false, |found, copy| {
-            let mut paths = copy.written_paths.as_ref()?.iter();
-            Some(found || paths.any(|path| Path::new(path) == outer.subpath))
-        })
+    fn is_mounted(&self, volume: &str) -> bool {
+        self.mounts().any(|mount| mount.source == volume)
+    }
+
+    fn is_written(&self, volume: &str) -> bool {
+        self.copies(volume).any(|copy| !copy.unchanged)
+    }
+
+    /// Whether a node has a volume, or may create it at any time.
+    pub(super) fn exists(&self, volume: &str) -> bool {
+        self.is_mounted(volume) || self.copies(volume).next().is_some()
+    }
+
+    /// Whether a volume has writes, or may get some at any time.
+    pub(super) fn may_have_data(&self, volume: &str) -> bool {
+        self.is_mounted(volume) || self.is_written(volume)
+    }
+
+    /// A volume's labels, if a service or a node that responds has them.
+    pub(super) fn labels(&self, volume: &str) -> Option<&Labels> {
+        let mounts = self.mounts().filter(|mount| mount.source == volume);
+        let mut copies = Vec::from_iter(self.copies(volume));
+        copies.sort_by_key(|copy| (copy.superseded, copy.unchanged));
+        mounts
+            .map(|mount| &mount.volume_options.labels)
+            .chain(copies.into_iter().map(|copy| &copy.labels))
+            .find(|labels| !labels.is_empty())
+    }
+
+    /// The paths in a volume that others have covered since its creation.
+    pub(super) fn overlaid(&self, volume: &str) -> Vec<PathBuf> {
+        let label = self.labels(volume).and_then(|labels| labels.get(OVERLAID));
+        label
+            .and_then(|list| serde_json::from_str(list).ok())
+            .unwrap_or_default()
+    }
+
+    fn has_overlay(&self, outer: &Outer) -> bool {
+        self.overlaid(&outer.volume).contains(&outer.subpath)
     }
 
     fn has_subpath(&self, outer: &Outer) -> bool {
-        self.mounts().flatten().any(|mount| {
+        self.mounts().any(|mount| {
             mount.source == outer.volume
                 && Path::new(&mount.volume_options.subpath) == outer.subpath
         })
     }
 
-    /// Whether the outer volume is deployed, and always with the `inner` one on top.
-    fn has_overlay(&self, outer: &Outer, inner: &str) -> bool {
-        let mut covered = BTreeSet::new();
-        for mounts in self.mounts() {
-            for mount in mounts.iter().filter(|mount| mount.source == outer.volume) {
-                if let Ok(rest) = outer.subpath.strip_prefix(&mount.volume_options.subpath) {
-                    let target = Path::new(&mount.target).join(rest);
-                    let mut on_top = mounts.iter().filter(|other| other.source == inner);
-                    covered.insert(on_top.any(|other| Path::new(&other.target) == target));
-                }
-            }
-        }
-        covered == BTreeSet::from([true])
+    /// Whether the directory with this volume has been shipped as read-only files.
+    fn has_versions(&self, volume: &str) -> bool {
+        let (sources, prefix) = (
+            self.mounts().map(|mount| &mount.source),
+            format!("{volume}_"),
+        );
+        let mut names = sources.chain(self.volumes.iter().map(|copy| &copy.name));
+        names.any(|name| name.starts_with(&prefix))
     }
 }
 
 impl Project {
-    /// `VOLUME/PATH` for each path of the project that is inside a directory with that volume.
-    pub fn inner_paths(&self) -> Vec<String> {
-        let outers = self.directories.keys().flat_map(|key| self.around(key));
-        outers
-            .map(|outer| format!("{}/{}", outer.volume, outer.subpath.display()))
-            .collect()
-    }
-
-    /// Adds the inner directories that have data on the cluster, but that no enabled service mounts
-    /// any more: the outer directory's services must keep it. Returns whether there are any.
-    pub fn recall_directories(&mut self, volumes: &[NodeVolume]) -> bool {
-        let count = self.directories.len();
-        for copy in volumes.iter().filter(|copy| !copy.unchanged) {
-            let recalled = self.recall(copy, volumes);
-            self.directories.extend(recalled);
+    /// Joins each inner path with the directories around it, or warns that it cannot. Fails if it
+    /// is not certain where a path's data is.
+    pub fn nest(&mut self, found: &Surroundings<'_>) -> Result<()> {
+        if !found.is_below_level_5 {
+            self.recall(found)?;
         }
-        self.directories.len() > count
-    }
-
-    fn recall(&self, copy: &NodeVolume, volumes: &[NodeVolume]) -> Option<(PathBuf, Directory)> {
-        let key = normalized(Path::new(copy.labels.get(DIRECTORY)?));
-        // A new directory with the same last name may be this one, moved: see `swaps`.
-        let is_known = self.directories.iter().any(|(known, directory)| {
-            let volume = self.volume_of(known);
-            let is_new = directory.is_writable && volumes.iter().all(|other| other.name != volume);
-            volume == copy.name || (is_new && known.file_name() == key.file_name())
-        });
-        if is_known || self.volume_of(&key) != copy.name {
-            return None;
-        }
-        let path = self.directories.iter().find_map(|(outer_key, outer)| {
-            let base = outer.former.as_ref().unwrap_or(outer_key);
-            let rest = key
-                .strip_prefix(base.strip_prefix(".").unwrap_or(base))
-                .ok()?;
-            (!rest.starts_with("..")).then(|| outer.path.join(rest))
-        })?;
-        let is_mounted = self.directories.values().any(|known| known.path == path);
-        let directory = Directory {
-            is_writable: true,
-            ..Directory::at(path)
-        };
-        (!is_mounted).then_some((key, directory))
-    }
-
-    /// Joins each inner path with the directories around it, or warns that it cannot.
-    pub fn nest(&mut self, found: &Surroundings<'_>) {
         let mut keys = Vec::from_iter(self.directories.keys().cloned());
         keys.sort_by_key(|key| self.directories[key].path.components().count());
         for key in keys {
             let outers = self.around(&key);
-            if let Some(outer) = outers
-                .first()
-                .filter(|outer| self.is_part_of(&key, outer, found))
-            {
+            if let Some(outer) = self.holder(&key, &outers, found)? {
+                self.warnings.extend(self.unshipped(&key, outer, found));
                 self.redirect(&key, outer);
-            } else if self.is_shared(&key, &outers, found) {
-                outers
-                    .iter()
-                    .for_each(|outer| self.overlay(&key, outer, found));
+                continue;
+            }
+            let is_shared = self.is_shared(&key, &outers, found);
+            for outer in outers
+                .iter()
+                .filter(|outer| is_shared || found.has_overlay(outer))
+            {
+                self.overlay(&key, outer, found);
             }
         }
+        let used = self.directories_of(&self.services.keys().cloned().collect());
+        self.directories
+            .retain(|key, directory| !directory.is_recalled || used.contains(key));
+        Ok(())
     }
 
     /// The other directories that contain this one, the innermost first.
@@ -173,22 +168,108 @@ impl Project {
         outers
     }
 
-    /// Whether a path comes from the outer directory's volume.
-    fn is_part_of(&self, key: &Path, outer: &Outer, found: &Surroundings<'_>) -> bool {
-        let (inner, parent) = (&self.directories[key], &self.directories[&outer.key]);
-        if found.has_subpath(outer) {
-            return inner.stated != Some(Kind::Files);
+    /// The outer directory whose volume has a path, unless that has its own.
+    fn holder<'a>(
+        &self,
+        key: &Path,
+        outers: &'a [Outer],
+        found: &Surroundings<'_>,
+    ) -> Result<Option<&'a Outer>> {
+        let inner = &self.directories[key];
+        if inner.stated == Some(Kind::Files) || inner.former.is_some() {
+            return Ok(None);
         }
-        if found.copies(&self.volume_of(key)).count() > 0
-            || [inner.stated, parent.stated].contains(&Some(Kind::Files))
-            || inner.former.is_some()
-            || outer.subpath == Path::new(SINGLE_FILE)
+        if let Some(outer) = outers.iter().find(|outer| found.has_subpath(outer)) {
+            return Ok(Some(outer));
+        }
+        let is_reserved =
+            |outer: &Outer| found.has_overlay(outer) || outer.subpath == Path::new(SINGLE_FILE);
+        if found.exists(&self.volume_of(key))
             || found.is_below_level_5
+            || outers.iter().any(is_reserved)
         {
-            return false;
+            return Ok(None);
         }
-        if found.has_writes(outer) == Some(true) {
-            return true;
+        let existing = outers.iter().find(|outer| {
+            let covered = found.overlaid(&outer.volume);
+            found.exists(&outer.volume)
+                && !covered.iter().any(|path| outer.subpath.starts_with(path))
+        });
+        Ok(match existing {
+            Some(outer) => self
+                .is_part_of_existing(key, outer, found)?
+                .then_some(outer),
+            None => outers
+                .first()
+                .filter(|outer| self.is_part_of_new(key, outer, found)),
+        })
+    }
+
+    /// Whether a path without a volume comes from an outer volume that exists. Configuration does
+    /// not: local changes would stop reaching it.
+    fn is_part_of_existing(
+        &self,
+        key: &Path,
+        outer: &Outer,
+        found: &Surroundings<'_>,
+    ) -> Result<bool> {
+        let (inner, parent) = (&self.directories[key], &self.directories[&outer.key]);
+        let is_data =
+            parent.stated == Some(Kind::Data) && !found.has_versions(&self.volume_of(key));
+        let is_part = match (found.find)(&inner.path) {
+            Local::Missing => !inner.must_exist,
+            Local::Empty => true,
+            Local::Directory => inner.is_writable || is_data,
+            Local::File | Local::Other
+                if inner.is_writable && found.is_written(&outer.volume) && !is_data =>
+            {
+                return Err(ambiguous(
+                    key,
+                    outer,
+                    "To use that, move the local one away",
+                ));
+            }
+            Local::File => is_data,
+            Local::Other => false,
+        };
+        if parent.stated != Some(Kind::Files) {
+            return Ok(is_part);
+        }
+        ensure!(
+            !(is_part && inner.is_writable && found.is_written(&outer.volume)),
+            ambiguous(
+                key,
+                outer,
+                "To use that, mount the latter and omit it from x-orch.files"
+            )
+        );
+        Ok(false)
+    }
+
+    /// A warning if a new subpath does not get its local files, or may stop those of the outer one.
+    fn unshipped(&self, key: &Path, outer: &Outer, found: &Surroundings<'_>) -> Option<String> {
+        let has_files = |key: &Path| {
+            matches!(
+                (found.find)(&self.directories[key].path),
+                Local::File | Local::Directory
+            )
+        };
+        let is_news =
+            has_files(key) || (has_files(&outer.key) && self.directories[key].is_writable);
+        let (inner, parent) = (shown(key), shown(&outer.key));
+        (is_news && found.exists(&outer.volume) && !found.has_subpath(outer)).then(|| {
+            format!(
+                "{inner} lives in the existing volume of {parent}. Once tasks have written to \
+                 either, local files reach them only with --sync {parent}"
+            )
+        })
+    }
+
+    /// Whether a path comes from the outer directory's volume, if neither has one yet.
+    fn is_part_of_new(&self, key: &Path, outer: &Outer, found: &Surroundings<'_>) -> bool {
+        let (inner, parent) = (&self.directories[key], &self.directories[&outer.key]);
+        if parent.stated == Some(Kind::Files) {
+            return false;
         }
         let is_data = parent.stated == Some(Kind::Data)
             || matches!((found.find)(&parent.path), Local::Missing | Local::Empty);
@@ -199,10 +280,7 @@ impl Project {
                     inner.stated.is_none() && (!inner.is_writable || self.is_awaited(key, outer));
                 parent.is_writable && !inner.must_exist && (is_data || is_generated)
             }
-            // An existing volume may lack these files.
-            Local::File | Local::Empty | Local::Directory => {
-                is_data && found.copies(&outer.volume).count() == 0
-            }
+            Local::File | Local::Empty | Local::Directory => is_data,
             Local::Other => false,
         }
     }
@@ -230,9 +308,7 @@ impl Project {
         let mut parents = outers.iter().map(|outer| &self.directories[&outer.key]);
         inner.stated != Some(Kind::Files)
             && (inner.is_writable
-                || found
-                    .copies(&self.volume_of(key))
-                    .any(|copy| !copy.unchanged)
+                || found.is_written(&self.volume_of(key))
                 || parents.any(|parent| parent.is_writable && parent.stated != Some(Kind::Files)))
     }
 
@@ -272,7 +348,9 @@ impl Project {
         }
         if let Some(parent) = self.directories.get_mut(&outer.key) {
             parent.excluded.push(parent.path.join(&outer.subpath));
-            parent.overlaid.push(outer.subpath.clone());
+            if !parent.overlaid.contains(&outer.subpath) {
+                parent.overlaid.push(outer.subpath.clone());
+            }
         }
         for (name, mount) in added {
             if let Some((inner, service)) = self
@@ -287,35 +365,35 @@ impl Project {
     }
 
     /// Why an inner directory's volume cannot be mounted on top of the outer one.
-    fn obstacle(
-        &self,
-        key: &Path,
-        outer: &Outer,
-        found: &Surroundings<'_>,
-    ) -> Option<&'static str> {
+    fn obstacle(&self, key: &Path, outer: &Outer, found: &Surroundings<'_>) -> Option<String> {
         let users = &self.users_of(key) | &self.users_of(&outer.key);
         let local = (found.find)(&self.directories[key].path);
         // A file that is a mount point cannot be replaced by a rename.
         if matches!(local, Local::File | Local::Other) {
-            return Some("To share it, mount a directory instead");
+            return Some("To share it, mount a directory instead".to_owned());
         }
-        match found.has_writes(outer) {
-            _ if found.has_overlay(outer, &self.volume_of(key)) => None,
-            _ if found.is_below_level_5 => Some("Joining them needs feature level 5"),
-            _ if users.iter().any(|name| self.is_global(name)) => {
-                Some("A global service has a copy on each node")
-            }
-            None => Some("Run this command again when the node with the outer one responds"),
-            Some(true) => Some(
-                "Each has its own files. To join them, copy those in the outer mount to the inner \
-                 one with \"orchctl compose cp\", delete them in the outer one, and run up again",
-            ),
-            Some(false) if self.is_data_apart(&users, found) => Some(
-                "To join them, bring their services' volumes to one node with \
-                 \"orchctl volume move\", and run up again",
-            ),
-            Some(false) => None,
-        }
+        let (volume, exists) = (self.volume_of(key), found.exists(&outer.volume));
+        let is_declared = self.directories[key].former.is_some()
+            || self.directories[&outer.key].stated == Some(Kind::Files);
+        let reason = if found.has_overlay(outer) {
+            return None;
+        } else if found.is_below_level_5 {
+            "Joining them needs feature level 5"
+        } else if users.iter().any(|name| self.is_global(name)) {
+            "A global service has a copy on each node"
+        } else if exists && self.directories[key].is_writable && !is_declared {
+            &format!(
+                "To join them, copy the inner one's files into the outer mount with \"orchctl \
+                 compose cp\", and run down, \"orchctl volume rm {volume}\" and up"
+            )
+        } else if exists {
+            "A new mount would hide what the outer one's volume has there"
+        } else if self.is_data_apart(&users, found) {
+            "Their services have data on different nodes"
+        } else {
+            return None;
+        };
+        Some(reason.to_owned())
     }
 
     /// Whether no node has all the written volumes of these services.
@@ -329,7 +407,9 @@ impl Project {
             Source::Anonymous(_) | Source::Host(_) | Source::Memory => None,
         });
         let places = names.map(|name| {
-            let written = found.copies(&name).filter(|copy| !copy.unchanged);
+            let written = found
+                .copies(&name)
+                .filter(|copy| !copy.unchanged && !copy.superseded);
             BTreeSet::from_iter(written.map(|copy| copy.node.clone()))
         });
         places
@@ -337,6 +417,15 @@ impl Project {
             .reduce(|common, nodes| &common & &nodes)
             .is_some_and(|common| common.is_empty())
     }
+}
+
+/// The refusal to give a path a volume of its own while the outer one may have its data.
+fn ambiguous(key: &Path, outer: &Outer, advice: &str) -> anyhow::Error {
+    let (inner, outer) = (shown(key), shown(&outer.key));
+    anyhow!(
+        "{inner} may have data in the volume of {outer}. {advice}; to start from the local files \
+         instead, add \"x-orch: {{moved: {{{inner}: {inner}}}}}\" to the Compose file"
+    )
 }
 
 /// The mounts of an inner directory that a service with these `mounts` lacks.

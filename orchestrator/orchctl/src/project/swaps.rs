@@ -5,10 +5,11 @@ use std::path::Path;
 
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::NodeVolume;
+use orch_content::pack::SINGLE_FILE;
 
 use super::directory::shown;
 use super::mounts::Source;
-use super::{DIRECTORY, Project};
+use super::{DIRECTORY, Project, normalized};
 
 impl Project {
     /// A refusal for each directory of the `selected` services that takes the place of another
@@ -28,23 +29,29 @@ impl Project {
                 if self.directories[key].former.is_some() {
                     continue;
                 }
-                let former = match deployed.get(name) {
-                    Some(spec) => self.replaced_in(spec, (key, &mount.target), volumes),
-                    None => self.left_behind(key, volumes),
-                };
-                refusals.extend(former.map(|former| refusal(name, &shown(key), former)));
+                refusals.extend(match deployed.get(name) {
+                    Some(spec) => {
+                        self.replaced_in(spec, (key, &mount.target), volumes)
+                            .map(|former| {
+                                refusal_of_parts(name, (key, mount.subpath.as_deref()), former)
+                            })
+                    }
+                    None => self
+                        .left_behind(key, volumes)
+                        .map(|former| refusal(name, &shown(key), former)),
+                });
             }
         }
         refusals
     }
 
-    /// The written directory that a deployed service has at the target of this one.
+    /// The written directory and subpath that a deployed service has at the target of this one.
     fn replaced_in<'a>(
         &self,
         spec: &'a ServiceSpec,
         (key, target): (&Path, &str),
         volumes: &[NodeVolume],
-    ) -> Option<&'a String> {
+    ) -> Option<(&'a String, &'a str)> {
         let mut mounts = spec.task_template.container_spec.mounts.iter();
         let old =
             mounts.find(|mount| mount.target == target && mount.source != self.volume_of(key))?;
@@ -55,13 +62,15 @@ impl Project {
         };
         if Path::new(&old.source) == self.directories[key].path {
             // The same directory by its absolute path, which has had a history of its own.
-            return (!old.read_only && is_written(&self.volume_of(key))).then_some(&old.source);
+            return (!old.read_only && is_written(&self.volume_of(key)))
+                .then_some((&old.source, ""));
         }
         let is_written = is_written(&old.source);
         old.volume_options
             .labels
             .get(DIRECTORY)
             .filter(|_| is_written && !old.read_only)
+            .map(|former| (former, old.volume_options.subpath.as_str()))
     }
 
     /// After `down`: a written directory with the same last name that the project no longer mounts,
@@ -69,14 +78,15 @@ impl Project {
     fn left_behind<'a>(&self, key: &Path, volumes: &'a [NodeVolume]) -> Option<&'a String> {
         let mut written = volumes.iter().filter(|copy| !copy.unchanged);
         if !self.directories[key].is_writable
+            || self.directories[key].is_recalled
             || written.clone().any(|copy| copy.name == self.volume_of(key))
         {
             return None;
         }
         let is_mounted = |copy: &NodeVolume| {
             self.directories
-                .keys()
-                .any(|key| self.volume_of(key) == copy.name)
+                .iter()
+                .any(|(key, known)| !known.is_recalled && self.volume_of(key) == copy.name)
         };
         written.find_map(|copy| {
             let former = copy.labels.get(DIRECTORY)?;
@@ -84,6 +94,27 @@ impl Project {
             (is_alike && !is_mounted(copy)).then_some(former)
         })
     }
+}
+
+/// The refusal if either mount may have a subpath. `moved` can only name a whole volume.
+fn refusal_of_parts(
+    service: &str,
+    (key, subpath): (&Path, Option<&Path>),
+    (former, former_subpath): (&String, &str),
+) -> String {
+    if subpath == Some(Path::new(former_subpath)) {
+        return refusal(service, &shown(key), former);
+    }
+    let path = shown(&normalized(&key.join(subpath.unwrap_or(Path::new("")))));
+    if ["", SINGLE_FILE].contains(&former_subpath) {
+        return refusal(service, &path, former);
+    }
+    format!(
+        "services.{service}.volumes has {path} in place of {former}/{former_subpath}, whose data \
+         is in the volume of {former}. Keep the old path, or fetch the data into {path} with \
+         \"orchctl compose cp\" and add \"x-orch: {{moved: {{{path}: {path}}}}}\" to the \
+         Compose file"
+    )
 }
 
 fn refusal(service: &str, path: &str, former: &str) -> String {

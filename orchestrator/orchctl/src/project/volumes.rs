@@ -14,6 +14,8 @@ use super::{Plan, Project, items, short_digest, text};
 
 /// Label of a volume that stands for a directory of the project: its relative path.
 pub const DIRECTORY: &str = "orch.compose.directory";
+/// Label of such a volume: the paths in it that other volumes cover, as a JSON list.
+pub const OVERLAID: &str = "orchctl.compose.overlaid";
 /// Label of a volume that stands for an anonymous one: `image` or `file`, whichever declares it.
 pub const ANONYMOUS: &str = "orch.compose.anonymous";
 /// Label of such a volume: its service's entry in [`Plan::generations`].
@@ -57,6 +59,16 @@ pub fn is_anonymous_of(volume: &str, project: &str, service: &str) -> bool {
     let digest = parts.next().and_then(|slug| slug.rsplit('-').next());
     digest.is_some_and(|digest| digest.len() == 8 && is_hexadecimal(digest))
         && parts.all(is_hexadecimal)
+}
+
+/// Whether, by their names alone, the volume `inner` may be that of a path inside that of `outer`.
+pub(super) fn may_be_inside(inner: &str, outer: &str) -> bool {
+    let words = outer.trim_end_matches(|letter: char| letter.is_ascii_hexdigit());
+    let rest = inner.strip_prefix(words).filter(|rest| !rest.contains('_'));
+    let digest = rest
+        .and_then(|rest| rest.rsplit('-').next())
+        .unwrap_or_default();
+    inner != outer && digest.len() == 8 && digest.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 impl Project {
@@ -148,6 +160,10 @@ impl Project {
                     let mut labels = shipment.labels();
                     let former = self.directories[path].former.as_ref();
                     labels.insert(DIRECTORY.to_owned(), shown(former.unwrap_or(path)));
+                    let overlaid = &self.directories[path].overlaid;
+                    if shipment.mode != Mode::ReadOnly && !overlaid.is_empty() {
+                        labels.insert(OVERLAID.to_owned(), serde_json::to_string(overlaid)?);
+                    }
                     let single_file = shipment.version.is_file.then_some(Path::new(SINGLE_FILE));
                     let subpath = mount.subpath.as_deref().or(single_file);
                     let options = json!({"nocopy": true, "subpath": subpath});

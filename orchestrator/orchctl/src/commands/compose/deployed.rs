@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use jiff::Timestamp;
-use orch_api_types::orch::{NodeVolume, StackVolumes, Versions};
+use orch_api_types::orch::{StackVolumes, Versions};
 use serde_json::json;
 
 use super::Cluster;
@@ -15,10 +15,12 @@ use crate::client::segment;
 use crate::commands::lookup;
 use crate::commands::stack::started::tasks;
 use crate::model::Service;
-use crate::project::{ANONYMOUS, GENERATION, ONE_OFF, Project, is_anonymous_of};
+use crate::project::{ANONYMOUS, GENERATION, ONE_OFF, Project, is_anonymous_of, normalized};
 
 pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolumes> {
-    let directories = project.directories.keys().map(|key| project.volume_of(key));
+    // Outer directories too: the last report of a node with many volumes can only confirm a name.
+    let keys = project.directories.keys().flat_map(|key| key.ancestors());
+    let directories = BTreeSet::from_iter(keys.map(|key| project.volume_of(&normalized(key))));
     let names = Vec::from_iter(
         project
             .volumes()
@@ -31,7 +33,7 @@ pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolume
     let call = cluster
         .client
         .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
-    let call = call.query("paths", &project.inner_paths().join("\n"));
+    let call = call.query("prefixed", "1");
     Ok(call.query("names", &names.join(",")).json().await?)
 }
 
@@ -121,20 +123,6 @@ async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
 }
 
 impl Deployed {
-    /// The volumes, and those that services mount but no node has listed: their node may be down.
-    pub fn possible_volumes(&self) -> Vec<NodeVolume> {
-        let specs = self.services.values();
-        let unlisted = specs
-            .flat_map(|spec| &spec.task_template.container_spec.mounts)
-            .filter(|mount| self.volumes.iter().all(|copy| copy.name != mount.source))
-            .map(|mount| NodeVolume {
-                name: mount.source.clone(),
-                labels: mount.volume_options.labels.clone(),
-                ..NodeVolume::default()
-            });
-        unlisted.chain(self.volumes.clone()).collect()
-    }
-
     /// The generation of each service's anonymous volumes. A deployed service keeps its volumes,
     /// unless it is to be `renewed`. Another one must not find those that `down` has left.
     pub fn generations(

@@ -265,15 +265,7 @@ impl Files {
             .filter(|(key, shipment)| shipment.is_data && needed.contains(*key))
         {
             let (path, volume) = (shown(key), project.volume_of(key));
-            let copies = Vec::from_iter(volumes.iter().filter(|copy| copy.name == volume));
-            let written = copies
-                .iter()
-                .filter(|copy| !copy.unchanged || copies.iter().all(|other| other.unchanged));
-            let place = match Vec::from_iter(written.map(|copy| copy.node.as_str())).as_slice() {
-                [] => String::new(),
-                [node] => format!(" on node {node}"),
-                nodes => format!(", with separate copies on the nodes {}", nodes.join(", ")),
-            };
+            let place = place_of(&volume, volumes);
             output::diagnostic(&format!(
                 "{path} is data: it lives in the volume {volume}{place}"
             ));
@@ -287,15 +279,29 @@ impl Files {
     }
 }
 
+/// Where a volume's data is, as the end of a sentence.
+fn place_of(volume: &str, volumes: &[NodeVolume]) -> String {
+    let copies = volumes
+        .iter()
+        .filter(|copy| copy.name == volume && !copy.superseded);
+    let is_unwritten = copies.clone().all(|copy| copy.unchanged);
+    let written = copies.filter(|copy| !copy.unchanged || is_unwritten);
+    match Vec::from_iter(written.map(|copy| copy.node.as_str())).as_slice() {
+        [] => String::new(),
+        [node] => format!(" on node {node}"),
+        nodes => format!(", with separate copies on the nodes {}", nodes.join(", ")),
+    }
+}
+
 /// Makes linked paths, and those inside other directories, the same data in all their mounts.
-pub fn nest(project: &mut Project, deployed: &Deployed) {
+pub fn nest(project: &mut Project, deployed: &Deployed) -> Result<()> {
     project.unify_links(&|path| path.canonicalize().ok(), &deployed.volumes);
     project.nest(&Surroundings {
         find: &find_local,
         deployed: &deployed.services,
         volumes: &deployed.volumes,
         is_below_level_5: deployed.is_below_level_5,
-    });
+    })
 }
 
 fn find_local(path: &Path) -> Local {
@@ -381,6 +387,17 @@ fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_lives_in_the_current_copy() {
+        let copies = [("n3", true), ("n2", false)].map(|(node, superseded)| NodeVolume {
+            name: "v".to_owned(),
+            node: node.to_owned(),
+            superseded,
+            ..NodeVolume::default()
+        });
+        assert_eq!(place_of("v", &copies), " on node n2");
+    }
 
     #[test]
     fn directory_has_diverged_only_if_tasks_run_on_several_written_copies() {

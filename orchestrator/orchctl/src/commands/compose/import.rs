@@ -24,7 +24,7 @@ use crate::commands::stack::remove_one;
 use crate::commands::stack::started::task::{until, until_stopped};
 use crate::model::Created;
 use crate::project::directory::{Directory, shown};
-use crate::project::{DIRECTORY, ONE_OFF, PROJECT, Project, cluster_name};
+use crate::project::{DIRECTORY, ONE_OFF, OVERLAID, PROJECT, Project, cluster_name};
 use crate::shell::Signals;
 use crate::stack::{NAMESPACE, Stack};
 use crate::{copy, output};
@@ -178,7 +178,7 @@ fn job(name: &str, stack: &Stack, volume: &str, existing: &[NodeVolume]) -> Opti
     own.volume_options.subpath.clear();
     own.volume_options
         .labels
-        .retain(|key, _| key == NAMESPACE || key == DIRECTORY);
+        .retain(|key, _| [NAMESPACE, DIRECTORY, OVERLAID].contains(&key.as_str()));
     let members = specs().filter(|spec| spec.labels.get(GROUP) == user.labels.get(GROUP));
     let mut neighbors = BTreeSet::from_iter(members.flat_map(mounts).map(|mount| mount.source));
     neighbors.retain(|name| {

@@ -246,7 +246,7 @@ fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
     if args.only_services {
         return Ok(selected.iter().try_for_each(|name| output::line(name))?);
     }
-    files::nest(&mut project, &Deployed::default());
+    files::nest(&mut project, &Deployed::default())?;
     warn(&project.check(&selected)?);
     let directories = project.directories_of(&selected);
     let files = Files::read(&project, &directories, &Deployed::default(), (&[], false))?;

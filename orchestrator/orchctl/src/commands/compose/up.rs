@@ -140,8 +140,8 @@ impl Prepared {
         let mut project = load(&mut tool, args)?;
         let selected = project.select(&args.services, !args.start.no_deps)?;
         project.check(&selected)?;
-        let deployed = read_between_imports(cluster, &mut project).await?;
-        files::nest(&mut project, &deployed);
+        let deployed = read_between_imports(cluster, &project).await?;
+        files::nest(&mut project, &deployed)?;
         warn(&project.check(&selected)?);
         let directories = project.directories_of(&selected);
         let is_exact = args.force_recreate || purpose == Purpose::Restart;
@@ -250,12 +250,9 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
 
 /// What the cluster has of the project. An import that ends or begins meanwhile would show a
 /// volume with a part of the data.
-async fn read_between_imports(cluster: &Cluster, project: &mut Project) -> Result<Deployed> {
+async fn read_between_imports(cluster: &Cluster, project: &Project) -> Result<Deployed> {
     import::check(cluster, project).await?;
-    let mut deployed = deployed::read(cluster, project).await?;
-    if project.recall_directories(&deployed.possible_volumes()) {
-        deployed.volumes = deployed::volumes(cluster, project).await?.volumes;
-    }
+    let deployed = deployed::read(cluster, project).await?;
     import::check(cluster, project).await?;
     Ok(deployed)
 }

@@ -27,27 +27,54 @@ impl Case {
         }
     }
 
-    fn write(&mut self, key: &str, node: &str, paths: Option<&[&str]>) {
+    fn write(&mut self, key: &str, node: &str) {
         self.volumes.push(NodeVolume {
             name: self.project.volume_of(Path::new(key)),
             node: node.to_owned(),
             labels: [(DIRECTORY.to_owned(), format!("./{key}"))].into(),
-            written_paths: paths.map(|paths| paths.iter().map(ToString::to_string).collect()),
             ..NodeVolume::default()
         });
     }
 
-    /// Returns the mounts of the services.
-    fn up(&mut self) -> String {
+    /// Removes the services, which have written to all of their writable volumes.
+    fn down(&mut self) {
+        for spec in std::mem::take(&mut self.deployed).values() {
+            let mounts = &spec.task_template.container_spec.mounts;
+            self.volumes.extend(mounts.iter().map(|mount| NodeVolume {
+                name: mount.source.clone(),
+                node: "n1".to_owned(),
+                labels: mount.volume_options.labels.clone(),
+                unchanged: mount.read_only,
+                ..NodeVolume::default()
+            }));
+        }
+    }
+
+    /// Silences the nodes.
+    fn cut(&mut self) {
+        self.volumes.iter_mut().for_each(|copy| copy.labels.clear());
+    }
+
+    fn keep_only(&mut self, service: &str, path: &str) {
+        let mut keys = mounts(&[path]);
+        keys["volumes"][0]["bind"] = json!({});
+        self.project = project(&json!({service: keys}), &json!({})).unwrap();
+    }
+
+    fn nested(&self) -> Result<Project> {
         let mut project = self.project.clone();
-        project.recall_directories(&self.volumes);
         project.nest(&Surroundings {
             find: &|path| self.local[usize::from(path.ends_with("v1.2"))],
             deployed: &self.deployed,
             volumes: &self.volumes,
             is_below_level_5: false,
-        });
-        self.deployed = specs_of(&project).unwrap();
+        })?;
+        Ok(project)
+    }
+
+    /// Returns the mounts of the services.
+    fn up(&mut self) -> String {
+        self.deployed = specs_of(&self.nested().unwrap()).unwrap();
         let services = self.deployed.values().map(|spec| {
             let mounts = spec
                 .task_template
@@ -90,35 +117,94 @@ fn inner_path_is_part_of_data_and_has_its_own_volume_among_files() {
         assert_eq!(case.up(), expected, "{mode} {extension} {local:?}");
         let group = |name: &str| case.deployed[name].labels.get("orch.placement.group");
         assert_eq!(group("p_a") == group("p_b"), expected != SEPARATE);
+        case.down();
+        assert_eq!(case.up(), expected, "{mode} {extension} {local:?}");
         // A node that does not respond changes nothing.
-        case.write("app", "n1", None);
+        case.cut();
         assert_eq!(case.up(), expected, "{mode} {extension} {local:?}");
     }
 }
 
 #[test]
-fn existing_volumes_are_joined_only_if_that_hides_no_write() {
-    for (in_outer, inner_node, expected) in [
-        (Some(&[][..]), Some("n1"), OVERLAY),
-        (Some(&[]), Some("n2"), SEPARATE),
-        (Some(&["v1.2"]), None, SUBPATH),
-        (Some(&["v1.2"]), Some("n1"), SEPARATE),
-        (None, Some("n1"), SEPARATE),
+fn existing_outer_volume_gets_no_new_mount() {
+    for (mode, written, expected) in [
+        ("", &["app"][..], SUBPATH),
+        ("", &["app/v1.2"], OVERLAY),
+        ("", &["app", "app/v1.2"], SEPARATE),
+        (":ro", &["app"], SEPARATE),
     ] {
-        let mut case = Case::new("", &json!({}));
-        case.write("app", "n1", in_outer);
-        if let Some(node) = inner_node {
-            case.write("app/v1.2", node, None);
+        for only_metadata_changed in [false, true] {
+            let mut case = Case::new(mode, &json!({}));
+            written.iter().for_each(|key| case.write(key, "n1"));
+            case.volumes[0].only_metadata_changed = only_metadata_changed;
+            assert_eq!(case.up(), expected, "{mode} {written:?}");
+            assert_eq!(
+                case.nested().unwrap().warnings.is_empty(),
+                expected != SEPARATE
+            );
         }
-        assert_eq!(case.up(), expected, "{in_outer:?} {inner_node:?}");
     }
+}
+
+#[test]
+fn running_service_that_has_not_written_yet_gets_no_new_mount() {
+    let mut case = Case::new("", &json!({}));
+    let both = case.project.clone();
+    case.keep_only("a", "./app");
+    case.up();
+    case.project = both;
+    assert_eq!(case.up(), SUBPATH);
+}
+
+#[test]
+fn silent_node_is_refused_after_down() {
+    for extension in [json!({}), json!({"data": "./app"})] {
+        let mut case = Case::new("", &extension);
+        let is_overlay = case.up() == OVERLAY;
+        case.down();
+        case.cut();
+        assert!(case.nested().unwrap_err().to_string().contains("node n1"));
+        case.keep_only("a", "./app");
+        assert_eq!(case.nested().is_err(), is_overlay);
+        case.keep_only("b", "./app/v1.2");
+        assert_eq!(case.nested().is_err(), !is_overlay);
+    }
+}
+
+#[test]
+fn inner_path_stays_in_the_outer_volume_when_its_service_is_gone() {
+    let mut case = Case::new("", &json!({}));
+    case.local = [Local::Missing; 2];
+    case.up();
+    case.keep_only("b", "./app/v1.2");
+    assert_eq!(case.up(), "./app[v1.2]:/0");
+    case.down();
+    assert_eq!(case.up(), "./app[v1.2]:/0");
+
+    case.keep_only("b", "./new");
+    let deployed = [("b".to_owned(), case.deployed["p_b"].clone())].into();
+    let swaps = case
+        .project
+        .swaps(&["b".to_owned()].into(), &deployed, &case.volumes);
+    let refusal = swaps.first().unwrap();
+    assert!(refusal.contains("./app/v1.2") && !refusal.contains("./new: ./app"));
+}
+
+#[test]
+fn written_outer_files_need_a_choice() {
+    let mut case = Case::new("", &json!({"files": "./app"}));
+    case.write("app", "n1");
+    assert!(case.nested().is_err());
+    let chosen = json!({"files": "./app", "moved": {"./app/v1.2": "./app/v1.2"}});
+    case.project = Case::new("", &chosen).project;
+    assert_eq!(case.up(), SEPARATE);
 }
 
 #[test]
 fn outer_mount_keeps_the_inner_data_when_its_service_is_gone() {
     let mut case = Case::new("", &json!({}));
-    case.write("app/v1.2", "n1", None);
-    case.write("other", "n1", None);
+    case.write("app/v1.2", "n1");
+    case.write("other", "n1");
     case.project = project(&json!({"a": mounts(&["./app"])}), &json!({})).unwrap();
     assert_eq!(case.up(), "./app:/0 ./app/v1.2:/0/v1.2");
 }
@@ -133,7 +219,7 @@ fn symbolic_link_shares_the_volume_that_has_data() {
         let mut case = Case::new("", &json!({}));
         let services = json!({"a": mounts(&["./app"]), "b": mounts(&["./link"])});
         case.project = project(&services, &json!({})).unwrap();
-        written.iter().for_each(|key| case.write(key, "n1", None));
+        written.iter().for_each(|key| case.write(key, "n1"));
         case.project
             .unify_links(&|_| Some("/p/app".into()), &case.volumes);
         assert_eq!(case.up(), expected);

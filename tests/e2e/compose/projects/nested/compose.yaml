@@ -3,6 +3,9 @@ x-base: &base
   command: sleep 1d
   stop_signal: SIGKILL
 
+x-orch:
+  data: [./spool]
+
 services:
   app:
     <<: *base
@@ -18,7 +21,14 @@ services:
   late:
     <<: *base
     profiles: [late]
-    volumes: ["./app/cache:/cache"]
+    volumes: ["./app/cache:/cache", "./app/tmp:/scratch"]
+  db:
+    <<: *base
+    volumes: ["./store/db:/db", "./spool/q:/q"]
+  backup:
+    <<: *base
+    profiles: [worker]
+    volumes: ["./store:/store", "./spool:/spool"]
   broken:
     <<: *base
     profiles: [broken]
