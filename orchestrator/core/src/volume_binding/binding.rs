@@ -108,8 +108,17 @@ impl Binding {
             ))
         });
         reasons.next().or_else(|| {
-            let placed = self.volumes.iter();
-            let mut placed = placed.filter_map(|of| Some((&of.name, &of.current.as_ref()?.place)));
+            let mut volumes = Vec::from_iter(&self.volumes);
+            // A volume that no task has created yet cannot move, so the others go to it.
+            volumes.sort_by_key(|volume| {
+                volume
+                    .current
+                    .iter()
+                    .all(|copy| copy.status != CopyStatus::New)
+            });
+            let mut placed = volumes
+                .into_iter()
+                .filter_map(|of| Some((&of.name, &of.current.as_ref()?.place)));
             let (name, here) = placed.next()?;
             let (other, there) = placed.find(|(_, place)| place.node != here.node)?;
             let (here, there) = (&here.hostname, &there.hostname);

@@ -57,13 +57,24 @@ fn is_missing(state: &State, volume: &Volume) -> bool {
         && owner.is_some_and(|node| node.reports_copies() && !node.has_volume(&volume.name))
 }
 
-/// A lost volume without a source that keeps this one from being recovered, because they must be
-/// on one node.
+/// A volume that keeps this one from being recovered, because they must be on one node: it has no
+/// source, or would be on another node than this one's copy.
 pub fn blocker(state: &State, name: &String, sources: &BTreeMap<String, Source>) -> Option<String> {
+    let node = match sources.get(name)? {
+        Source::Copy(copy) => Some(&copy.place.node),
+        Source::Snapshot => None,
+        Source::Nothing => return None,
+    };
+    let is_elsewhere = |other: &NodeId| node.is_some_and(|node| node != other);
     let group = Group::of(state, [name]);
     let mut others = group.volumes().filter(|other| other.owner().is_some());
-    let blocker = others.find(|other| sources.get(&other.name) == Some(&Source::Nothing))?;
-    (*sources.get(name)? != Source::Nothing).then(|| blocker.name.clone())
+    let blocker = others.find(|other| match sources.get(&other.name) {
+        Some(Source::Nothing) => true,
+        Some(Source::Snapshot) => false,
+        Some(Source::Copy(copy)) => is_elsewhere(&copy.place.node),
+        None => other.owner().is_some_and(is_elsewhere),
+    });
+    blocker.map(|other| other.name.clone())
 }
 
 /// The best source of each of the `lost` volumes. `snapshots` has the time of the snapshot that a

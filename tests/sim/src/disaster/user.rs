@@ -8,6 +8,7 @@ use orch_core::objects::node::Availability;
 use orch_core::objects::operation::{Request, RestoreRequest};
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::volume::CopyStatus;
 use orch_core::objects::{ServiceSpec, TaskSpec};
 use orch_core::store::Tx;
 use orch_core::volume_lifecycle::recovery::{self, Source};
@@ -185,6 +186,14 @@ impl Cluster {
     /// Follows the hint of a task whose volumes are on two nodes, because a user adopted only one.
     fn reunite_groups(&mut self) -> Result<(), Violation> {
         for (_, volumes, _) in SERVICES {
+            let mut volumes = volumes.to_vec();
+            volumes.sort_by_key(|name| {
+                let copy = self
+                    .state
+                    .volume_by_name(name)
+                    .and_then(|volume| volume.current.as_ref());
+                copy.is_none_or(|copy| copy.status != CopyStatus::New)
+            });
             let first = self.state.volume_by_name(volumes[0]);
             let to = first.and_then(|volume| volume.owner()).cloned();
             for name in volumes.iter().skip(1).filter(|_| to.is_some()) {

@@ -84,6 +84,12 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
         Some("empty")
     );
 
+    assert_eq!(blocker(&bench.state, &name, &older), None);
+    let mut split = older.clone();
+    if let Some(Source::Copy(copy)) = split.get_mut("empty") {
+        copy.place.node = bench.node(2);
+    }
+    assert!(blocker(&bench.state, &name, &split).is_some());
     let mut incomplete = older;
     incomplete.insert("empty".to_owned(), Source::Nothing);
     assert!(blocker(&bench.state, &name, &incomplete).is_some());

@@ -157,19 +157,19 @@ fn describe(volume: &LostVolume) -> String {
 /// Why a volume is not recovered, with the way out.
 fn obstacle(volume: &LostVolume) -> Option<String> {
     let name = &volume.name;
+    let copy = volume.copy.as_ref().map(|copy| {
+        let node = &copy.node;
+        format!(", or use its copy with \"orchctl volume adopt {name} --node {node}\"")
+    });
+    let copy = copy.unwrap_or_default();
     if volume.repository_unread {
-        let copy = volume.copy.as_ref().map(|copy| {
-            let node = &copy.node;
-            format!(", or use its copy with \"orchctl volume adopt {name} --node {node}\"")
-        });
-        let copy = copy.unwrap_or_default();
         return Some(format!(
             "{name} may have a backup: repair its repository{copy}"
         ));
     }
     if !volume.blocked_by.is_empty() {
         return Some(format!(
-            "{name} must be on one node with {}: decide about that first, and recover again",
+            "{name} must be on one node with {}: decide about that first, and recover again{copy}",
             volume.blocked_by
         ));
     }
