@@ -335,7 +335,9 @@ impl<'t> World<'t> {
     ) -> Result<(), Violation> {
         let limit = self.now + REST_LIMIT;
         loop {
-            self.run_until(self.now + REST_CHECK)?;
+            // Scheduled jobs may be busy at each regular check, so the last minute has more.
+            let is_late = self.now + Duration::from_secs(60) >= limit;
+            self.run_until(self.now + if is_late { REST_CHECK / 50 } else { REST_CHECK })?;
             let rested = at_rest(&self.ledger.state, &self.hosts)
                 .and_then(|()| finally::managers_agree(&self.ledger, &self.managers, &self.hosts));
             match rested {

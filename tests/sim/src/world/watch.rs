@@ -69,10 +69,12 @@ impl World<'_> {
         }
         let still = self.unled.take().filter(|unled| {
             let mut managers = unled.managers.iter();
-            managers.all(|(index, _)| {
-                let around = self.around(*index);
-                unled.managers.iter().all(|other| around.contains(other))
-            })
+            // A brief leader may have removed one of them from the group.
+            self.is_enough(&voters, &unled.managers)
+                && managers.all(|(index, _)| {
+                    let around = self.around(*index);
+                    unled.managers.iter().all(|other| around.contains(other))
+                })
         });
         self.unled = still.or_else(|| self.enough_together(&voters));
         let waited = self.unled.as_ref().map(|unled| self.now.since(unled.since));
