@@ -1,7 +1,7 @@
 //! Imports that cannot start, that meet another one, or that are interrupted.
 
 use anyhow::Result;
-use orch_lab::lab::Options;
+use orch_lab::lab::{Options, host};
 use orch_lab::story::stage::contains;
 
 use super::project;
@@ -55,5 +55,25 @@ fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> 
             "orchctl compose up -d && orchctl compose exec -T db cat /stated/table </dev/null",
             &["Importing ./stated", "rows"],
         )
+    })
+}
+
+#[test]
+fn local_files_replace_a_lost_volume_only_after_it_is_forgotten() -> Result<()> {
+    in_lab_with_faults(Options::swarm(2), |stage| {
+        let host = stage.host(1)?;
+        let project = project(host, "import")?;
+        let typed = |script: &str| stage.typed(host, &project, script);
+        stage.orchctl(host, "swarm update --volumes move")?;
+        stage.orchctl(host, "node update --availability pause n1")?;
+        typed("mkdir stated; echo rows >stated/table; orchctl compose up -d")?;
+        typed("orchctl compose down")?;
+        host::set_link(stage.host(2)?, false)?;
+        stage.orchctl(host, "node rm --force n2")?;
+        stage.orchctl(host, "node update --availability active n1")?;
+        let refusal = typed("! orchctl compose up -d 2>refusal && cat refusal")?;
+        contains(&refusal, &["has had data", "n2 was removed"])?;
+        typed(r#"grep -o 'orchctl volume forget [^"]*' refusal | sh -ex"#)?;
+        contains(&typed("orchctl compose up -d")?, &["Importing ./stated"])
     })
 }

@@ -1,5 +1,7 @@
 //! Pushed images and files, and the volumes of stacks.
 
+use std::collections::BTreeMap;
+
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +75,9 @@ pub struct StackVolumes {
     pub volumes: Vec<NodeVolume>,
     /// The nodes that did not respond, and the volumes that could not be removed.
     pub errors: Vec<String>,
+    /// The requested volumes whose current copy is lost, each with the ways out.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lost: BTreeMap<String, String>,
 }
 
 /// A volume on one node.

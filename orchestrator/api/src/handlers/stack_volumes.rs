@@ -15,6 +15,7 @@ use orch_content::unpack::Writes;
 use orch_core::control::{Command, VolumeCommand};
 use orch_core::objects::Node;
 use orch_core::objects::token::OWNER_LABELS;
+use orch_core::volume_binding::unavailability;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -49,6 +50,12 @@ pub async fn list(
                 .authorize_volume(&state, &stack, &copy.name)
                 .is_ok()
     });
+    found
+        .lost
+        .extend(names(&params).into_iter().filter_map(|name| {
+            let reason = unavailability(&state, state.volume_by_name(name)?)?;
+            Some((name.to_owned(), reason))
+        }));
     Ok(Json(found))
 }
 
@@ -110,6 +117,7 @@ async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params)
                 reported(&node, stack, params).filter(|_| method == Method::GET),
             ),
             errors: vec![error.to_string()],
+            ..StackVolumes::default()
         });
         all.errors.extend(
             own.errors

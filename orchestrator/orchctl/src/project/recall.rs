@@ -117,8 +117,8 @@ impl Project {
         if let Some(copy) = silent.find(|copy| is_needed(&copy.name)) {
             bail!(
                 "cannot tell where the data inside {path} is: node {node} has the volume {name}, \
-                 but does not respond. Run this command again when it does, or after \
-                 \"orchctl node rm {node}\" if it is lost for good",
+                 but does not respond. Run this command again when it does. If it is lost for \
+                 good, run \"orchctl volume recover {node}\", then \"orchctl node rm {node}\"",
                 path = shown(key),
                 node = copy.node,
                 name = copy.name,

@@ -145,6 +145,9 @@ async fn create_job(
     volume: &str,
 ) -> Result<String> {
     let existing = deployed::volumes(cluster, project).await?;
+    if let Some(reason) = existing.lost.get(volume) {
+        bail!("the volume {volume} has had data, but {reason}");
+    }
     ensure!(
         existing.errors.is_empty(),
         "a node may have its volume {volume}: {}",
