@@ -246,8 +246,14 @@ fn as_many_as_asked(state: &State, service: &Service, slots: &Slots) -> Result<(
 fn all_is_handed_over(service: &Service, wanted: &[&Task]) -> Result<(), Violation> {
     let mut slots = BTreeSet::new();
     for task in wanted {
-        let run = service.runs.as_ref().and_then(|runs| runs.current);
-        let is_of_run = run.is_some_and(|version| task.spec_version >= version);
+        let is_of_run = service
+            .runs
+            .as_ref()
+            .is_some_and(|runs| match runs.current {
+                Some(version) => task.spec_version >= version,
+                // A global run does not wait for a node that is down, whose task may outlast it.
+                None => matches!(task.slot(), Some(SlotId::Node(_))),
+            });
         ensure!(
             (is_of_run || is_up_to_date(service, task)) && slots.insert(task.slot()),
             "an old task still runs: {task:#?}"

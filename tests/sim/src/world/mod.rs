@@ -335,14 +335,14 @@ impl<'t> World<'t> {
     ) -> Result<(), Violation> {
         let limit = self.now + REST_LIMIT;
         loop {
-            // Scheduled jobs may be busy at each regular check, so the last minute has more.
-            let is_late = self.now + Duration::from_secs(60) >= limit;
-            self.run_until(self.now + if is_late { REST_CHECK / 50 } else { REST_CHECK })?;
+            self.run_until(self.now + REST_CHECK)?;
             let rested = at_rest(&self.ledger.state, &self.hosts)
                 .and_then(|()| finally::managers_agree(&self.ledger, &self.managers, &self.hosts));
             match rested {
                 Err(violation) if self.now >= limit => return Err(violation),
-                Err(_) => {}
+                Err(Violation(words)) => self
+                    .trace
+                    .note(self.now, &format!("not at rest: {words:?}")),
                 Ok(()) => return Ok(()),
             }
         }

@@ -78,8 +78,13 @@ fn describe(change: &Change) -> String {
         Change::Put(Object::Task(task)) => describe_task(task),
         Change::Put(Object::Node(node)) => describe_node(node),
         Change::Put(Object::Service(service)) => format!(
-            "service {} {} {:?} {:?}",
-            service.id, service.spec.name, service.spec.mode, service.update_status
+            "service {} {} {:?} version {} {:?} {:?}",
+            service.id,
+            service.spec.name,
+            service.spec.mode,
+            service.spec_version,
+            service.update_status,
+            service.runs
         ),
         Change::Put(Object::Operation(operation)) => format!(
             "operation {:?} {:?} of {:?} from {:?} to {}",

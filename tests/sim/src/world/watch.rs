@@ -70,7 +70,7 @@ impl World<'_> {
         let still = self.unled.take().filter(|unled| {
             let mut managers = unled.managers.iter();
             // A brief leader may have removed one of them from the group.
-            self.is_enough(&voters, &unled.managers)
+            self.can_elect(&voters, &unled.managers)
                 && managers.all(|(index, _)| {
                     let around = self.around(*index);
                     unled.managers.iter().all(|other| around.contains(other))
@@ -116,6 +116,16 @@ impl World<'_> {
         newest
             .map(|process| process.group().voters)
             .unwrap_or_default()
+    }
+
+    /// Whether these managers are a majority, also of the voters that one of them knows: a leader
+    /// that crashes may forget the commit of a membership change.
+    fn can_elect(&self, voters: &BTreeSet<u64>, managers: &[(usize, u64)]) -> bool {
+        let mut processes = managers
+            .iter()
+            .filter_map(|(index, _)| self.managers[*index].process.as_ref());
+        self.is_enough(voters, managers)
+            && processes.any(|process| self.is_enough(&process.group().voters, managers))
     }
 
     fn is_enough(&self, voters: &BTreeSet<u64>, managers: &[(usize, u64)]) -> bool {
@@ -170,7 +180,7 @@ impl World<'_> {
         let groups = (0..self.managers.len()).map(together);
         let managers = groups
             .into_iter()
-            .find(|group| self.is_enough(voters, group))?;
+            .find(|group| self.can_elect(voters, group))?;
         Some(Unled {
             since: self.now,
             managers,
