@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use orch_api_types::Labels;
 use orch_common::labels::volumes::POLICY;
 use orch_content::pack::SINGLE_FILE;
 use serde_json::{Value, json};
 
-use super::directory::{Mode, shown};
+use super::directory::{Mode, Shipment, shown};
 use super::mounts::{Mount, Source, creates_source};
 use super::{Plan, Project, items, short_digest, text};
 
@@ -106,6 +107,18 @@ impl Project {
         })
     }
 
+    /// The labels of the volume that holds the directory at `path`.
+    fn directory_labels(&self, path: &Path, shipment: &Shipment) -> Result<Labels> {
+        let mut labels = shipment.labels();
+        let former = self.directories[path].former.as_ref();
+        labels.insert(DIRECTORY.to_owned(), shown(former.unwrap_or(path)));
+        let overlaid = &self.directories[path].overlaid;
+        if shipment.mode != Mode::ReadOnly && !overlaid.is_empty() {
+            labels.insert(OVERLAID.to_owned(), serde_json::to_string(overlaid)?);
+        }
+        Ok(labels)
+    }
+
     /// The `volumes` of a service. Adds the volumes that they need to the `declared` ones.
     pub(super) fn write_mounts(
         &self,
@@ -157,13 +170,7 @@ impl Project {
                     if shipment.mode == Mode::ReadOnly {
                         name = format!("{name}_{}", shipment.version.archive.short());
                     }
-                    let mut labels = shipment.labels();
-                    let former = self.directories[path].former.as_ref();
-                    labels.insert(DIRECTORY.to_owned(), shown(former.unwrap_or(path)));
-                    let overlaid = &self.directories[path].overlaid;
-                    if shipment.mode != Mode::ReadOnly && !overlaid.is_empty() {
-                        labels.insert(OVERLAID.to_owned(), serde_json::to_string(overlaid)?);
-                    }
+                    let labels = self.directory_labels(path, shipment)?;
                     let single_file = shipment.version.is_file.then_some(Path::new(SINGLE_FILE));
                     let subpath = mount.subpath.as_deref().or(single_file);
                     let options = json!({"nocopy": true, "subpath": subpath});
