@@ -110,7 +110,7 @@ impl Project {
     /// The labels of the volume that holds the directory at `path`.
     fn directory_labels(&self, path: &Path, shipment: &Shipment) -> Result<Labels> {
         let mut labels = shipment.labels();
-        let former = self.directories[path].former.as_ref();
+        let former = self.directories[path].former.as_deref();
         labels.insert(DIRECTORY.to_owned(), shown(former.unwrap_or(path)));
         let overlaid = &self.directories[path].overlaid;
         if shipment.mode != Mode::ReadOnly && !overlaid.is_empty() {
