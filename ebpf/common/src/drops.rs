@@ -103,7 +103,8 @@ drop_reasons! {
     NoKey = "no-key",
     /// A packet of an encrypted network that arrived in plain text.
     NotEncrypted = "not-encrypted",
-    /// Network policy denies the connection. The sender gets a refusal, if possible.
+    /// Network policy denies the connection, or a DNS query, which orchd's log names. The sender
+    /// gets a refusal, if possible.
     Policy = "policy",
     /// To a published port, from a banned client.
     Banned = "banned",

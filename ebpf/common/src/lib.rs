@@ -38,7 +38,7 @@
 //! | `RANGES` | LPM trie | [`policy::OutsideKey`] → [`policy::Range`] | loader: the address ranges in rules |
 //! | `LEARNED` | hash | [`policy::OutsideKey`] → [`policy::Learned`] | loader: before a task gets a DNS response |
 //! | `BANS` | LPM trie | [`Address`] → [`policy::Ban`] | loader: `DesiredNetwork::bans` |
-//! | `CONVERSATIONS` | LRU hash | [`FlowKey`] from the client → `u32` second of its last packet | programs: all protocols but TCP; loader: denied connections |
+//! | `CONVERSATIONS` | LRU hash | [`FlowKey`] from the client → `u32` second of its last packet | programs: all protocols but TCP, and TCP handshakes between tasks with the client port 0; loader: denied connections |
 //! | `OBSERVED` | LRU hash | [`policy::ObservedKey`] → [`policy::Observed`] | programs; the loader reads |
 //! | `CLIENT_RATES` | LRU hash | [`SourceKey`] → `u64` nanosecond from which the client has a full burst | programs |
 //! | `FLOWS` | LRU hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |

@@ -183,7 +183,8 @@ pub struct SandboxAddressKey {
 pub struct Sandbox {
     /// Number of used entries in `networks`, at most [`Self::NETWORKS`].
     pub count: u32,
-    /// The networks, in any order. The network of a query's source address is tried first.
+    /// The networks, in the order of the search. The first may be a number that only `NAMES` has,
+    /// for the names that network policy moves to another network.
     pub networks: [Vni; Self::NETWORKS],
 }
 

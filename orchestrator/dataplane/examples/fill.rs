@@ -57,6 +57,7 @@ async fn build(node: IpAddr, desired: &DesiredNetwork) -> Result<DataPlane, Box<
         node_address: node,
         vxlan_port: VXLAN_PORT,
         bpf_dir: "/sys/fs/bpf/orch".into(),
+        run_dir: "/run".into(),
         table_sizes: TableSizes::default(),
         // No network is encrypted, so none of this is used.
         encryption: EncryptionConfig {

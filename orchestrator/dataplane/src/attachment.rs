@@ -7,7 +7,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use orch_core::network::Vni;
+use orch_core::network::policy::Identity;
+use orch_core::network::{DesiredNetwork, Vni};
 
 use crate::error::Error;
 
@@ -135,15 +136,25 @@ impl Attachment {
         Some(attachment)
     }
 
-    /// A number for the container, the same for all of its attachments: 64-bit FNV-1a of the
-    /// sandbox's id, which differs between containers for all practical purposes.
+    /// A number for the container, the same for all of its attachments.
     pub(crate) fn sandbox_number(&self) -> u64 {
-        self.sandbox_id
-            .bytes()
-            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-                (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-            })
+        sandbox_number(&self.sandbox_id)
     }
+
+    /// The container's identity. It has none while no policy exists.
+    pub(crate) fn identity<'a>(&self, desired: &'a DesiredNetwork) -> Option<&'a Identity> {
+        self.addresses()
+            .find_map(|address| desired.identities.get(&(self.vni, address)))
+    }
+}
+
+/// 64-bit FNV-1a of a sandbox's id, which differs between containers for all practical purposes.
+pub(crate) fn sandbox_number(sandbox_id: &str) -> u64 {
+    sandbox_id
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        })
 }
 
 /// Names of the host's and the container's end of a pair that waits for an endpoint.

@@ -17,6 +17,8 @@ pub struct Config {
     pub vxlan_port: u16,
     /// Directory for pins, on a BPF file system or where one can be mounted.
     pub bpf_dir: PathBuf,
+    /// Directory for files that last until the next boot.
+    pub run_dir: PathBuf,
     /// Sizes of the tables.
     pub table_sizes: TableSizes,
     /// The encrypted tunnel. It exists only while a network needs it.

@@ -158,7 +158,7 @@ impl DataPlane {
             encryption: Encryption::found(&config.encryption, &netlink, &held).await?,
             encrypted_before: maps.config()?.flags & HostConfig::ENCRYPTS != 0,
             boot_time: 0,
-            resolved: Resolved::open(&pins.maps())?,
+            resolved: Resolved::open(&pins.maps(), &config.run_dir)?,
             revoker: Revoker::default(),
             node,
             vxlan_port: config.vxlan_port,
@@ -225,7 +225,8 @@ impl DataPlane {
     pub async fn apply(&mut self, desired: &DesiredNetwork) -> Result<(), Error> {
         let before = self.desired.clone().unwrap_or_default();
         self.revoker.is_due |= desired.revokes_since(&before);
-        let learned = self.resolved.follow(&before, desired);
+        self.revoker.latest.send_replace(desired.clone());
+        let learned = self.follow_egress_rules(&before, desired);
         let applied = self.apply_state(desired).await;
         // A map that another service has filled must not keep denied connections open. The failure
         // may also concern the rules, so the next call looks again.

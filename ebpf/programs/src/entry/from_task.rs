@@ -131,6 +131,7 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             // source port.
             return new_flow::direct(scratch, ReplyPath::TASK);
         }
+        policy::tasks::note_handshake(packet, scratch);
         recent::remember(packet, Vni::HOST, endpoint);
         return deliver::unchanged(packet, vni, endpoint);
     }

@@ -9,8 +9,8 @@
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::LruHashMap;
 use orch_ebpf_common::headers::Part;
-use orch_ebpf_common::policy::{CONVERSATION_ENTRIES, Identity, REPLY_SECONDS};
-use orch_ebpf_common::{Address, Config, DropReason, EndpointKey, FlowKey, FrontendKey, Vni};
+use orch_ebpf_common::policy::{CONVERSATION_ENTRIES, Id, Identity, REPLY_SECONDS};
+use orch_ebpf_common::{Address, Be16, Config, DropReason, EndpointKey, FlowKey, FrontendKey, Vni};
 
 use crate::conntrack::flow::{self, REPLY};
 use crate::kernel::clock::now;
@@ -41,6 +41,8 @@ pub fn denial(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
     let begins = packet.opens() || packet.kind == Kind::EchoRequest;
     match check_policy(packet.kind == Kind::Tcp, packet.has_ports(), begins) {
         ALLOWED => None,
+        // The other task may not know yet that its connection was ended.
+        DENIED if packet.kind == Kind::Tcp && packet.aborts() && is_inside(scratch) => None,
         DENIED if is_refusable(packet) => {
             maps::count_drop(DropReason::Policy as u32);
             event::emit_drop(packet.skb, DropReason::Policy as u32);
@@ -48,6 +50,12 @@ pub fn denial(packet: &Packet, scratch: &mut Scratch) -> Option<Outcome> {
         }
         _ => Some(Err(DropReason::Policy)),
     }
+}
+
+/// Whether the server of the connection that was just checked is a task or container.
+#[inline(always)]
+fn is_inside(scratch: &Scratch) -> bool {
+    scratch.attempt.server.service != Id::NONE
 }
 
 /// An SCTP association is not aborted: its entry may only have been evicted, and the client's next
@@ -120,16 +128,21 @@ fn orient(scratch: &mut Scratch, is_tcp: bool, begins: bool, now: u32) -> bool {
         seen.is_some_and(|seen| is_tcp || now.saturating_sub(seen.get()) <= REPLY_SECONDS)
     };
     let (key, from_client) = (&scratch.key, &mut scratch.attempt.key);
-    copy(from_client, key);
-    copy(&mut from_client.source, &key.destination);
-    copy(&mut from_client.destination, &key.source);
-    (from_client.source_port, from_client.destination_port) =
-        (key.destination_port, key.source_port);
+    reverse(from_client, key);
     if !begins && is_known(from_client) {
         return true;
     }
     copy(from_client, key);
     !is_tcp && is_known(from_client)
+}
+
+#[inline(always)]
+fn reverse(reversed: &mut FlowKey, key: &FlowKey) {
+    copy(reversed, key);
+    copy(&mut reversed.source, &key.destination);
+    copy(&mut reversed.destination, &key.source);
+    (reversed.source_port, reversed.destination_port) =
+        (key.destination_port, key.source_port);
 }
 
 #[inline(always)]
@@ -182,4 +195,33 @@ extern "C" fn note_conversation(begins: bool) -> bool {
     let is_known = orient(scratch, false, begins, now);
     remember(&scratch.attempt.key, now);
     is_known
+}
+
+/// Records which task is the server, if the packet with the key `scratch.key` is part of a TCP
+/// handshake. Such connections have no flow, and a socket does not say which end has opened it. This
+/// is done without any policy too, because the first one applies to the open connections.
+#[inline(always)]
+pub fn note_handshake(packet: &Packet, scratch: &mut Scratch) {
+    if packet.synchronizes() && packet.kind == Kind::Tcp {
+        scratch.lend();
+        note_server(packet.opens());
+    }
+}
+
+/// Does the work of [`note_handshake`]. Exported, so that the verifier checks it only once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn note_server(is_from_client: bool) -> bool {
+    let Ok(scratch) = scratch() else {
+        return false;
+    };
+    let (key, from_client) = (&scratch.key, &mut scratch.attempt.key);
+    match is_from_client {
+        true => copy(from_client, key),
+        false => reverse(from_client, key),
+    }
+    // One entry stands for all of the client's connections to this port.
+    from_client.source_port = Be16::ZERO;
+    remember(from_client, now());
+    true
 }

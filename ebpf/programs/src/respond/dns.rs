@@ -28,9 +28,9 @@ use crate::state::maps;
 use crate::state::scratch::Scratch;
 use response::{respond, respond_name};
 
-/// The query's own network, and those of the container. Loops use an exclusive range up to this,
-/// because the verifier needs a second pass to see that an inclusive one ends.
-const SEARCHED_NETWORKS: usize = 1 + Sandbox::NETWORKS;
+/// Loops use an exclusive range up to this, because the verifier needs a second pass to see that an
+/// inclusive one ends.
+const SEARCHED_NETWORKS: usize = Sandbox::NETWORKS;
 
 /// Turns a DNS query into the response and sends it back, if one of the container's networks knows
 /// the queried name. `None` if no network knows the name, if the name is too long, if the query is
@@ -139,23 +139,21 @@ extern "C" fn measure_name(scratch: *const Scratch) -> u32 {
     wire.and_then(name_len).unwrap_or(0) as u32
 }
 
-/// The networks in which a container's query is looked up, by index. Index 0 is `vni`, the network
-/// of the query's source address. The indexes after it are the container's networks, at most
-/// [`Sandbox::NETWORKS`]. `None` after the last one.
+/// The networks in which a container's query is looked up, by index. `None` after the last one.
+/// Until the container is known, there is only `vni`, the network of the query's source address.
 #[inline(always)]
 fn network(sandbox: Option<&Sandbox>, vni: Vni, index: usize) -> Option<Vni> {
-    if index == 0 {
-        return Some(vni);
-    }
-    let sandbox = sandbox?;
-    if index > sandbox.count as usize {
+    let Some(sandbox) = sandbox else {
+        return (index == 0).then_some(vni);
+    };
+    if index >= sandbox.count as usize {
         return None;
     }
-    sandbox.networks.get(opaque(index - 1)).copied()
+    sandbox.networks.get(opaque(index)).copied()
 }
 
-/// Looks up the addresses that belong to the name `scratch.name`: first in the network `vni`, then
-/// in all networks of the container. Returns the first match, or `None` if there is none.
+/// Looks up the addresses that belong to the name `scratch.name` in the networks of the container.
+/// Returns the first match, or `None` if there is none.
 #[inline(never)]
 fn look_up(
     scratch: &mut Scratch,

@@ -1,10 +1,11 @@
 //! Changes the policy of a network, and warns about policy that does less than users may expect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ControlError;
 use crate::ids::NetworkId;
-use crate::network::policy::resolve;
+use crate::network::policy::{Owner, resolve};
+use crate::network::{common, identity_of};
 use crate::objects::options::policy::{FROM, ONLY, Peer, Policy};
 use crate::objects::token::stack_of;
 use crate::objects::{Labels, Network, ServiceSpec};
@@ -44,9 +45,56 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// Warnings about the label `orch.only` of a network.
-pub fn only_warnings(state: &State, labels: &Labels) -> Vec<String> {
-    let policy = Policy::of_network(labels).unwrap_or_default();
-    unknown_services(state, labels, &policy)
+pub fn only_warnings(state: &State, network: &Network) -> Vec<String> {
+    let labels = &network.spec.labels;
+    let Some(policy) = Policy::of_network(labels) else {
+        return Vec::new();
+    };
+    let mut warnings = unknown_services(state, labels, &policy);
+    let stacks = Vec::from_iter(separated_stacks(state, network));
+    if !stacks.is_empty() {
+        warnings.push(format!(
+            "services of these stacks can no longer reach each other on {}: {}. Their names now \
+             resolve on another network, if they share one. Restart programs that resolve a name \
+             only once, such as nginx: orchctl service update --force SERVICE",
+            network.spec.name,
+            stacks.join(", ")
+        ));
+    }
+    warnings
+}
+
+/// The stacks with a service that would find another one on the network, were it not closed to both.
+fn separated_stacks<'a>(state: &'a State, network: &Network) -> BTreeSet<&'a str> {
+    let desired = common(state);
+    let policy = desired.policies.get(&Owner::Network(network.vni));
+    let mut members = BTreeMap::<&str, Vec<&ServiceSpec>>::new();
+    for spec in state.services().map(|service| &service.spec) {
+        let identity = identity_of(&spec.name, &spec.labels);
+        let mut rules = policy.into_iter().flat_map(Policy::rules);
+        if let Some(stack) = stack_of(&spec.labels)
+            && spec
+                .networks()
+                .iter()
+                .any(|config| config.target == network.id)
+            && !rules.any(|rule| identity.is(&rule.peer))
+        {
+            members.entry(stack).or_default().push(spec);
+        }
+    }
+    let finds_here = |client: &ServiceSpec, server: &ServiceSpec| {
+        let networks = client.networks().iter();
+        let networks = networks.filter_map(|config| Some(state.network(&config.target)?.vni));
+        let resolver = desired.resolver(None, &Vec::from_iter(networks));
+        let found = resolver.find(&server.name.to_lowercase());
+        client.name != server.name && found.is_some_and(|(vni, _)| vni == network.vni)
+    };
+    members.retain(|_, specs| {
+        specs
+            .iter()
+            .any(|client| specs.iter().any(|server| finds_here(client, server)))
+    });
+    members.into_keys().collect()
 }
 
 fn unknown_services(state: &State, labels: &Labels, policy: &Policy) -> Vec<String> {

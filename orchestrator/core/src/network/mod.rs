@@ -9,6 +9,7 @@ mod desired;
 mod groups;
 mod names;
 pub mod policy;
+mod resolver;
 pub mod suggest;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub(crate) use desired::{drain_time, endpoint_mode, is_on_down_node, removed_ser
 
 pub use groups::{Group, GroupKind};
 pub use names::{Known, reverse_name};
+pub use resolver::{Found, Resolver, SearchList};
 
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
@@ -150,7 +152,7 @@ pub struct DesiredNetwork {
     /// empty set, the name exists but has no address, and no other server is asked for it.
     pub names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
     /// Names in each network that containers of a Docker Swarm have there, for
-    /// [`Self::look_up_in_swarm`].
+    /// [`Resolver::look_up_in_swarm`].
     #[serde(default)]
     pub swarm_names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
     /// Names of the cluster's addresses in each network, by the name that a resolver looks up for

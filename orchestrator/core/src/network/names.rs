@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use imbl::OrdMap;
 
+use super::resolver::{Found, Resolver};
 use super::{DesiredNetwork, Vni};
 
 type Addresses = BTreeSet<IpAddr>;
@@ -39,17 +40,16 @@ pub enum Known {
     Address(Option<String>),
 }
 
-impl DesiredNetwork {
-    /// Looks up `name`, without a final dot, for a container on `networks`. `None` if another
-    /// server must be asked.
-    pub fn look_up(&self, networks: &[Vni], name: &str) -> Option<Known> {
+impl<'a> Resolver<'a> {
+    /// Looks up `name`, without a final dot. `None` if another server must be asked.
+    pub fn look_up(&self, name: &str) -> Option<Known> {
         let name = name.to_lowercase();
-        if let Some(addresses) = self.find(&self.names, networks, &name) {
+        if let Some((_, addresses)) = self.find(&name) {
             return Some(Known::Addresses(addresses.clone()));
         }
-        let reverse = networks.iter().find_map(|vni| {
-            let own = self.reverse_names.get(&(*vni, name.clone()))?;
-            Some(self.in_network(*vni, own))
+        let reverse = self.networks.iter().find_map(|vni| {
+            let own = self.desired.reverse_names.get(&(*vni, name.clone()))?;
+            Some(self.desired.in_network(*vni, own))
         });
         reverse.map(Known::Address)
     }
@@ -57,26 +57,33 @@ impl DesiredNetwork {
     /// Looks up a name that [`Self::look_up`] does not know among those of a Docker Swarm. Only for
     /// the cluster's own containers: the Swarm's ask their engine, which gives them the virtual
     /// addresses that they have always used.
-    pub fn look_up_in_swarm(&self, networks: &[Vni], name: &str) -> Option<Known> {
-        let addresses = self.find(&self.swarm_names, networks, &name.to_lowercase());
+    pub fn look_up_in_swarm(&self, name: &str) -> Option<Known> {
+        let (names, name) = (&self.desired.swarm_names, name.to_lowercase());
+        let whole = self
+            .networks
+            .iter()
+            .find_map(|vni| names.get(&(*vni, name.clone())));
+        let addresses = whole.or_else(|| Some(self.shortened(names, &name)?.1));
         addresses.map(|addresses| Known::Addresses(addresses.clone()))
     }
 
-    /// As in Docker, the whole name is looked up in each network first, and then without the
-    /// network's own name at its end.
-    fn find<'a>(&self, names: &'a Names, networks: &[Vni], name: &str) -> Option<&'a Addresses> {
-        let named = |vni: &Vni, name: &str| names.get(&(*vni, name.to_owned()));
-        let whole = networks.iter().find_map(|vni| named(vni, name));
-        let shortened = || {
-            networks.iter().find_map(|vni| {
-                let network = &self.networks.get(vni)?.name;
-                let own = name.strip_suffix(network.as_str())?.strip_suffix('.')?;
-                named(vni, own)
-            })
-        };
-        whole.or_else(shortened)
+    /// The addresses of a name in lowercase. As in Docker, the whole name is looked up in each
+    /// network first, and then without the network's own name at its end.
+    pub fn find(&self, name: &str) -> Option<Found<'a>> {
+        self.choose(name)
+            .or_else(|| self.shortened(&self.desired.names, name))
     }
 
+    fn shortened(&self, names: &'a Names, name: &str) -> Option<Found<'a>> {
+        self.networks.iter().find_map(|vni| {
+            let network = &self.desired.networks.get(vni)?.name;
+            let own = name.strip_suffix(network.as_str())?.strip_suffix('.')?;
+            Some((*vni, names.get(&(*vni, own.to_owned()))?))
+        })
+    }
+}
+
+impl DesiredNetwork {
     /// The full name of an address: `own`, then the name of its network.
     pub fn in_network(&self, vni: Vni, own: &str) -> Option<String> {
         let network = self.networks.get(&vni)?;

@@ -109,18 +109,24 @@ impl Identity {
         }
     }
 
+    /// The name of its stack.
+    pub fn stack(&self) -> Option<&str> {
+        match self {
+            Self::Service { stack, .. } => stack.as_deref(),
+            Self::Container => None,
+        }
+    }
+
     /// The narrowest peer that covers it.
     pub fn peer(&self) -> Peer {
         self.service()
             .map_or(Peer::Containers, |name| Peer::Service(name.to_owned()))
     }
 
-    fn is(&self, peer: &Peer) -> bool {
+    pub(crate) fn is(&self, peer: &Peer) -> bool {
         match peer {
             Peer::Service(name) => self.service() == Some(name),
-            Peer::Stack(name) => {
-                matches!(self, Self::Service { stack: Some(own), .. } if own == name)
-            }
+            Peer::Stack(name) => self.stack() == Some(name),
             Peer::Containers => *self == Self::Container,
             Peer::Any => true,
             Peer::Range(_) | Peer::Domain(_) => false,
@@ -206,6 +212,45 @@ impl DesiredNetwork {
             })
         });
         [to, from, only].into_iter().flatten().collect()
+    }
+
+    /// Why the client's DNS query for an outside name is refused, if it is.
+    pub fn query_refusal(&self, client: &Identity, name: &str) -> Option<String> {
+        let service = client.service()?;
+        let is_refused = !self.policy_of(client)?.may_resolve(name);
+        is_refused
+            .then(|| format!("{name} does not resolve: {TO} of {service} has no dns: rule for it"))
+    }
+
+    /// Whether no `dns:` rule allows an address. Whoever controls a listed name must not open the
+    /// nodes, or a cloud's metadata service.
+    pub fn is_reserved(&self, address: IpAddr) -> bool {
+        let is_link_local = match address {
+            IpAddr::V4(v4) => v4.is_link_local(),
+            IpAddr::V6(v6) => v6.is_unicast_link_local(),
+        };
+        is_link_local || self.peers.contains(&address)
+    }
+
+    /// Whether the client may connect to an outside address to which `name` has resolved, and why.
+    /// A node knows more [reserved](Self::is_reserved) addresses of its own than the cluster does.
+    pub fn judge_resolved(
+        &self,
+        client: &Identity,
+        name: &str,
+        (address, is_reserved): (IpAddr, bool),
+        traffic: Traffic,
+    ) -> (bool, Vec<String>) {
+        let has_name = |domain: &Domain| !is_reserved && domain.matches(name);
+        let findings = self.judge(client, Server::Outside(Some(address), &has_name), traffic);
+        let mut reasons = Vec::from_iter(findings.iter().map(Finding::to_string));
+        if is_reserved && findings.iter().any(|finding| finding.rule.is_none()) {
+            reasons.push(format!(
+                "{name} resolves to {address}, a node's or link-local address, which no dns: rule \
+                 allows: add a rule for the address"
+            ));
+        }
+        (!findings.iter().any(Finding::denies), reasons)
     }
 
     /// Whether policy may deny a connection that it allowed in the state `before`.

@@ -29,26 +29,43 @@ pub struct Observation {
     pub seconds: u64,
 }
 
+/// DNS queries that were answered.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Query {
+    /// Who sent them.
+    pub client: Peer,
+    /// A [`Peer::Domain`] that covers the name.
+    pub name: Peer,
+}
+
 /// What a node has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observations {
     /// The connections.
     pub connections: Vec<Observation>,
+    /// The outside names that services in audit mode have resolved.
+    #[serde(default)]
+    pub queries: Vec<Query>,
     /// Whether it may have lost some for lack of room.
     pub is_full: bool,
 }
 
 /// The values of `orch.policy.from` and `orch.policy.to` that allow a service what was seen, and
 /// nothing else.
-pub fn suggest(state: &State, service: &Service, seen: &[Observation]) -> [String; 2] {
+pub fn suggest(state: &State, service: &Service, seen: &Observations) -> [String; 2] {
     let own = Peer::Service(service.spec.name.clone());
     let [mut from, mut to] = [(); 2].map(|()| BTreeMap::<&Peer, BTreeSet<Traffic>>::new());
-    for it in seen.iter().filter(|it| !it.is_denied) {
+    for it in seen.connections.iter().filter(|it| !it.is_denied) {
         match (it.client == own, it.server == own) {
             (true, false) => to.entry(&it.server).or_default().insert(it.traffic),
             (false, true) => from.entry(&it.client).or_default().insert(it.traffic),
             (true, true) | (false, false) => continue,
         };
+    }
+    // A name resolves only if a rule lists it, and `icmp` is the least that a rule can allow.
+    for query in seen.queries.iter().filter(|query| query.client == own) {
+        to.entry(&query.name)
+            .or_insert_with(|| [Traffic::Icmp].into());
     }
     [from, to].map(|peers| {
         let rules = peers.into_iter().map(|(peer, traffic)| Rule {

@@ -12,10 +12,12 @@ use std::net::IpAddr;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
-use orch_ebpf_common::{BackendKey, EndpointKey, MaglevKey, MemberKey};
+use orch_ebpf_common::names::NAME_BYTES;
+use orch_ebpf_common::{BackendKey, EndpointKey, MaglevKey, MemberKey, NameKey};
 
 use crate::devices::outside::Outside;
 use crate::maps::diff::diff;
+use crate::maps::search;
 use crate::maps::services::ServiceNumbers;
 use crate::maps::tables::{Operation, Tables};
 use crate::maps::wanted::{Host, Wanted, add_network, with_own_ports};
@@ -145,6 +147,10 @@ impl ChangedEntries {
         now.tables.networks = new.networks;
         now.tables.subnets = new.subnets;
         now.tables.suffixes = new.suffixes;
+        if desired.uses_policy() || self.before.uses_policy() {
+            copy_search_lists(held, &mut concerned);
+            search::add_entries(&mut now.tables, desired, host.attachments);
+        }
         Some(diff(&concerned, &now))
     }
 }
@@ -187,13 +193,25 @@ pub(crate) fn host_operations(
         path_sizes: held.path_sizes.clone(),
         attachments: held.attachments.clone(),
         sandbox_addresses: held.sandbox_addresses.clone(),
-        sandboxes: held.sandboxes.clone(),
         resolvers: held.resolvers.clone(),
         ..Tables::default()
     };
     let endpoints = local.iter().chain(wanted.tables.endpoints.keys());
     copy(&held.endpoints, endpoints, &mut concerned.endpoints);
+    copy_search_lists(held, &mut concerned);
     diff(&concerned, &wanted)
+}
+
+/// Copies what [`search::add_entries`] has written.
+fn copy_search_lists(held: &Tables, to: &mut Tables) {
+    to.sandboxes = held.sandboxes.clone();
+    for vni in BTreeSet::from_iter(search::private_networks(held)) {
+        let first = NameKey {
+            vni,
+            name: [0; NAME_BYTES],
+        };
+        copy_from(&held.names, first, |key| key.vni == vni, &mut to.names);
+    }
 }
 
 /// The maps have the names of addresses with the name of their network, so all change with it.

@@ -49,6 +49,7 @@ pub(crate) fn diff(held: &Tables, wanted: &Wanted) -> Vec<Operation> {
     names.table(&held.names, &tables.names, Operation::Name);
     names.table(&held.reverse, &tables.reverse, Operation::Reverse);
     names.table(&held.suffixes, &tables.suffixes, Operation::Suffix);
+    names.table(&held.sandboxes, &tables.sandboxes, Operation::Sandbox);
     names.table(&held.resolvers, &tables.resolvers, Operation::Resolver);
 
     let Services {
@@ -94,7 +95,6 @@ fn places(held: &Tables, wanted: &Tables) -> Steps {
         networks => Network,
         subnets => Subnet,
         endpoints => Endpoint,
-        sandboxes => Sandbox,
         sandbox_addresses => SandboxAddress,
         attachments => Attachment,
         sources => Source,

@@ -8,6 +8,7 @@ pub(crate) mod maglev;
 pub(crate) mod migrate;
 pub(crate) mod pins;
 pub(crate) mod policy;
+mod search;
 pub(crate) mod services;
 pub(crate) mod sets;
 pub(crate) mod shares;

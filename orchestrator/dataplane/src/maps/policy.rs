@@ -73,10 +73,7 @@ pub(crate) fn add_entries(tables: &mut Tables, desired: &DesiredNetwork) {
 }
 
 fn common_identity(identity: &core::Identity) -> Identity {
-    let stack = match identity {
-        core::Identity::Service { stack, .. } => stack.clone(),
-        core::Identity::Container => None,
-    };
+    let stack = identity.stack().map(str::to_owned);
     Identity {
         service: id_of(&identity.peer()),
         stack: stack.map_or(Id::NONE, |name| id_of(&Peer::Stack(name))),

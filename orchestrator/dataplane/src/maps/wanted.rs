@@ -19,10 +19,10 @@ use crate::attachment;
 use crate::devices::Paths;
 use crate::devices::outside::Outside;
 use crate::maps::keys::{common_vni, frontend_key};
-use crate::maps::policy;
 use crate::maps::services::ServiceNumbers;
 use crate::maps::sets::Set;
 use crate::maps::tables::{SourcePrefix, SubnetPrefix, Tables};
+use crate::maps::{policy, search};
 use crate::sandbox::{Cookies, NamespaceNumbers};
 use crate::wireguard::plan::Entries;
 
@@ -115,6 +115,7 @@ impl Wanted {
             add_attachment(&mut tables, host, *ifindex, attachment);
         }
         link_attachments(&mut tables.attachments);
+        search::add_entries(&mut tables, desired, host.attachments);
         Self { tables, ..self }
     }
 
@@ -237,16 +238,10 @@ fn subnet(vni: network::Vni, subnet: &network::Subnet) -> (SubnetPrefix, Subnet)
     )
 }
 
-/// A name that is too long for the map is left to the daemon's name server.
 fn name(
     ((vni, name), addresses): (&(network::Vni, String), &BTreeSet<IpAddr>),
 ) -> Option<(NameKey, NameAddresses)> {
-    let key = NameKey::new(common_vni(*vni), name)?;
-    let mut value = NameAddresses::default();
-    for address in addresses {
-        value.add(Address::from(*address));
-    }
-    Some((key, value))
+    search::name_entry(common_vni(*vni), name, addresses)
 }
 
 /// The name of an address. A name that is too long is left out, not cut.
@@ -392,12 +387,6 @@ fn add_attachment(
             ..Attachment::default()
         },
     );
-    let networks = tables.sandboxes.entry(sandbox).or_default();
-    // Names are looked up only in the first few networks of a container.
-    if let Some(slot) = networks.networks.get_mut(networks.count as usize) {
-        *slot = vni;
-        networks.count += 1;
-    }
 }
 
 /// Links the attachments of each container that has several to a ring.

@@ -3,15 +3,18 @@
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use orch_core::network::Vni;
-use orch_core::network::policy::Identity;
+use imbl::ordmap::DiffItem;
+use orch_core::network::policy::{Identity, Owner, Peer, Policy};
+use orch_core::network::{DesiredNetwork, Vni};
 use orch_ebpf_common::Config as HostConfig;
 
 use super::DataPlane;
 use crate::error::Error;
 use crate::maps::policy::id_of;
 use crate::policy::connections::Survey;
+use crate::policy::history::{DnsAnswer, DnsHistory, container_id, records};
 use crate::policy::observed::Observer;
+use crate::policy::resolved::is_reserved;
 use crate::system::kernel;
 
 impl DataPlane {
@@ -68,7 +71,7 @@ impl DataPlane {
         &mut self,
         task: (Vni, IpAddr),
         name: &str,
-        addresses: &[IpAddr],
+        answers: &[DnsAnswer],
     ) -> Result<(), Error> {
         let Some(desired) = &self.desired else {
             return Ok(());
@@ -78,20 +81,73 @@ impl DataPlane {
         else {
             return Ok(());
         };
-        // Whoever controls a listed name must not open the nodes, or a cloud's metadata service.
-        let is_reserved = |address: &IpAddr| {
-            let is_link_local = match address {
-                IpAddr::V4(v4) => v4.is_link_local(),
-                IpAddr::V6(v6) => v6.is_unicast_link_local(),
-            };
-            is_link_local
-                || desired.peers.contains(address)
-                || self.outside.addresses.contains(address)
-        };
-        let addresses = addresses.iter().map(IpAddr::to_canonical);
-        let mut addresses = addresses.filter(|address| !is_reserved(address));
         let owner = id_of(&identity.peer());
-        addresses.try_for_each(|address| self.resolved.add(owner, policy, name, address))
+        self.resolved.history.add(owner, records(name, answers));
+        for address in answers.iter().filter_map(DnsAnswer::address) {
+            if !is_reserved(desired, &self.outside.addresses, address) {
+                self.resolved.allow(owner, policy, &[], address)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What outside DNS servers have told this host's containers.
+    pub fn dns_history(&self) -> DnsHistory {
+        self.resolved.history.clone()
+    }
+
+    /// Applies changed rules to the names that were resolved before.
+    pub(super) fn follow_egress_rules(
+        &mut self,
+        before: &DesiredNetwork,
+        now: &DesiredNetwork,
+    ) -> Result<(), Error> {
+        let mut result = Ok(());
+        for change in before.policies.diff(&now.policies) {
+            let (owner, old, new) = match change {
+                DiffItem::Add(owner, new) => (owner, &Policy::default(), new),
+                DiffItem::Update { old, new } => (new.0, old.1, new.1),
+                DiffItem::Remove(..) => continue,
+            };
+            if let Owner::Service(service) = owner
+                && new.watches_egress()
+                && (&old.to, old.is_audit) != (&new.to, new.is_audit)
+            {
+                if new.is_stricter_than(old) {
+                    self.revoker.changed_egress.insert(service.clone());
+                }
+                result = result.and(self.relearn(now, service, old, new));
+            }
+        }
+        result
+    }
+
+    fn relearn(
+        &mut self,
+        desired: &DesiredNetwork,
+        service: &str,
+        old: &Policy,
+        new: &Policy,
+    ) -> Result<(), Error> {
+        let (owner, history) = (
+            id_of(&Peer::Service(service.to_owned())),
+            self.dns_history(),
+        );
+        for attachment in self.attachments() {
+            if attachment.identity(desired).and_then(Identity::service) == Some(service) {
+                history.add(owner, history.records(container_id(&attachment.sandbox_id)));
+            }
+        }
+        let former = old
+            .domains()
+            .map(|domain| (id_of(&Peer::Domain(domain.clone())), domain));
+        let former = Vec::from_iter(former);
+        for address in self.resolved.addresses(owner) {
+            if !is_reserved(desired, &self.outside.addresses, address) {
+                self.resolved.allow(owner, new, &former, address)?;
+            }
+        }
+        Ok(())
     }
 
     /// Forgets the addresses of services that have no task here, and so no DNS cache. Audit mode
@@ -100,25 +156,28 @@ impl DataPlane {
         let Some(desired) = self.desired.as_ref().filter(|_| !self.resolved.is_empty()) else {
             return Ok(());
         };
-        let local = self
+        let identities = self
             .attachments()
-            .flat_map(|it| it.addresses().map(|address| (it.vni, address)));
-        let identities = local.filter_map(|at| desired.identities.get(&at));
+            .filter_map(|attachment| attachment.identity(desired));
         let audited = desired
             .policies
             .iter()
             .filter(|(_, policy)| policy.is_audit);
         let audited = audited.filter_map(|(owner, _)| owner.peer());
         let kept = identities.map(Identity::peer).chain(audited);
-        self.resolved
-            .retain(&kept.map(|peer| id_of(&peer)).collect())
+        let containers = self
+            .attachments()
+            .map(|attachment| container_id(&attachment.sandbox_id));
+        let kept = kept.map(|peer| id_of(&peer)).chain(containers).collect();
+        self.resolved.retain(&kept)
     }
 
     /// A reader of the connections that policy has counted, for another thread.
     pub fn observer(&self) -> Observer {
         Observer {
             survey: self.survey(),
-            names: self.resolved.names(),
+            history: self.dns_history(),
+            own_addresses: self.outside.addresses.clone(),
         }
     }
 }

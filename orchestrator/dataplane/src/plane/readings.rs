@@ -56,7 +56,9 @@ impl DataPlane {
     ///
     /// When the counters cannot be read.
     pub fn drops(&self) -> Result<BTreeMap<DropReason, u64>, Error> {
-        self.maps.drops()
+        let mut drops = self.maps.drops()?;
+        *drops.entry(DropReason::Policy).or_default() += self.resolved.history.refusals();
+        Ok(drops)
     }
 
     /// The counters of each service that has a virtual address or a published port, since the first

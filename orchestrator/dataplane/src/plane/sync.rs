@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::maps::carry_out::carry_out;
 use crate::maps::changed::{ChangedEntries, host_operations};
 use crate::maps::diff::diff;
-use crate::maps::tables::Operation;
+use crate::maps::tables::{Change, Operation, Tables};
 use crate::maps::wanted::{Host, Wanted};
 
 /// The part of the maps that is compared with its wanted content.
@@ -109,7 +109,7 @@ impl DataPlane {
             namespaces: &self.namespaces,
         };
         let (held, numbers) = (&self.held, &self.services);
-        let operations = match compared {
+        let mut operations = match compared {
             Compared::Everything => diff(held, &Wanted::new(&desired, &host, numbers)),
             Compared::Host => host_operations(held, &desired, &host, numbers),
             Compared::Entries(entries) => {
@@ -120,14 +120,22 @@ impl DataPlane {
             }
         };
         // Until the desired state is known, what an earlier daemon wrote of it stays.
-        let is_known = self.desired.is_some();
-        let due = |step: &Operation| is_known || !step.is_delete() || step.is_local();
-        let changed: Result<(), Error> =
-            carry_out(operations.into_iter().filter(due), |operation| {
-                self.maps.change(operation)?;
-                self.held.record(operation);
-                Ok(())
-            });
+        if self.desired.is_none() {
+            operations.retain(|step| !needs_desired_state(step, held));
+        }
+        let changed: Result<(), Error> = carry_out(operations.into_iter(), |operation| {
+            self.maps.change(operation)?;
+            self.held.record(operation);
+            Ok(())
+        });
         changed.map(|()| true)
     }
+}
+
+fn needs_desired_state(step: &Operation, held: &Tables) -> bool {
+    if let Operation::Sandbox(Change::Put(container, _)) = step {
+        // The order of its networks depends on their names and on policy.
+        return held.sandboxes.contains_key(container);
+    }
+    step.is_delete() && !step.is_local()
 }

@@ -9,6 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use aya::maps::{HashMap, MapData};
 use orch_core::network::policy::{Identity, Traffic};
 use orch_core::network::{DesiredNetwork, Vni};
 use orch_ebpf_common::headers::TCP;
@@ -19,13 +20,12 @@ use crate::challenge::enter;
 use crate::error::Error;
 use crate::maps::keys::common_vni;
 use crate::maps::keys::{network_of, socket};
-use crate::maps::pins::for_each_entry;
+use crate::maps::pins::{for_each_entry, pinned};
 use crate::maps::policy::traffic;
 use crate::maps::targets::Targets;
 use crate::sockets::{Connection, connections, listening_ports};
 
-/// The first port of Linux's default ephemeral range.
-const EPHEMERAL: u16 = 32768;
+type Conversations = HashMap<MapData, FlowKey, u32>;
 
 /// What is needed to find the connections on another thread.
 pub(crate) struct Survey {
@@ -48,6 +48,8 @@ pub(crate) struct Open<'a> {
     pub client: &'a Identity,
     /// `None` for an outside address.
     pub server: Option<&'a Identity>,
+    /// Whether it is known which end is the client. If not, the local one stands in for it.
+    pub has_direction: bool,
 }
 
 impl Open<'_> {
@@ -93,8 +95,9 @@ impl Survey {
                 };
             })?;
         }
+        let conversations = pinned(&self.maps, "CONVERSATIONS")?;
         for sandbox in BTreeSet::from_iter(local.values().copied()) {
-            match self.sockets(sandbox, &local) {
+            match self.sockets(sandbox, &local, &conversations) {
                 Ok(sockets) => sockets.into_iter().for_each(|open| {
                     found.entry((open.key, open.end)).or_insert(open);
                 }),
@@ -111,24 +114,32 @@ impl Survey {
         &'a self,
         sandbox: &'a str,
         local: &BTreeMap<(Vni, IpAddr), &str>,
+        conversations: &Conversations,
     ) -> io::Result<Vec<Open<'a>>> {
         enter(&File::open(sandbox)?)?;
         let own = local.iter().filter(|(_, owner)| **owner == sandbox);
         let networks: BTreeMap<IpAddr, Vni> = own.map(|((vni, it), _)| (*it, *vni)).collect();
         let listening = listening_ports()?;
         let open = |end: Connection| {
-            let (here, there) = (end.local.port(), end.peer.port());
-            // A server that is shutting down has closed its listener.
-            let is_server = listening.contains(&here) || (here < EPHEMERAL && there >= EPHEMERAL);
-            let (client, server) = match is_server {
-                true => (end.peer, end.local),
-                false => (end.local, end.peer),
+            let vni = *networks.get(&end.local.ip())?;
+            let outgoing = tcp_key(vni, end.local, end.peer);
+            let incoming = tcp_key(vni, end.peer, end.local);
+            // A missing listener proves nothing: a server that is shutting down has closed it.
+            let known = match [outgoing, incoming].map(|key| has_handshake(conversations, key)) {
+                [true, false] => Some(outgoing),
+                [false, true] => Some(incoming),
+                _ => listening.contains(&end.local.port()).then_some(incoming),
             };
-            let key = tcp_key(*networks.get(&end.local.ip())?, client, server);
-            self.open(key, sandbox, end)
-                .filter(|it| it.server.is_some())
+            let mut open = self.open(known.unwrap_or(outgoing), sandbox, end)?;
+            open.has_direction = known.is_some();
+            open.server.is_some().then_some(open)
         };
         Ok(connections()?.into_iter().filter_map(open).collect())
+    }
+
+    /// A connection between containers, as if its other end had opened it.
+    pub fn reversed<'a>(&'a self, open: &Open<'a>) -> Option<Open<'a>> {
+        self.open(open.key.reversed(open.key.vni), open.sandbox, open.end)
     }
 
     /// `None` if policy does not apply: the client is outside, or the server is the gateway.
@@ -148,8 +159,15 @@ impl Survey {
             vni,
             client: identities.get(&(vni, key.source.into()))?,
             server,
+            has_direction: true,
         })
     }
+}
+
+/// Whether the programs have seen this client connect to this port.
+fn has_handshake(conversations: &Conversations, mut key: FlowKey) -> bool {
+    key.source_port = Be16::ZERO;
+    conversations.get(&key, 0).is_ok()
 }
 
 fn tcp_key(vni: Vni, client: SocketAddr, server: SocketAddr) -> FlowKey {

@@ -5,11 +5,13 @@ use std::net::IpAddr;
 use std::thread;
 
 use orch_core::network::policy::{Domain, Identity, Owner, Peer};
-use orch_core::network::suggest::{Observation, Observations};
+use orch_core::network::suggest::{Observation, Observations, Query};
+use orch_core::objects::options::policy::MAX_RULES;
 use orch_ebpf_common::policy::{Id, OBSERVED_ENTRIES, Observed, ObservedKey, Verdict};
 
 use super::connections::{Open, Survey};
-use super::resolved::Names;
+use super::history::{DnsAnswer, DnsHistory};
+use super::resolved::is_reserved;
 use crate::error::Error;
 use crate::maps::pins::for_each_entry;
 use crate::maps::policy::{id_of, traffic};
@@ -19,7 +21,8 @@ use crate::system::kernel;
 /// block.
 pub struct Observer {
     pub(crate) survey: Survey,
-    pub(crate) names: Names,
+    pub(crate) history: DnsHistory,
+    pub(crate) own_addresses: BTreeSet<IpAddr>,
 }
 
 impl Observer {
@@ -57,6 +60,7 @@ impl Observer {
         let is_full = entries.len() > OBSERVED_ENTRIES as usize * 3 / 4;
         Ok(Observations {
             connections,
+            queries: Vec::new(),
             is_full,
         })
     }
@@ -92,11 +96,27 @@ impl Observer {
         let find = || {
             let mut found = self.survey.connections()?;
             found.retain(|open| is_audited(open.client) || open.server.is_some_and(is_audited));
+            // The host of a listening server knows the direction.
+            found.retain(|open| open.has_direction);
             let distinct = BTreeSet::from_iter(found.iter().flat_map(observe));
             Ok(Vec::from_iter(distinct))
         };
         let ended = thread::scope(|scope| scope.spawn(find).join());
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    /// The outside names that services in audit mode have resolved.
+    pub fn queries(&self) -> Vec<Query> {
+        let policies = self.survey.desired.policies.iter();
+        let audited = policies.filter(|(_, policy)| policy.is_audit);
+        let mut queries = BTreeSet::new();
+        for client in audited.filter_map(|(owner, _)| owner.peer()) {
+            for record in self.history.records(id_of(&client)) {
+                let client = client.clone();
+                queries.extend(peer_for(&record.name).map(|name| Query { client, name }));
+            }
+        }
+        queries.into_iter().collect()
     }
 
     /// What the ids stand for. A job that has ended may have no address any more.
@@ -108,15 +128,31 @@ impl Observer {
         peers.into_iter().map(|peer| (id_of(&peer), peer)).collect()
     }
 
-    /// The names by which a service has found an address, or else the address.
+    /// The names by which a service has found an address, and the address if these do not allow it.
     fn outside(&self, client: Id, address: IpAddr) -> Vec<Peer> {
-        let names = self.names.get(&(client, address)).into_iter().flatten();
-        // A task must not get a wildcard suggested by asking for one.
-        let names = names.filter(|name| !name.contains('*'));
-        let mut peers = Vec::from_iter(names.filter_map(|it| Domain::parse(it)).map(Peer::Domain));
-        if peers.is_empty() {
+        let names = self.history.names(client, &DnsAnswer::Address(address));
+        let mut peers = Vec::from_iter(
+            names
+                .iter()
+                .take(MAX_RULES)
+                .filter_map(|name| peer_for(name)),
+        );
+        if peers.is_empty() || is_reserved(&self.survey.desired, &self.own_addresses, address) {
             peers.push(Peer::Range(address.into()));
         }
         peers
     }
+}
+
+/// The peer of the rule that a name needs. A server's reverse look-ups differ with each client.
+fn peer_for(name: &str) -> Option<Peer> {
+    // A task must not get another wildcard suggested by asking for one.
+    if name.contains('*') {
+        return None;
+    }
+    let mut zones = ["*.in-addr.arpa", "*.ip6.arpa"]
+        .into_iter()
+        .filter_map(Domain::parse);
+    let reverse = zones.find(|zone| zone.matches(name));
+    reverse.or_else(|| Domain::parse(name)).map(Peer::Domain)
 }

@@ -1,21 +1,20 @@
-//! Decides which resolved address is forgotten when there are too many. Pure.
+//! Decides which resolved address or DNS record is forgotten when there are too many. Pure.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_ebpf_common::policy::Id;
 
-/// The addresses of each service, in the order of their latest DNS responses.
-pub(super) struct Recency {
-    /// The most addresses of one service, and of all services together.
+/// The items of each owner, in the order of their latest DNS responses.
+pub(super) struct Recency<T> {
+    /// The most items of one owner, and of all owners together.
     quota: usize,
     capacity: usize,
-    ages: BTreeMap<(Id, IpAddr), u64>,
-    queues: BTreeMap<Id, BTreeMap<u64, IpAddr>>,
+    ages: BTreeMap<(Id, T), u64>,
+    queues: BTreeMap<Id, BTreeMap<u64, T>>,
     latest: u64,
 }
 
-impl Recency {
+impl<T: Ord + Clone> Recency<T> {
     pub fn new(quota: usize, capacity: usize) -> Self {
         Self {
             quota,
@@ -26,25 +25,43 @@ impl Recency {
         }
     }
 
-    pub fn owners(&self) -> impl Iterator<Item = Id> {
-        self.queues.keys().copied()
+    pub fn count(&self) -> usize {
+        self.ages.len()
     }
 
-    pub fn addresses(&self, owner: Id) -> Vec<IpAddr> {
+    pub fn contains(&self, owner: Id, item: &T) -> bool {
+        self.ages.contains_key(&(owner, item.clone()))
+    }
+
+    /// All items; of each owner, the oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (Id, &T)> {
+        self.queues
+            .iter()
+            .flat_map(|(owner, queue)| queue.values().map(|item| (*owner, item)))
+    }
+
+    /// An owner's items, the oldest first.
+    pub fn items(&self, owner: Id) -> Vec<T> {
         let queue = self.queues.get(&owner).into_iter().flatten();
-        queue.map(|(_, address)| *address).collect()
+        queue.map(|(_, item)| item.clone()).collect()
     }
 
-    /// Makes an address the latest of its service, and returns the one that has to make room. If
-    /// all services together have too many, that is the oldest of the service with the most, so
-    /// that no service can take the last addresses of another one.
-    pub fn touch(&mut self, owner: Id, address: IpAddr) -> Option<(Id, IpAddr)> {
+    /// An owner's items in their own order, from `first` on.
+    pub fn sorted_from(&self, owner: Id, first: T) -> impl Iterator<Item = &T> {
+        let entries = self.ages.range((owner, first)..);
+        entries.map_while(move |((other, item), _)| (*other == owner).then_some(item))
+    }
+
+    /// Makes an item the latest of its owner, and returns the one that has to make room. If all
+    /// owners together have too many, that is the oldest of the owner with the most, so that no
+    /// owner can take the last items of another one.
+    pub fn touch(&mut self, owner: Id, item: T) -> Option<(Id, T)> {
         self.latest += 1;
         let queue = self.queues.entry(owner).or_default();
-        if let Some(age) = self.ages.insert((owner, address), self.latest) {
+        if let Some(age) = self.ages.insert((owner, item.clone()), self.latest) {
             queue.remove(&age);
         }
-        queue.insert(self.latest, address);
+        queue.insert(self.latest, item);
         let (loser, queue) = if queue.len() > self.quota {
             (&owner, queue)
         } else if self.ages.len() > self.capacity {
@@ -57,19 +74,26 @@ impl Recency {
         Some(oldest)
     }
 
-    /// Forgets a service, and returns its addresses.
-    pub fn remove(&mut self, owner: Id) -> Vec<IpAddr> {
-        let addresses = self.addresses(owner);
-        self.queues.remove(&owner);
-        for address in &addresses {
-            self.ages.remove(&(owner, *address));
+    /// Forgets all owners but these, and returns what they had.
+    pub fn retain(&mut self, present: &BTreeSet<Id>) -> Vec<(Id, T)> {
+        let mut gone = Vec::new();
+        for (owner, queue) in &self.queues {
+            if !present.contains(owner) {
+                gone.extend(queue.values().map(|item| (*owner, item.clone())));
+            }
         }
-        addresses
+        self.queues.retain(|owner, _| present.contains(owner));
+        for key in &gone {
+            self.ages.remove(key);
+        }
+        gone
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     const OWNERS: [Id; 3] = [Id::new(10), Id::new(11), Id::new(12)];
@@ -88,7 +112,7 @@ mod tests {
     #[test]
     fn full_table_takes_addresses_from_the_services_with_the_most() {
         let (mut recency, [modest, first, second]) = (Recency::new(8, 10), OWNERS);
-        let counts = |recency: &Recency| OWNERS.map(|it| recency.addresses(it).len());
+        let counts = |recency: &Recency<IpAddr>| OWNERS.map(|it| recency.items(it).len());
         recency.touch(modest, address(0));
         for last in 0..100 {
             recency.touch(first, address(last));
@@ -96,7 +120,7 @@ mod tests {
         }
         assert!(recency.touch(modest, address(1)).is_some());
         assert_eq!(counts(&recency), [2, 4, 4]);
-        assert_eq!(recency.remove(first).len(), 4);
+        assert_eq!(recency.retain(&[modest, second].into()).len(), 4);
         assert_eq!(recency.touch(second, address(100)), None);
     }
 }

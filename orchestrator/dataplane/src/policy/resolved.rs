@@ -8,12 +8,11 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use aya::maps::{HashMap, IterableMap as _, MapData};
-use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use orch_core::network::DesiredNetwork;
-use orch_core::network::policy::{Owner, Peer, Policy};
+use orch_core::network::policy::{Domain, Peer, Policy};
 use orch_ebpf_common::policy::{Id, Learned, OutsideKey};
 
+use super::history::{DnsAnswer, DnsHistory};
 use super::recency::Recency;
 use crate::error::Error;
 use crate::maps::pins::pinned;
@@ -23,27 +22,30 @@ use crate::maps::targets::Targets;
 const MAP: &str = "LEARNED";
 /// Addresses of one service.
 const QUOTA: usize = 4096;
-/// Names of one address, as many as [`Learned::domains`] has rules.
-const NAMES: usize = 8;
 
-/// The names that have resolved to each address of each service, the latest first. They are lost
-/// when the daemon restarts; the map keeps the rules that they matched.
-pub(crate) type Names = OrdMap<(Id, IpAddr), Vec<String>>;
+/// Whether no `dns:` rule allows an address. The cluster does not know all of this host's `own`.
+pub(crate) fn is_reserved(
+    desired: &DesiredNetwork,
+    own: &BTreeSet<IpAddr>,
+    address: IpAddr,
+) -> bool {
+    desired.is_reserved(address) || own.contains(&address)
+}
 
 pub(crate) struct Resolved {
     map: HashMap<MapData, OutsideKey, Learned>,
-    order: Recency,
-    names: Names,
+    order: Recency<IpAddr>,
+    pub history: DnsHistory,
 }
 
 impl Resolved {
-    pub fn open(maps: &Path) -> Result<Self, Error> {
+    pub fn open(maps: &Path, run_dir: &Path) -> Result<Self, Error> {
         let map: HashMap<_, _, _> = pinned(maps, MAP)?;
         let info = map.map().info().map_err(Error::map("open", MAP))?;
         Ok(Self {
             map,
             order: Recency::new(QUOTA, info.max_entries() as usize),
-            names: Names::new(),
+            history: DnsHistory::open(run_dir),
         })
     }
 
@@ -57,53 +59,61 @@ impl Resolved {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.order.owners().next().is_none()
+        self.order.count() == 0 && self.history.is_empty()
     }
 
-    pub fn names(&self) -> Names {
-        self.names.clone()
+    /// The addresses of a service that the map or the history has.
+    pub fn addresses(&self, owner: Id) -> Vec<IpAddr> {
+        let records = self.history.records(owner).into_iter();
+        let recorded = records.filter_map(|record| record.answer.address());
+        let mut seen = BTreeSet::new();
+        let all = self.order.items(owner).into_iter().chain(recorded);
+        all.filter(|address| seen.insert(*address)).collect()
     }
 
-    pub fn add(
+    /// Enters the rules of `policy` whose names have led to an address. Those that widen one of the
+    /// `former` rules count too, because the history may not reach as far back as the map.
+    pub fn allow(
         &mut self,
         owner: Id,
         policy: &Policy,
-        name: &str,
+        former: &[(Id, &Domain)],
         address: IpAddr,
     ) -> Result<(), Error> {
+        let key = OutsideKey::new(owner, address.into());
+        let known = self.map.get(&key, 0).unwrap_or_default().domains;
+        let names = self.history.origins(owner, &DnsAnswer::Address(address));
+        let former = Vec::from_iter(former.iter().filter(|(id, _)| known.contains(id)));
+        let has_led_here = |domain: &Domain| {
+            names.iter().any(|name| domain.matches(name))
+                || former.iter().any(|(_, narrower)| domain.covers(narrower))
+        };
+        // An entry has room for few rules, and a CDN's address may have many names.
+        let mut ports = BTreeSet::new();
+        let matched = policy
+            .rules()
+            .filter(|rule| matches!(&rule.peer, Peer::Domain(domain) if has_led_here(domain)))
+            .filter(|rule| ports.insert(&rule.ports))
+            .map(|rule| id_of(&rule.peer));
+        let mut seen = BTreeSet::from([Id::NONE]);
+        let mut domains = matched.chain(known).filter(|id| seen.insert(*id));
+        let learned = Learned {
+            domains: std::array::from_fn(|_| domains.next().unwrap_or(Id::NONE)),
+            resolved: Targets::now(),
+        };
+        if learned.domains[0] == Id::NONE {
+            return Ok(());
+        }
         self.touch(owner, address)?;
-        let names = self.names.entry((owner, address)).or_default();
-        names.retain(|known| known != name);
-        names.insert(0, name.to_owned());
-        names.truncate(NAMES);
-        self.write(owner, policy, address)
+        let inserted = self.map.insert(key, learned, 0);
+        inserted.map_err(Error::map("change", MAP))
     }
 
-    /// Applies new rules to the names that were resolved before, so that a service keeps its
-    /// connections when it leaves audit mode.
-    pub fn follow(&mut self, before: &DesiredNetwork, now: &DesiredNetwork) -> Result<(), Error> {
-        for change in before.policies.diff(&now.policies) {
-            if let DiffItem::Update {
-                new: (Owner::Service(name), policy),
-                ..
-            } = change
-            {
-                let owner = id_of(&Peer::Service(name.clone()));
-                let mut addresses = self.order.addresses(owner).into_iter();
-                addresses.try_for_each(|it| self.write(owner, policy, it))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Forgets all services but these.
+    /// Forgets all services and containers but these.
     pub fn retain(&mut self, present: &BTreeSet<Id>) -> Result<(), Error> {
-        let gone = Vec::from_iter(self.order.owners().filter(|it| !present.contains(it)));
-        for owner in gone {
-            let mut addresses = self.order.remove(owner).into_iter();
-            addresses.try_for_each(|address| self.forget(owner, address))?;
-        }
-        Ok(())
+        self.history.retain(present);
+        let mut gone = self.order.retain(present).into_iter();
+        gone.try_for_each(|(owner, address)| self.forget(owner, address))
     }
 
     fn touch(&mut self, owner: Id, address: IpAddr) -> Result<(), Error> {
@@ -111,29 +121,7 @@ impl Resolved {
         oldest.map_or(Ok(()), |(owner, address)| self.forget(owner, address))
     }
 
-    fn write(&mut self, owner: Id, policy: &Policy, address: IpAddr) -> Result<(), Error> {
-        let key = OutsideKey::new(owner, address.into());
-        let names = self.names.get(&(owner, address)).into_iter().flatten();
-        let matched = names.flat_map(|name| policy.domains().filter(|it| it.matches(name)));
-        let matched = matched.map(|domain| id_of(&Peer::Domain(domain.clone())));
-        let known = self.map.get(&key, 0).unwrap_or_default().domains;
-        let mut seen = BTreeSet::from([Id::NONE]);
-        let mut domains = matched.chain(known).filter(|id| seen.insert(*id));
-        let learned = Learned {
-            domains: std::array::from_fn(|_| domains.next().unwrap_or(Id::NONE)),
-            resolved: Targets::now(),
-        };
-        match learned.domains[0] {
-            Id::NONE => Ok(()),
-            _ => self
-                .map
-                .insert(key, learned, 0)
-                .map_err(Error::map("change", MAP)),
-        }
-    }
-
     fn forget(&mut self, owner: Id, address: IpAddr) -> Result<(), Error> {
-        self.names.remove(&(owner, address));
         let key = OutsideKey::new(owner, address.into());
         match self.map.get(&key, 0) {
             Ok(_) => self.map.remove(&key).map_err(Error::map("change", MAP)),

@@ -206,6 +206,7 @@ impl Host {
             node_address: self.address,
             vxlan_port: VXLAN_PORT,
             bpf_dir: self.bpf_dir.clone(),
+            run_dir: self.run_dir.path().to_owned(),
             table_sizes,
             encryption: EncryptionConfig {
                 port: ENCRYPTION_PORT,

@@ -198,6 +198,7 @@ async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::R
         node_address: context.node_address,
         vxlan_port: context.data_path_port,
         bpf_dir: options.bpf_dir.clone(),
+        run_dir: options.run_dir.clone(),
         table_sizes: options.table_sizes(),
         encryption: encryption_config(options, keys.own),
     };

@@ -1,11 +1,13 @@
 //! DNS messages: which questions may be forwarded, which messages answer them, and own answers.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use orch_core::network::Known;
+use orch_dataplane::DnsAnswer;
 use rand::seq::SliceRandom as _;
 
 use super::MESSAGE_BYTES_MAX;
@@ -13,8 +15,8 @@ use super::MESSAGE_BYTES_MAX;
 /// Bytes of a DNS header. A shorter message cannot even be refused.
 const HEADER_BYTES: usize = 12;
 
-/// The longest chain of CNAME records that is followed. A chain may be a loop.
-const ALIASES_MAX: usize = 16;
+/// The most targets of CNAME and SRV records that are followed.
+const ALIASES_MAX: usize = 256;
 /// The most addresses that one response allows. The data plane's owner writes them, and a huge
 /// response must not delay the start of containers.
 const ADDRESSES_MAX: usize = 256;
@@ -91,8 +93,7 @@ impl Question {
 
     /// The name that is asked for, without its final dot.
     pub fn name(&self) -> String {
-        let name = self.query.name().to_ascii();
-        name.strip_suffix('.').unwrap_or(&name).to_owned()
+        without_dot(self.query.name())
     }
 
     /// Whether the cluster answers this record type for a name that it knows. Like Docker's
@@ -179,34 +180,57 @@ impl Question {
         self.reply(code).to_vec().ok()
     }
 
-    /// The addresses in a resolver's answer that belong to the name, directly or through aliases.
-    pub fn addresses(&self, answer: &[u8]) -> Vec<IpAddr> {
-        let records = Message::from_vec(answer)
-            .map(|it| it.answers)
-            .unwrap_or_default();
-        let alias_of = |name: &&Name| {
-            records
-                .iter()
-                .filter(|it| it.name == **name)
-                .find_map(|record| {
-                    let RData::CNAME(alias) = &record.data else {
-                        return None;
-                    };
-                    Some(&alias.0)
-                })
+    /// Where a resolver's response says that the name leads: to the targets of its CNAME and SRV
+    /// records, and to its and their addresses. Those of SRV targets are in the additional section.
+    pub fn destinations(&self, response: &[u8]) -> Vec<DnsAnswer> {
+        let Some(response) = Message::from_vec(response)
+            .ok()
+            .filter(|message| !message.answers.is_empty())
+        else {
+            return Vec::new();
         };
-        let names = std::iter::successors(Some(self.query.name()), alias_of).take(ALIASES_MAX);
-        let names = Vec::from_iter(names);
-        let own = records
-            .iter()
-            .filter(|record| names.contains(&&record.name));
-        let addresses = own.filter_map(|record| record.data.ip_addr());
-        addresses.take(ADDRESSES_MAX).collect()
+        let mut by_owner = HashMap::<&Name, Vec<&RData>>::new();
+        for record in response.answers.iter().chain(&response.additionals) {
+            by_owner.entry(&record.name).or_default().push(&record.data);
+        }
+        let (mut waiting, mut aliases, mut addresses) = (vec![self.query.name()], vec![], vec![]);
+        while let Some(name) = waiting.pop() {
+            // Aliases may form a loop, so each owner is read once.
+            for data in by_owner.remove(name).unwrap_or_default() {
+                addresses.extend(data.ip_addr());
+                aliases.extend(target(data));
+                waiting.extend(target(data));
+            }
+        }
+        let alias = |name: &Name| DnsAnswer::Alias(without_dot(name).to_ascii_lowercase());
+        let address = |address: IpAddr| DnsAnswer::Address(address.to_canonical());
+        let mut found = Vec::from_iter(aliases.into_iter().take(ALIASES_MAX).map(alias));
+        found.extend(addresses.into_iter().take(ADDRESSES_MAX).map(address));
+        if found.is_empty() {
+            found.push(DnsAnswer::Other);
+        }
+        found
     }
 
     /// The answer when no resolver gave one.
     pub fn failure(&self) -> Option<Vec<u8>> {
         self.reply(ResponseCode::ServFail).to_vec().ok()
+    }
+}
+
+fn without_dot(name: &Name) -> String {
+    let name = name.to_ascii();
+    name.strip_suffix('.').unwrap_or(&name).to_owned()
+}
+
+/// The name to which a record refers its client.
+fn target(data: &RData) -> Option<&Name> {
+    if let RData::CNAME(alias) = data {
+        Some(&alias.0)
+    } else if let RData::SRV(service) = data {
+        Some(&service.target)
+    } else {
+        None
     }
 }
 
@@ -260,12 +284,36 @@ mod tests {
         ] {
             reply.add_answer(Record::from_rdata(name(owner), 0, data));
         }
-        let found = question.addresses(&reply.to_vec().unwrap());
-        assert_eq!(found, [Ipv4Addr::new(192, 0, 2, 1)]);
+        let found = question.destinations(&reply.to_vec().unwrap());
+        assert_eq!(found[0], DnsAnswer::Alias("edge.example.net".to_owned()));
+        assert_eq!(found[2..], [DnsAnswer::Address([192, 0, 2, 1].into())]);
         let many = (0..1000).map(|it| RData::A(Ipv4Addr::from(it).into()));
         reply.add_answers(many.map(|it| Record::from_rdata(name("www.example.com."), 0, it)));
-        let found = question.addresses(&reply.to_vec().unwrap());
-        assert_eq!(found.len(), ADDRESSES_MAX);
+        let found = question.destinations(&reply.to_vec().unwrap());
+        assert_eq!(found.len(), 2 + ADDRESSES_MAX);
+    }
+
+    #[test]
+    fn srv_response_leads_to_its_targets_and_to_no_other_additional_address() {
+        let mut reply = ask("_db._tcp.shop.test.");
+        let question = Question::parse(&reply.to_vec().unwrap()).unwrap();
+        assert_eq!(question.destinations(&reply.to_vec().unwrap()), []);
+        let name = |text| Name::from_ascii(text).unwrap();
+        let service = hickory_proto::rr::rdata::SRV::new(0, 0, 8000, name("DB1.cloud.test."));
+        reply.add_answer(Record::from_rdata(
+            name("_db._tcp.shop.test."),
+            0,
+            RData::SRV(service),
+        ));
+        for (owner, last) in [("db1.cloud.test.", 1), ("ns.cloud.test.", 2)] {
+            let address = RData::A(A::new(192, 0, 2, last));
+            reply.add_additional(Record::from_rdata(name(owner), 0, address));
+        }
+        let expected = [
+            DnsAnswer::Alias("db1.cloud.test".to_owned()),
+            DnsAnswer::Address([192, 0, 2, 1].into()),
+        ];
+        assert_eq!(question.destinations(&reply.to_vec().unwrap()), expected);
     }
 
     fn ask(name: &str) -> Message {

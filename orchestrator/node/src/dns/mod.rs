@@ -15,14 +15,15 @@
 mod forward;
 mod message;
 mod places;
+mod refusals;
 pub mod resolvers;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener, UdpSocket as StdSocket};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use orch_dataplane::{NameServer, Namespace};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -33,6 +34,7 @@ use tokio::time::timeout;
 use forward::Resolvers;
 use message::{NoQuestion, Question, Transport};
 use places::{Limits, Places};
+use refusals::Refusals;
 
 use crate::netplane::{Asked, Asker, NetPlane, NetPlaneError};
 use crate::panics;
@@ -81,6 +83,7 @@ async fn try_serve(plane: &NetPlane, ledger: &Ledger) -> Result<Infallible, Serv
     let server = plane.open_name_server().await?;
     let mut serving = JoinSet::new();
     let (questions, clients) = (Places::new(QUESTIONS), Places::new(CLIENTS));
+    let refusals = Arc::default();
     for address in server.addresses {
         for port in [PORT, NameServer::LED_PORT] {
             let address = SocketAddr::new(address, port);
@@ -89,6 +92,7 @@ async fn try_serve(plane: &NetPlane, ledger: &Ledger) -> Result<Infallible, Serv
             let names = Names {
                 plane: plane.clone(),
                 ledger: ledger.clone(),
+                refusals: Arc::clone(&refusals),
                 address,
             };
             serving.spawn(serve_tcp(tcp, names.clone(), clients.clone()));
@@ -113,6 +117,7 @@ fn bind(namespace: &Namespace, address: SocketAddr) -> io::Result<(UdpSocket, Tc
 struct Names {
     plane: NetPlane,
     ledger: Ledger,
+    refusals: Arc<Mutex<Refusals>>,
     address: SocketAddr,
 }
 
@@ -163,24 +168,35 @@ impl Names {
             (NameServer::LED_PORT, None) => return question.failure(),
             _ => Resolvers::OfHost,
         };
-        let policy = asker.as_ref().and_then(|it| self.plane.egress_policy(it));
-        let Some((asker, policy)) = asker.zip(policy) else {
-            return forward::ask(question, &resolvers, transport).await;
-        };
-        // Queries for other names could carry data out of the cluster.
-        let name = question.name().to_ascii_lowercase();
-        if !policy.is_audit && !policy.domains().any(|domain| domain.matches(&name)) {
-            return question.unknown(self.plane.known(&asker, &name).is_some());
+        match asker {
+            Some(asker) => self.forward(question, &asker, resolvers, transport).await,
+            None => forward::ask(question, &resolvers, transport).await,
         }
-        // The engine may query its servers from inside the container, where policy applies.
-        let resolvers = match policy.is_audit || policy.lists_name_server() {
-            true => resolvers,
-            false => Resolvers::OfHost,
-        };
+    }
+
+    /// The response of outside servers, as far as network policy allows the query.
+    async fn forward(
+        &self,
+        question: &Question,
+        asker: &Asker,
+        mut resolvers: Resolvers,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let name = question.name().to_ascii_lowercase();
+        if let Some((service, policy)) = self.plane.egress_policy(asker) {
+            if !self.plane.admit_query(asker, &policy, &name) {
+                self.log_refusal(&service, &name);
+                return question.unknown(self.plane.known(asker, &name).is_some());
+            }
+            // The engine may query its servers from inside the container, where policy applies.
+            if !policy.is_audit && !policy.lists_name_server() {
+                resolvers = Resolvers::OfHost;
+            }
+        }
         let reply = forward::ask(question, &resolvers, transport).await?;
         match self
             .plane
-            .learn(&asker, name, question.addresses(&reply))
+            .learn(asker, name, question.destinations(&reply))
             .await
         {
             Ok(()) => Some(reply),
@@ -188,6 +204,17 @@ impl Names {
                 tracing::warn!(%error, "cannot allow the addresses of a DNS name");
                 question.failure()
             }
+        }
+    }
+
+    fn log_refusal(&self, service: &str, name: &str) {
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        if refusals.admit(service, name, Instant::now()) {
+            tracing::info!(
+                service,
+                name,
+                "DNS query refused: orch.policy.to has no dns: rule for it"
+            );
         }
     }
 }

@@ -25,8 +25,8 @@ use orch_core::network::{DesiredNetwork, Vni};
 use orch_core::objects::floating::AddressReports;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
-    Attachment, Barriers, Config, DataPlane, Ejection, EncryptedTunnel, Error, FlowEvent,
-    FlowTables, NameServer, Trial,
+    Attachment, Barriers, Config, DataPlane, DnsHistory, Ejection, EncryptedTunnel, Error,
+    FlowEvent, FlowTables, NameServer, Trial,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
@@ -102,6 +102,7 @@ pub struct NetPlane {
     barriers: watch::Receiver<Barriers>,
     address_reports: watch::Receiver<AddressReports>,
     flows: Arc<FlowTables>,
+    dns_history: DnsHistory,
     trials: Arc<Semaphore>,
 }
 
@@ -123,6 +124,7 @@ impl NetPlane {
         let (shown, tunnel) = watch::channel(Arc::default());
         let (barriers, address_reports) = (plane.barriers(), plane.address_reports());
         let flows = Arc::new(plane.flow_tables()?);
+        let dns_history = plane.dns_history();
         let upkeep = upkeep::run(plane.flow_shares(rand::random())?, plane.targets());
         let owner = Owner {
             plane,
@@ -162,6 +164,7 @@ impl NetPlane {
             barriers,
             address_reports,
             flows,
+            dns_history,
             trials: Arc::new(Semaphore::new(1)),
         })
     }

@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use orch_core::network::policy::Policy;
-use orch_core::network::{Known, Vni};
-use orch_dataplane::Attachment;
+use orch_core::network::{DesiredNetwork, Known, Resolver, Vni};
+use orch_dataplane::{Attachment, DnsAnswer};
 
 use super::{NetPlane, NetPlaneError};
 
@@ -38,6 +38,11 @@ pub struct Asker {
 impl Asker {
     fn task(&self) -> Option<(Vni, IpAddr)> {
         Some((*self.networks.first()?, self.address))
+    }
+
+    fn resolver<'a>(&self, desired: &'a DesiredNetwork) -> Resolver<'a> {
+        let identity = self.task().and_then(|task| desired.identities.get(&task));
+        desired.resolver(identity, &self.networks)
     }
 }
 
@@ -68,28 +73,52 @@ impl NetPlane {
     /// What the cluster knows of a name in that container's networks.
     pub fn known(&self, asker: &Asker, name: &str) -> Option<Known> {
         let desired = self.desired.borrow();
-        desired.as_ref()?.look_up(&asker.networks, name)
+        asker.resolver(desired.as_ref()?).look_up(name)
     }
 
-    /// The policy of the container's service, if it restricts or audits outgoing connections.
-    pub fn egress_policy(&self, asker: &Asker) -> Option<Policy> {
+    /// The container's service and its policy, if that restricts or audits outgoing connections.
+    pub fn egress_policy(&self, asker: &Asker) -> Option<(String, Policy)> {
         let desired = self.desired.borrow();
         let identity = desired.as_ref()?.identities.get(&asker.task()?)?;
         let policy = desired.as_ref()?.policy_of(identity)?;
-        (policy.is_audit || policy.to.is_some()).then(|| policy.clone())
+        let service = identity.service()?;
+        policy
+            .watches_egress()
+            .then(|| (service.to_owned(), policy.clone()))
     }
 
-    /// Tells the data plane to which addresses a name has resolved for the container. Unlike the
-    /// other calls here, this waits for the data plane's owner.
+    /// Whether the container may resolve an outside name: its policy lists the name, or one whose
+    /// response has referred to it. Counts a refusal.
+    pub fn admit_query(&self, asker: &Asker, policy: &Policy, name: &str) -> bool {
+        let referrers = || {
+            self.dns_history
+                .referrers(&asker.namespace.to_string_lossy(), name)
+        };
+        let is_admitted =
+            policy.may_resolve(name) || referrers().iter().any(|name| policy.may_resolve(name));
+        if !is_admitted {
+            self.dns_history.note_refusal();
+        }
+        is_admitted
+    }
+
+    /// Tells the data plane where a name has led for the container. If that has a policy, this
+    /// waits for the data plane's owner, unlike the other calls here.
     pub async fn learn(
         &self,
         asker: &Asker,
         name: String,
-        addresses: Vec<IpAddr>,
+        answers: Vec<DnsAnswer>,
     ) -> Result<(), NetPlaneError> {
-        match asker.task().filter(|_| !addresses.is_empty()) {
+        if answers.is_empty() {
+            return Ok(());
+        }
+        // In this order, a policy that arrives now is either seen here, or finds the response.
+        let sandbox = asker.namespace.to_string_lossy();
+        self.dns_history.note_response(&sandbox, &name, &answers);
+        match self.egress_policy(asker).and(asker.task()) {
             Some(task) => {
-                self.look(move |plane| plane.learn(task, &name, &addresses))
+                self.look(move |plane| plane.learn(task, &name, &answers))
                     .await
             }
             None => Ok(()),
@@ -99,6 +128,6 @@ impl NetPlane {
     /// What a Docker Swarm on the same hosts has under a name in copies of its networks.
     pub fn known_in_swarm(&self, asker: &Asker, name: &str) -> Option<Known> {
         let desired = self.desired.borrow();
-        desired.as_ref()?.look_up_in_swarm(&asker.networks, name)
+        asker.resolver(desired.as_ref()?).look_up_in_swarm(name)
     }
 }

@@ -3,6 +3,7 @@
 //! Counters, flows and maps are those of the host that is asked; a node does not answer for others.
 //! Only a trace covers several hosts, because it is computed.
 
+mod check;
 pub mod ejections;
 mod flows;
 pub mod policy;

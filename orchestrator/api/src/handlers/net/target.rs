@@ -1,11 +1,15 @@
 //! The destination of a trace, as users type it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use orch_core::network::Protocol;
 use orch_dataplane::trace::Transport;
 
 use crate::error::ApiError;
+
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where a packet goes, as typed: `DST[:PORT][/PROTO]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +56,20 @@ impl Target {
             name: name.to_owned(),
             transport,
         })
+    }
+
+    /// The name in lowercase, without a final dot.
+    pub fn dns_name(&self) -> String {
+        self.name.trim_end_matches('.').to_ascii_lowercase()
+    }
+}
+
+/// The addresses of an outside name according to this node's resolvers, IPv4 first.
+pub(super) async fn resolve_outside(name: &str) -> Result<BTreeSet<IpAddr>, String> {
+    let query = tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host((name, 0)));
+    match query.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(found) => Ok(found.map(|socket| socket.ip().to_canonical()).collect()),
+        Err(error) => Err(format!("{name} does not resolve on this node: {error}")),
     }
 }
 

@@ -11,12 +11,14 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::control::{find_network, find_node, find_task};
-use orch_core::network::{self, DesiredNetwork, Vni};
+use orch_core::network::policy::Identity;
+use orch_core::network::{self, DesiredNetwork, Found, Vni};
 use orch_core::store::State as Store;
-use orch_dataplane::trace::{self, Cluster, Hop, Host, Packet, Sender};
+use orch_dataplane::DropReason;
+use orch_dataplane::trace::{self, Cluster, Hop, Host, Outcome, Packet, Sender};
 use orchd_daemon::Membership;
 
-use super::target::Target;
+use super::target::{Target, resolve_outside};
 use crate::context::Api;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
@@ -35,10 +37,27 @@ pub async fn trace(
             None
         }
     };
-    let _turn = turns.encoder().await;
-    let known = Known::new(local, store);
-    let target = Target::parse(params.text("to"))?;
-    let question = known.question(params.text("from"), &target, params.text("network"))?;
+    let turn = turns.encoder().await;
+    let mut known = Known::new(local, store);
+    drop(turn);
+    let (from, mut target) = (params.text("from"), Target::parse(params.text("to"))?);
+    let network = params.text("network");
+    let (sources, name) = (known.sources(from, network)?, target.dns_name());
+    if known.is_outside_name(&sources, &target) {
+        if let Some(refusal) = known.refused_query(&sources, &name) {
+            return Ok(Json(refusal));
+        }
+        let addresses = resolve_outside(&name)
+            .await
+            .map_err(|error| not_found(&error))?;
+        if let Some(address) = addresses.first() {
+            known
+                .notes
+                .push(format!("{name} resolves to {address} on this node"));
+            (target.name, known.cluster.resolved) = (address.to_string(), Some(name));
+        }
+    }
+    let question = known.question(from, &target, network)?;
     let hops = trace::trace(
         &known.cluster,
         question.node,
@@ -128,19 +147,70 @@ impl Known {
         }
     }
 
-    fn question(&self, from: &str, to: &Target, network: &str) -> Result<Question, ApiError> {
-        let network = match network {
-            "" => None,
-            text => Some(self.network(text)?),
+    /// The addresses of the sender, if it is a task.
+    fn sources(&self, from: &str, network: &str) -> Result<Vec<(Vni, IpAddr)>, ApiError> {
+        match network {
+            "" => self.task(from, None),
+            text => self.task(from, Some(self.network(text)?)),
+        }
+    }
+
+    fn identity(&self, sources: &[(Vni, IpAddr)]) -> Option<&Identity> {
+        sources
+            .iter()
+            .find_map(|source| self.desired.identities.get(source))
+    }
+
+    /// The cluster's response to the sender's DNS query.
+    fn resolve(&self, sources: &[(Vni, IpAddr)], to: &Target) -> Option<Found<'_>> {
+        let networks = Vec::from_iter(sources.iter().map(|(vni, _)| *vni));
+        let resolver = self.desired.resolver(self.identity(sources), &networks);
+        resolver.find(&to.dns_name())
+    }
+
+    fn is_outside_name(&self, sources: &[(Vni, IpAddr)], to: &Target) -> bool {
+        let is_known = self.resolve(sources, to).is_some() || self.any_address(&to.name).is_some();
+        !sources.is_empty() && !is_known && to.dns_name().contains('.')
+    }
+
+    /// The trace of the sender's DNS query, if policy refuses it.
+    fn refused_query(&self, sources: &[(Vni, IpAddr)], name: &str) -> Option<orch::Trace> {
+        let reason = self.desired.query_refusal(self.identity(sources)?, name)?;
+        let node = self.desired.endpoints.get(sources.first()?)?;
+        let packet = format!("DNS query for {name}");
+        let outcome = orch::Outcome {
+            verdict: Outcome::Dropped(DropReason::Policy).verdict().to_owned(),
+            text: "refused with NXDOMAIN, and counted as policy".to_owned(),
         };
+        let exception = "it resolves once a CNAME or SRV record of a listed name has led to it";
+        let hop = orch::Hop {
+            host: self.cluster.host_name(*node),
+            program: "orchd".to_owned(),
+            packet: packet.clone(),
+            steps: vec![reason, exception.to_owned()],
+            outcomes: vec![outcome],
+        };
+        Some(orch::Trace {
+            packet,
+            notes: self.notes.clone(),
+            hops: vec![hop],
+        })
+    }
+
+    fn question(&self, from: &str, to: &Target, network: &str) -> Result<Question, ApiError> {
         let mut notes = self.notes.clone();
         notes.push("the packet is the first of a new connection".to_owned());
-        let sources = self.task(from, network)?;
+        let sources = self.sources(from, network)?;
         if sources.is_empty() {
             return self.of_host_or_outside(from, to, notes);
         }
+        let resolved = self.resolve(&sources, to);
         let reaches = |(vni, source): &(Vni, IpAddr)| {
-            let found = self.in_network(*vni, &to.name);
+            let found = match resolved {
+                Some((network, _)) if network != *vni => return None,
+                Some((_, addresses)) => addresses.iter().copied().collect(),
+                None => self.in_network(*vni, &to.name),
+            };
             let found = found.into_iter().find(|a| a.is_ipv4() == source.is_ipv4());
             found.map(|destination| (*vni, *source, destination))
         };
@@ -149,8 +219,15 @@ impl Known {
             (found.is_ipv4() == source.is_ipv4()).then_some((*vni, *source, found))
         };
         let found = sources.iter().find_map(reaches);
-        let Some((vni, source, destination)) = found.or_else(|| sources.iter().find_map(any))
-        else {
+        // A container's default route is never on an internal network.
+        let mut routes = sources.clone();
+        routes.sort_by_key(|(vni, _)| {
+            self.desired
+                .networks
+                .get(vni)
+                .map(|network| network.internal)
+        });
+        let Some((vni, source, destination)) = found.or_else(|| routes.iter().find_map(any)) else {
             return Err(not_found(&format!(
                 "\"{}\" does not resolve to an address of the same IP family in the networks of \
                  {from}",
@@ -264,7 +341,7 @@ impl Known {
         endpoints.chain(attached).copied().collect()
     }
 
-    /// The addresses that `text` means in a network: those of a name, or an address in the
+    /// The addresses that `text` means in a network: those of a task's id, or an address in the
     /// network's ranges.
     fn in_network(&self, vni: Vni, text: &str) -> Vec<IpAddr> {
         if let Ok(address) = text.parse::<IpAddr>() {
@@ -273,19 +350,14 @@ impl Known {
             let inside = subnets.any(|subnet| subnet.range.contains(&address));
             return Vec::from_iter(inside.then_some(address));
         }
-        let name = text.strip_suffix('.').unwrap_or(text).to_lowercase();
-        let named = self.desired.names.get(&(vni, name));
-        let mut found: Vec<IpAddr> = named.into_iter().flatten().copied().collect();
         let by_id = self
             .store
             .iter()
             .flat_map(|state| task_addresses(state, text));
-        found.extend(
-            by_id
-                .filter(|(of, _)| *of == vni)
-                .map(|(_, address)| address),
-        );
-        found
+        by_id
+            .filter(|(of, _)| *of == vni)
+            .map(|(_, address)| address)
+            .collect()
     }
 
     /// The address in `text`, or that of the host with this name.

@@ -12,7 +12,11 @@ fn reverse_lookups_of_cluster_addresses_are_answered_and_not_forwarded() {
     let (bench, network, id) = world();
     let desired = at(&bench, 0);
     let vni = vni(&bench, &network);
-    let of = |address| desired.look_up(&[vni], &reverse_name(address));
+    let of = |address| {
+        desired
+            .resolver(None, &[vni])
+            .look_up(&reverse_name(address))
+    };
     let named = |name: &str| Some(Known::Address(Some(format!("{name}.sandbox"))));
     for task in bench.wanted(&id) {
         let (slot, address) = (task.slot().unwrap(), task.addresses_in(&network).next());
@@ -44,14 +48,21 @@ fn dns_name_may_end_with_the_name_of_its_network() {
     let vip = bench.service(&id).endpoint.vips[0].address.addr();
     let service = Some(Known::Addresses(BTreeSet::from([vip])));
     for name in ["web", "WEB", "web.sandbox", "Alias.Sandbox"] {
-        assert_eq!(desired.look_up(&[vni], name), service, "{name}");
+        assert_eq!(
+            desired.resolver(None, &[vni]).look_up(name),
+            service,
+            "{name}"
+        );
     }
     let tasks = Some(Known::Addresses(task_ips(&bench, &id)));
-    assert_eq!(desired.look_up(&[vni], "tasks.web.sandbox"), tasks);
+    assert_eq!(
+        desired.resolver(None, &[vni]).look_up("tasks.web.sandbox"),
+        tasks
+    );
     for name in ["web.other", "websandbox", "sandbox", "web.sandbox.sandbox"] {
-        assert_eq!(desired.look_up(&[vni], name), None, "{name}");
+        assert_eq!(desired.resolver(None, &[vni]).look_up(name), None, "{name}");
     }
-    assert_eq!(desired.look_up(&[], "web"), None);
+    assert_eq!(desired.resolver(None, &[]).look_up("web"), None);
 }
 
 #[test]
@@ -77,7 +88,7 @@ fn container_has_its_host_name_and_short_id_as_names_from_its_start_on() {
     let own = |task: &Task| Some(Known::Addresses(task.addresses_in(&network).collect()));
     let of = |desired: &DesiredNetwork, name| {
         let vni = desired.networks.iter().find(|(_, n)| n.id == network);
-        desired.look_up(&[*vni.unwrap().0], name)
+        desired.resolver(None, &[*vni.unwrap().0]).look_up(name)
     };
     let prepared = become_(&tasks[0], TaskState::Ready, "rabbit");
     assert_eq!(of(&prepared, "rabbit"), None);
@@ -149,8 +160,8 @@ fn service_takes_over_the_dns_name_of_a_docker_swarm_service_once_it_serves() {
     let id = bench.create(on_network(service_spec("Web", 2), &network));
     let before = at(&bench, 0);
     // The Swarm's own containers ask their engine.
-    assert_eq!(before.look_up(&[vni], "web"), None);
-    let in_swarm = |name| before.look_up_in_swarm(&[vni], name);
+    assert_eq!(before.resolver(None, &[vni]).look_up("web"), None);
+    let in_swarm = |name| before.resolver(None, &[vni]).look_up_in_swarm(name);
     for name in ["web", "tasks.WEB", "web.sandbox"] {
         assert_eq!(
             in_swarm(name),
@@ -162,7 +173,10 @@ fn service_takes_over_the_dns_name_of_a_docker_swarm_service_once_it_serves() {
     bench.simulate_nodes();
     let vip = bench.service(&id).endpoint.vips[0].address.addr();
     let new = Known::Addresses(BTreeSet::from([vip]));
-    assert_eq!(at(&bench, 0).look_up(&[vni], "web"), Some(new));
+    assert_eq!(
+        at(&bench, 0).resolver(None, &[vni]).look_up("web"),
+        Some(new)
+    );
 }
 
 #[test]
@@ -217,7 +231,8 @@ fn service_without_ipv6_has_no_ipv6_addresses_under_its_name() {
         bench.simulate_nodes();
         let desired = at(&bench, 0);
         for name in [name.clone(), format!("tasks.{name}"), format!("{name}.1")] {
-            let Some(Known::Addresses(found)) = desired.look_up(&[vni], &name) else {
+            let Some(Known::Addresses(found)) = desired.resolver(None, &[vni]).look_up(&name)
+            else {
                 panic!("{name} has no addresses");
             };
             let has_ipv6 = found.iter().any(IpAddr::is_ipv6);
@@ -239,11 +254,15 @@ fn replica_names_lead_to_their_tasks_and_that_of_a_single_replica_to_the_virtual
         let (desired, vni) = (at(&bench, 0), vni(&bench, &network));
         for task in bench.wanted(&id) {
             let expected = match replicas {
-                1 => desired.look_up(&[vni], "shop_w"),
+                1 => desired.resolver(None, &[vni]).look_up("shop_w"),
                 _ => Some(Known::Addresses(task.addresses_in(&network).collect())),
             };
             let name = format!("shop-w-{}", task.slot().unwrap());
-            assert_eq!(desired.look_up(&[vni], &name), expected, "{name}");
+            assert_eq!(
+                desired.resolver(None, &[vni]).look_up(&name),
+                expected,
+                "{name}"
+            );
         }
     }
 }

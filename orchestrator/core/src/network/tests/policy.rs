@@ -6,9 +6,9 @@ use super::*;
 use crate::consensus::Group;
 use crate::control::{BanCommand, Command};
 use crate::fixture::with_labels;
-use crate::network::policy::{Finding, ONE_OFF, Peer, Server, Traffic};
-use crate::network::suggest::{Observation, suggest};
-use crate::network::{CommonNetwork, common};
+use crate::network::policy::{Domain, Finding, ONE_OFF, Peer, Server, Traffic};
+use crate::network::suggest::{Observation, Observations, Query, suggest};
+use crate::network::{CommonNetwork, common, identity_of};
 use crate::objects::options::policy::FROM;
 use crate::objects::token::STACK;
 use crate::store::State;
@@ -177,6 +177,110 @@ fn suggestion_lists_what_was_allowed_with_short_names_and_port_ranges() {
     };
     let mut all = vec![seen("shop_db", 5432, false), seen("blog_db", 5432, true)];
     all.extend((0..20).map(|it| seen("ftp", 30_000 + 7 * it, false)));
+    let domain = |name| Peer::Domain(Domain::parse(name).unwrap());
+    all.push(Observation {
+        server: domain("a.test"),
+        ..seen("", 443, false)
+    });
+    let query = |name| Query {
+        client: Peer::Service("shop_web".to_owned()),
+        name: domain(name),
+    };
+    let all = Observations {
+        connections: all,
+        queries: vec![query("a.test"), query("txt.test")],
+        is_full: false,
+    };
     let labels = suggest(&scene.bench.state, &scene.bench.service(&id), &all);
-    assert_eq!(labels, ["none", "ftp 30000-30133/tcp, db 5432/tcp"]);
+    let to = "ftp 30000-30133/tcp, db 5432/tcp, dns:a.test 443/tcp, dns:txt.test icmp";
+    assert_eq!(labels, ["none", to]);
+}
+
+impl Scene {
+    /// Creates a service as a stack file does, with its short name as an alias.
+    fn deploy(&mut self, name: &str, networks: &[&NetworkId], labels: &[(&str, &str)]) {
+        let (stack, alias) = name.split_once('_').unwrap();
+        let mut spec = with_labels(service_spec(name, 1), &[labels, &[(STACK, stack)]].concat());
+        for network in networks {
+            spec = on_network(spec, network);
+        }
+        for config in &mut spec.task.networks {
+            config.aliases.push(alias.to_owned());
+        }
+        self.bench.create(spec);
+        self.bench.simulate_nodes();
+    }
+
+    fn restrict(&mut self, id: &NetworkId, only: &str) -> Vec<String> {
+        let command = Command::RestrictNetwork {
+            id: id.clone(),
+            only: Some(only.to_owned()),
+        };
+        self.run(command).unwrap();
+        control::only_warnings(&self.bench.state, self.bench.state.network(id).unwrap())
+    }
+
+    /// The network on which a name resolves for a service.
+    fn network_of(&mut self, client: &str, name: &str) -> String {
+        let desired = self.desired();
+        let spec = &self.bench.state.service_by_name(client).unwrap().spec;
+        let networks = spec
+            .networks()
+            .iter()
+            .map(|config| vni(&self.bench, &config.target));
+        let identity = identity_of(client, &spec.labels);
+        let resolver = desired.resolver(Some(&identity), &Vec::from_iter(networks));
+        desired.networks[&resolver.find(name).unwrap().0]
+            .name
+            .clone()
+    }
+}
+
+#[test]
+fn names_leave_a_network_that_is_closed_to_them_and_the_update_says_so() {
+    let mut scene = Scene::new();
+    let shared = scene.network.clone();
+    let metrics = scene.bench.network("metrics", None);
+    scene.deploy("edge_proxy", &[&shared, &metrics], &[]);
+    scene.deploy("app_web", &[&shared, &metrics], &[]);
+    for stack in ["blog", "shop"] {
+        let own = scene.bench.network(&format!("{stack}_default"), None);
+        for service in ["web", "api"] {
+            scene.deploy(&format!("{stack}_{service}"), &[&own, &shared], &[]);
+        }
+    }
+    assert_eq!(scene.network_of("shop_web", "api"), "shared");
+    let warnings = scene.restrict(&shared, "edge_proxy");
+    assert!(warnings[0].contains("on shared: shop."), "{warnings:?}");
+    for name in ["api", "tasks.api", "shop_api", "shop_api.1", "web"] {
+        assert_eq!(scene.network_of("shop_web", name), "shop_default", "{name}");
+    }
+    assert_eq!(scene.network_of("blog_web", "api"), "blog_default");
+    assert_eq!(scene.network_of("shop_web", "api.shared"), "shared");
+    for (only, network) in [
+        ("any", "metrics"),
+        ("none", "shared"),
+        ("any 9100", "shared"),
+    ] {
+        scene.restrict(&metrics, only);
+        assert_eq!(scene.network_of("app_web", "proxy"), network, "{only}");
+    }
+}
+
+#[test]
+fn denied_name_moves_into_the_clients_stack_but_never_out_of_it() {
+    let mut scene = Scene::new();
+    let shared = scene.network.clone();
+    let [blog, shop] = ["blog", "shop"].map(|name| scene.bench.network(name, None));
+    scene.deploy("other_db", &[&shared], &[]);
+    scene.deploy("blog_web", &[&blog, &shared], &[]);
+    scene.deploy("blog_db", &[&blog], &[(FROM, "none")]);
+    scene.deploy(
+        "shop_web",
+        &[&shop, &shared],
+        &[("orch.policy.to", "db 5432")],
+    );
+    scene.deploy("shop_db", &[&shop], &[]);
+    assert_eq!(scene.network_of("blog_web", "db"), "blog");
+    assert_eq!(scene.network_of("shop_web", "db"), "shop");
 }

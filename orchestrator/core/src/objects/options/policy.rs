@@ -107,6 +107,16 @@ impl Policy {
         })
     }
 
+    /// Whether outgoing connections are restricted or audited.
+    pub fn watches_egress(&self) -> bool {
+        self.is_audit || self.to.is_some()
+    }
+
+    /// Whether a DNS query for an outside name is forwarded. Others could carry data out.
+    pub fn may_resolve(&self, name: &str) -> bool {
+        self.is_audit || self.to.is_none() || self.domains().any(|domain| domain.matches(name))
+    }
+
     /// Whether a rule names the DNS port of outside addresses.
     pub fn lists_name_server(&self) -> bool {
         let dns = Ports::Range(Protocol::Udp, 53, 53);
@@ -205,6 +215,11 @@ impl Domain {
         let fixed = text.strip_prefix("*.").unwrap_or(&text);
         let is_valid = text == "*" || (text.len() <= 253 && fixed.split('.').all(is_label));
         is_valid.then_some(Self(text))
+    }
+
+    /// Whether it matches every name that `other` matches.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.matches(&other.0)
     }
 
     /// Whether it covers a name, which is in lowercase and has no final dot.

@@ -7,11 +7,17 @@ use orch_core::network::policy::{Finding, Server, Traffic};
 use orch_core::network::{DesiredNetwork, Frontend, Sources, Vni};
 use orch_core::time::Timestamp;
 
-use super::{Packet, Transport};
+use super::{Cluster, Host, Packet, Transport};
+use crate::policy::resolved::is_reserved;
 
 /// The steps about the policy for a task's packet, and whether it is allowed.
-pub(super) fn judge(desired: &DesiredNetwork, vni: Vni, packet: Packet) -> (Vec<String>, bool) {
-    let address = packet.destination;
+pub(super) fn judge(
+    cluster: &Cluster,
+    host: &Host,
+    vni: Vni,
+    packet: Packet,
+) -> (Vec<String>, bool) {
+    let (desired, address) = (&host.desired, packet.destination);
     let unknown = |address| {
         (
             vec![format!("this host does not know whose {address} is yet")],
@@ -45,10 +51,16 @@ pub(super) fn judge(desired: &DesiredNetwork, vni: Vni, packet: Packet) -> (Vec<
         Transport::Ping => Traffic::Icmp,
         Transport::Port(protocol, port) => Traffic::Port(protocol, port),
     };
+    let is_reserved = is_reserved(desired, &host.addresses, address);
+    if let (Some(name), Server::Outside(..)) = (&cluster.resolved, server) {
+        let (is_allowed, steps) =
+            desired.judge_resolved(client, name, (address, is_reserved), traffic);
+        return (steps, is_allowed);
+    }
     let findings = desired.judge(client, server, traffic);
     let mut steps = Vec::from_iter(findings.iter().map(Finding::to_string));
     let is_allowed = !findings.iter().any(Finding::denies);
-    if !is_allowed && matches!(server, Server::Outside(..)) {
+    if !is_allowed && !is_reserved && matches!(server, Server::Outside(..)) {
         let by_name = desired.judge(client, Server::Outside(None, &|_| true), traffic);
         steps.extend(by_name.iter().filter_map(|it| it.rule).map(|rule| {
             format!(

@@ -95,6 +95,8 @@ pub struct Cluster {
     pub network_names: BTreeMap<Vni, String>,
     /// The current time, for bans.
     pub now: Timestamp,
+    /// The outside DNS name by which the sender has found the destination.
+    pub resolved: Option<String>,
 }
 
 /// What one host does with the packet.

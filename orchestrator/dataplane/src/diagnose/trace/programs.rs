@@ -100,7 +100,7 @@ impl<'a> Decision<'a> {
             let step = "overlay networks do not carry multicast or broadcast";
             return self.drop(step, DropReason::Multicast);
         }
-        let (steps, is_allowed) = access::judge(&self.host.desired, vni, self.packet);
+        let (steps, is_allowed) = access::judge(self.cluster, self.host, vni, self.packet);
         self.steps.extend(steps);
         if !is_allowed {
             return vec![Outcome::Dropped(DropReason::Policy)];

@@ -17,8 +17,8 @@ use proptest::sample::select;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
-use super::drops;
 use super::model::{self, Connection, End, Labels};
+use super::{drops, learn};
 use crate::cluster::Cluster;
 use crate::encryption::expect_sessions;
 use crate::lab::{
@@ -26,7 +26,7 @@ use crate::lab::{
 };
 use crate::sockets::{PATIENCE, connect};
 
-const SERVICES: [&str; 4] = ["shop_web", "shop_db", "blog_web", "proxy"];
+pub const SERVICES: [&str; 4] = ["shop_web", "shop_db", "blog_web", "proxy"];
 /// The tasks, on two hosts in turn.
 const TASKS: [End; 7] = [
     End::Service("shop_web"),
@@ -41,10 +41,10 @@ const PEERS: &str = "shop_web shop_db blog_web proxy gone stack:shop stack:blog 
 const PORTS: [u16; 3] = [80, 1023, 1024];
 const RULE_PORTS: &str = "80 80/udp 80/sctp icmp 81-1023 1000-1100/udp 1024-65535/sctp 1-65535";
 /// The name of the outside server's IPv4 address.
-const NAME: &str = "api.example.com";
+pub const NAME: &str = "api.example.com";
 const CASES: usize = 100;
 
-fn draw<S: Strategy>(runner: &mut TestRunner, strategy: S) -> S::Value {
+pub fn draw<S: Strategy>(runner: &mut TestRunner, strategy: S) -> S::Value {
     strategy.new_tree(runner).unwrap().current()
 }
 
@@ -58,7 +58,7 @@ fn any_rules(peers: String) -> impl Strategy<Value = String> {
     })
 }
 
-fn any_labels(runner: &mut TestRunner) -> Labels {
+pub fn any_labels(runner: &mut TestRunner) -> Labels {
     let (v4, v6) = (underlay(100), underlay_v6(100));
     let near = ipnet::IpNet::new_assert(v4, 24).trunc();
     let outside = format!("{PEERS} {v4}/32 {near} {v6}/128 ::/0 dns:{NAME} dns:*.com dns:*.org");
@@ -251,11 +251,7 @@ impl<'a> World<'a> {
         let policy = Policy::of_network(&only.into_iter().collect());
         self.cluster.set_policy(Owner::Network(VNI), policy).apply();
         for (index, task) in self.tasks.iter().enumerate() {
-            let asker = (VNI, task.address);
-            let learned = self
-                .host_of(index)
-                .run(move |_, plane| plane.as_mut().unwrap().learn(asker, NAME, &[underlay(100)]));
-            learned.unwrap();
+            learn(self.host_of(index), task.address, NAME, &[underlay(100)]);
         }
     }
 
@@ -438,7 +434,7 @@ struct Case {
 }
 
 /// Prints the case in which a test fails.
-struct Context(String);
+pub struct Context(pub String);
 
 impl Drop for Context {
     #[expect(

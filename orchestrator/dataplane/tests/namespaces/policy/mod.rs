@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use orch_core::network::policy::{Identity, Owner, Policy};
 use orch_core::objects::ServiceOptions;
 use orch_core::objects::options::Parsed;
-use orch_dataplane::DropReason;
+use orch_dataplane::{DnsAnswer, DropReason};
 
 use crate::cluster::Cluster;
 use crate::lab::{Host, VNI};
@@ -48,4 +48,12 @@ impl Cluster<'_> {
 
 fn drops(host: &Host, reason: DropReason) -> u64 {
     host.run(move |_, plane| plane.as_ref().unwrap().drops().unwrap()[&reason])
+}
+
+/// Tells a host that a name has resolved for the task with the address `asker`.
+fn learn(host: &Host, asker: IpAddr, name: &'static str, addresses: &[IpAddr]) {
+    let answers = Vec::from_iter(addresses.iter().copied().map(DnsAnswer::Address));
+    let learned =
+        host.run(move |_, plane| plane.as_mut().unwrap().learn((VNI, asker), name, &answers));
+    learned.unwrap();
 }

@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
 use nix::time::{ClockId, clock_gettime};
 use orch_core::network::Protocol;
-use orch_dataplane::DropReason;
+use orch_dataplane::{DnsAnswer, DropReason};
 
-use super::drops;
+use super::{drops, learn};
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
-use crate::lab::{Container, Lab, Namespace, VNI, overlay, underlay};
+use crate::lab::{Container, Lab, Namespace, overlay, underlay};
 use crate::sockets::{PATIENCE, Server, UdpServer, connect, greeting, talk, udp_ask};
 
 /// `web` on the first host, and `db` behind the virtual IP on the host `db_host`.
@@ -30,7 +30,7 @@ fn listen(namespace: &Namespace, port: u16) -> TcpListener {
         .unwrap()
 }
 
-fn assert_reset(mut stream: TcpStream) {
+pub fn assert_reset(mut stream: TcpStream) {
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let found = stream.read(&mut [0]).map_err(|error| error.kind());
     assert_eq!(found, Err(ErrorKind::ConnectionReset), "{stream:?}");
@@ -149,14 +149,12 @@ fn policy_holds_without_a_daemon_and_before_the_next_one_knows_it() {
     let (host, (mut cluster, web, db)) = (&lab.hosts[0], pair(&lab, 0));
     let _servers = [&db.namespace, &lab.client].map(|it| Server::start(it, "server", PORT));
     cluster.label("web", &[("to", "dns:a.example")]).apply();
-    let (asker, addresses) = ((VNI, web.address), [underlay(100), host.address]);
-    host.run(move |_, plane| {
-        plane
-            .as_mut()
-            .unwrap()
-            .learn(asker, "a.example", &addresses)
-    })
-    .unwrap();
+    learn(
+        host,
+        web.address,
+        "a.example",
+        &[underlay(100), host.address],
+    );
     let _on_host = Server::start(&host.namespace, "host", PORT);
     let check = || {
         assert_refused(&web, db.address);
@@ -178,16 +176,7 @@ fn oldest_of_too_many_resolved_addresses_is_forgotten() {
     let (host, mut cluster) = (&lab.hosts[0], Cluster::new(&lab));
     cluster.identify(Some("web"), &[overlay(2)]);
     let _server = Server::start(&lab.client, "outside", PORT);
-    let learn = |addresses: Vec<IpAddr>| {
-        let asker = (VNI, overlay(2));
-        host.run(move |_, plane| {
-            plane
-                .as_mut()
-                .unwrap()
-                .learn(asker, "a.example", &addresses)
-        })
-        .unwrap();
-    };
+    let learn = |addresses: Vec<IpAddr>| learn(host, overlay(2), "a.example", &addresses);
     // What was resolved in audit mode counts for the later rules.
     cluster.label("web", &[("mode", "audit")]).apply();
     learn(vec![underlay(100)]);
@@ -220,15 +209,11 @@ fn services_that_resolve_many_addresses_leave_room_for_another_one() {
         cluster.label(&name, &[("to", "dns:*")]);
     }
     cluster.label("web", &[("to", "dns:*")]).apply();
-    let asker = (VNI, web.address);
-    host.run(move |_, plane| {
-        let plane = plane.as_mut().unwrap();
-        let many = Vec::from_iter((0..4096).map(|it| Ipv4Addr::from(0xc612_0000_u32 + it).into()));
-        for address in greedy {
-            plane.learn((VNI, address), "a.example", &many).unwrap();
-        }
-        plane.learn(asker, "a.example", &[underlay(100)]).unwrap();
-    });
+    let many = Vec::from_iter((0..4096).map(|it| Ipv4Addr::from(0xc612_0000_u32 + it).into()));
+    for address in greedy {
+        learn(host, address, "a.example", &many);
+    }
+    learn(host, web.address, "a.example", &[underlay(100)]);
     connect(&web.namespace, underlay(100), PORT).unwrap();
 }
 
@@ -295,4 +280,59 @@ fn new_task_is_silenced_until_its_host_knows_it_and_served_while_the_other_host_
     cluster.apply();
     talk(&early, "later");
     udp_ask(&job.namespace, db.address, PORT, true).unwrap();
+}
+
+#[test]
+fn rule_covers_a_name_that_was_resolved_before_it_and_before_a_restart() {
+    let lab = Lab::new(1);
+    let (host, (mut cluster, web, db)) = (&lab.hosts[0], pair(&lab, 0));
+    let _server = Server::start(&lab.client, "outside", PORT);
+    // A cache in the task follows the alias with a query of its own.
+    let history = host.run(|_, plane| plane.as_ref().unwrap().dns_history());
+    let sandbox = &web.attachment.sandbox_id;
+    history.note_response(
+        sandbox,
+        "www.shop.test",
+        &[DnsAnswer::Alias("a.cdn".to_owned())],
+    );
+    history.note_response(sandbox, "a.cdn", &[DnsAnswer::Address(underlay(100))]);
+    cluster.apply();
+    let open = connect(&web.namespace, underlay(100), PORT).unwrap();
+    greeting(&open);
+    for rule in ["dns:www.shop.test", "dns:*.test"] {
+        host.die();
+        host.open();
+        cluster
+            .label("web", &[("to", rule)])
+            .label("db", &[("to", rule)])
+            .apply();
+        connect(&web.namespace, underlay(100), PORT).unwrap();
+        assert_refused(&db, underlay(100));
+        talk(&open, rule);
+        // Without any policy there are no identities, and the services' addresses are forgotten.
+        let desired = cluster.label("web", &[]).label("db", &[]).desired();
+        let identities = std::mem::take(&mut desired.identities);
+        cluster.apply();
+        host.run(|runtime, plane| runtime.block_on(plane.as_mut().unwrap().repair()))
+            .unwrap();
+        cluster.desired().identities = identities;
+    }
+    cluster.label("web", &[("to", "dns:other.test")]).apply();
+    assert_refused(&web, underlay(100));
+    assert_reset(open);
+}
+
+#[test]
+fn widened_rule_keeps_the_addresses_that_a_daemon_without_a_history_has_learned() {
+    let lab = Lab::new(1);
+    let (host, (mut cluster, web, _db)) = (&lab.hosts[0], pair(&lab, 0));
+    let _server = Server::start(&lab.client, "outside", PORT);
+    cluster.label("web", &[("to", "dns:*.shop.test")]).apply();
+    learn(host, web.address, "api.shop.test", &[underlay(100)]);
+    host.die();
+    std::fs::remove_file(host.run_dir.path().join("dns-history")).unwrap();
+    host.open();
+    cluster.apply();
+    cluster.label("web", &[("to", "dns:*.test")]).apply();
+    connect(&web.namespace, underlay(100), PORT).unwrap();
 }
