@@ -123,11 +123,14 @@ impl Shop<'_> {
             ],
         )?;
         let of_gate = hold("gate", &["tcp,tasks.shop_web,7000"])?;
+        let text_record = "orchctl exec shop_web nslookup -type=txt spf.example.com";
+        self.typed(text_record)?;
         let suggested = self.typed("orchctl policy suggest shop | tee policy.yml")?;
         let wanted = [
             r#"orch.policy.from: "web 7000/tcp 7000/udp""#,
             r#"orch.policy.from: "gate 7000/tcp""#,
-            r#"orch.policy.to: "db 7000/tcp 7000/udp, dns:api.example.com 7000/tcp""#,
+            r#"orch.policy.to: "db 7000/tcp 7000/udp, dns:api.example.com 7000/tcp, "#,
+            r#"7000/tcp, dns:spf.example.com icmp""#,
         ];
         self.stage
             .says("the suggestion has what was used", &suggested, &wanted)?;
@@ -135,6 +138,7 @@ impl Shop<'_> {
         self.typed("orchctl stack deploy --detach -c shop.yml -c policy.yml shop")?;
         self.expect("shop_admin", "!tcp,db,7000")?;
         self.expect("shop_web", "!tcp,gate,7000")?;
+        contains(&self.typed(text_record)?, &["public"])?;
         self.stage.holds(
             "the observed connections continue",
             of_web.end().and(of_gate.end()),
@@ -180,7 +184,11 @@ impl Shop<'_> {
             &[rule],
         )?;
         let denied = stage.refused(n1, "policy check shop_web other.example.com:7000")?;
-        contains(&denied, &["is denied"])?;
+        contains(&denied, &["is denied", "has no dns: rule for it"])?;
+        for (name, step) in [("other", "NXDOMAIN"), ("api", "allows it with the rule")] {
+            let trace = format!("net trace shop_web.1 {name}.example.com:7000");
+            contains(&stage.orchctl(n1, &trace)?, &[step])?;
+        }
         contains(
             &stage.orchctl(stage.cluster.host_of(&web)?, "net drops")?,
             &["policy"],
@@ -205,7 +213,22 @@ impl Shop<'_> {
         self.stage
             .orchctl(self.manager, "network update --only gate proxy")?;
         expect_at(&visitor, "!tcp,shop_admin,7000 tcp,gate,7000")?;
-        self.expect("gate", "tcp,shop_admin,7000 tcp,shop_web,7000")
+        self.expect("gate", "tcp,shop_admin,7000 tcp,shop_web,7000")?;
+        // `proxy` sorts before `shop_default`, so the name has to move.
+        self.typed("docker service update -d --label-add orch.policy.from=gate,admin shop_web")?;
+        self.expect("shop_admin", "tcp,web,7000,v4 !tcp,web.proxy,7000,v4")?;
+        let verdicts = self.typed(
+            "orchctl policy check shop_admin web:7000; orchctl net trace shop_admin.1 web:7000
+             ! orchctl policy check shop_admin web.proxy:7000 2>&1",
+        )?;
+        contains(
+            &verdicts,
+            &[
+                "web:7000 is allowed",
+                "own address in shop_default",
+                "orch.only of proxy denies",
+            ],
+        )
     }
 
     /// Each task's first packets must be judged correctly.

@@ -1,6 +1,7 @@
 //! Network policy, bans and rate limits.
 
 mod bans;
+mod changing;
 mod conformance;
 mod model;
 mod revoking;
