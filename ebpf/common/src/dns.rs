@@ -14,6 +14,9 @@ pub const PORT: Be16 = Be16::new(53);
 /// cluster does not know a redirected name, the query is forwarded to the engine's resolver. The
 /// resolver's own queries must not be forwarded back to it.
 pub const LED_PORT: Be16 = Be16::new(1053);
+/// The TCP port of a gateway at which the daemon answers ACME challenges for the HTTP proxy. It
+/// listens beside the name server.
+pub const CHALLENGE_PORT: Be16 = Be16::new(1054);
 /// Mark (`SO_MARK`) of sockets that must reach the engine's resolver itself.
 pub const RESOLVER_MARK: u32 = 0x6f72_6368;
 /// Longest UDP message in bytes that every client accepts (RFC 1035 section 4.2.1).

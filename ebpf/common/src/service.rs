@@ -25,6 +25,7 @@ use crate::bytes::Be16;
 ///   programs translate. SCTP cannot be translated, so it has no frontend in this case.
 /// * A port that is published on one address of the host: the same with that address. This key is
 ///   looked up first.
+/// * An HTTP route: the proxy's network, TCP, and the address and a port of its gateway.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FrontendKey {

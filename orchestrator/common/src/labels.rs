@@ -82,6 +82,18 @@ pub mod policy {
     pub const ONLY: &str = "orch.only";
 }
 
+/// Labels of HTTPS by host name.
+pub mod http {
+    /// A service's routes are in `PORT.hosts`, `PORT.middlewares` and `PORT.protocol` below this.
+    pub const PREFIX: &str = "orch.http.";
+    /// The label of a container that gets all routes and keys in [`DIRECTORY`].
+    pub const PROXY: &str = "orch.http.proxy";
+    /// The directory for Traefik's file provider.
+    pub const DIRECTORY: &str = "/run/orch-http";
+    /// The name of the proxy's service, and of its network.
+    pub const NAME: &str = "orch-http";
+}
+
 /// Labels of a service's volumes.
 pub mod volumes {
     /// The `Policy` of a service, and the default of a swarm. The other labels begin with it.

@@ -22,6 +22,7 @@ pub mod floating;
 #[cfg(test)]
 mod happenings;
 pub mod health;
+pub mod http;
 pub mod ids;
 pub mod key_change;
 pub mod lead;

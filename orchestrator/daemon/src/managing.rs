@@ -132,6 +132,8 @@ impl Managing {
         let (handle, leader) = manager::spawn(raft, addresses, hosts, stop.clone());
         let locking = autolock::follow(handle.clone(), dir.seal()?.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(locking));
+        let issuing = orchd_certificates::keep(handle.clone(), context.options.dns_hook.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(issuing));
         let deciding = async move { leader.await.map_err(anyhow::Error::from) };
         let decider = ("the manager", Failure::managing as fn(String) -> Failure);
         supervise(&tasks, &stop, failures.clone(), decider, deciding);

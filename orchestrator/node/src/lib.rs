@@ -12,6 +12,7 @@
 //! | [`plugin`] | the network driver that the engine calls |
 //! | [`netplane`] | the owner of the data plane |
 //! | [`dns`] | DNS questions that the data plane does not answer |
+//! | `challenge` | ACME challenges that the HTTP proxy passes on |
 //! | [`doctor`] | whether tasks reach what they need |
 //! | [`loops`], [`panics`] | the driver of the background loops, and what a panic fails |
 //! | [`options`] | the daemon's command line |
@@ -19,11 +20,13 @@
 pub mod agent;
 pub mod artifacts;
 mod bulk;
+mod challenge;
 pub mod dns;
 pub mod doctor;
 pub mod engine;
 #[cfg(test)]
 mod fixture;
+pub mod hook;
 pub mod host;
 mod listeners;
 mod locks;

@@ -114,6 +114,10 @@ pub struct Options {
     /// Time after which --address-hook is killed and counts as failed
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
     pub address_hook_timeout: Duration,
+    /// Program that sets the TXT records of certificates with `--issuer dns` while this node leads,
+    /// run as `PATH present|cleanup NAME VALUE`
+    #[arg(long, value_name = "PATH")]
+    pub dns_hook: Option<PathBuf>,
     /// Log level: error, warn, info, debug, trace, or directives such as `orchd=debug`
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,

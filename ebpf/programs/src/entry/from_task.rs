@@ -10,11 +10,11 @@ use orch_ebpf_common::{
 
 use crate::conntrack::{asked_address, follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::{refusal, service};
+use crate::lb::{frontend, refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::policy;
 use crate::respond::{arp, dns as names, ndp};
-use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, REFUSED, verdict};
+use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, PUBLISHED, REFUSED, verdict};
 use crate::route::exit::ReplyPath;
 use crate::route::{deliver, egress, settle};
 use crate::state::maps;
@@ -143,8 +143,8 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 
 /// Decides what happens to a packet whose destination is in the task's network, but belongs neither
 /// to a service nor to a task. The gateway answers pings, passes DNS queries to the daemon's name
-/// server, and refuses the rest, including queries to port 53 in an internal network. Broadcasts
-/// are dropped, and all other addresses are unreachable.
+/// server, leads the HTTP proxy to services, and refuses the rest, including queries to port 53 in
+/// an internal network. Broadcasts are dropped, and all other addresses are unreachable.
 #[inline(always)]
 fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     let destination = packet.ip.destination;
@@ -165,10 +165,14 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     // resolver, and the socket hooks redirected them. The daemon forwards them to that resolver,
     // which knows whether the container may ask outside servers.
     let port = packet.destination_port;
-    let is_led = port == dns::LED_PORT;
+    let is_led = port == dns::LED_PORT || port == dns::CHALLENGE_PORT;
     if packet.has_ports() && (is_led || port == dns::PORT && !egress::is_internal(scratch.key.vni)?)
     {
         return to_name_server(packet, scratch);
+    }
+    if packet.kind == Kind::Tcp && frontend::at_gateway(&mut scratch.frontend, &scratch.key).is_some() {
+        scratch.reply_path = ReplyPath::TASK;
+        return Ok(PUBLISHED);
     }
     refusal::refuse(packet, scratch, 0)
 }

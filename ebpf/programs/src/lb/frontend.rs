@@ -1,10 +1,10 @@
 //! Finds the frontend of a published port by an address of this host and the port's number.
 
-use orch_ebpf_common::{Address, Backend, Be16, Be32, Config, Flow, Frontend, FrontendKey, Origin};
+use orch_ebpf_common::{Address, Backend, Be16, Be32, Config, Flow, FlowKey, Frontend, FrontendKey, Origin};
 
 use crate::lb::backend;
 use crate::state::maps;
-use crate::state::scratch::Scratch;
+use crate::state::scratch::{Scratch, copy};
 use crate::state::shared::{Shared, field};
 
 const LOOPBACK_V4: Address = Address::from_v4(Be32::new(0x7f00_0001));
@@ -65,6 +65,15 @@ pub fn at_mesh(
     at_address(key, &host, FrontendKey::HAS_OWN_PORTS, protocol, port)
 }
 
+/// Finds the frontend of an HTTP route, for a packet with the key `flow`. Sets `key` to its key.
+#[inline(always)]
+pub fn at_gateway(key: &mut FrontendKey, flow: &FlowKey) -> Option<&'static Frontend> {
+    copy(&mut key.address, &flow.destination);
+    (key.vni, key.port) = (flow.vni, flow.destination_port);
+    (key.protocol, key.reserved) = (flow.protocol, 0);
+    maps::frontend(key)
+}
+
 /// Whether an address is a loopback address. Its ports are only for the host's own processes.
 #[inline(always)]
 pub fn is_loopback(address: &Address) -> bool {
@@ -104,7 +113,7 @@ pub fn still_serves(config: &Config, scratch: &mut Scratch, entry: Shared<Flow>)
         ),
         PUBLISHED => {
             member.frontend = FrontendKey::published_at(key.destination, protocol, port);
-            maps::frontend(&member.frontend)
+            maps::frontend(&member.frontend).or_else(|| at_gateway(&mut member.frontend, key))
         }
         _ => return true,
     };

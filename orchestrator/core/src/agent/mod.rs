@@ -1,5 +1,5 @@
-//! A task has only one container, which is never started twice. After a restart of the daemon, the
-//! container is found again by its label.
+//! A task has only one container, which is never started twice, unless it [`resumes`]. After a
+//! restart of the daemon, the container is found again by its label.
 
 pub mod deletion;
 pub mod holdings;
@@ -158,6 +158,15 @@ pub fn next(task: Option<&Task>, status: &TaskStatus, container: Option<&Contain
             .and_then(|container| report_health(status, container))
             .unwrap_or_else(|| forward(task.desired, status, container)),
     }
+}
+
+/// Whether a container that has ended while the agent was away is started again. Only that of the
+/// HTTP proxy is: it has no state, and must serve after a reboot even if no manager can replace it.
+pub fn resumes(task: &Task, status: &TaskStatus, container: &Container) -> bool {
+    task.spec.container.options().http_proxy
+        && (task.desired, status.state) == (DesiredState::Running, TaskState::Running)
+        && !status.is_unhealthy()
+        && matches!(container.state, ContainerState::Ended(_))
 }
 
 /// The next step of a task whose health check only reports; `None` unless its container runs. Like

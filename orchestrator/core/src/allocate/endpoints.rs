@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{AddressBook, ports};
+use super::{AddressBook, ports, routes};
 use crate::ids::{NetworkId, ServiceId};
 use crate::objects::Service;
 use crate::objects::net::Family;
@@ -27,6 +27,9 @@ pub(super) fn settle(tx: &mut Tx<'_>, scope: &Scope, book: &mut AddressBook) -> 
         if (endpoint.spec != service.spec.endpoint || !endpoint.vips.iter().all(is_kept))
             && let Err(reason) = renew(tx, Arc::make_mut(&mut service), &wanted, book)
         {
+            refusals.insert(service.id.clone(), reason);
+        }
+        if let Err(reason) = routes::settle(tx, &mut service) {
             refusals.insert(service.id.clone(), reason);
         }
         settled.push((service, wanted));

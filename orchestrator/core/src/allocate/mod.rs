@@ -9,6 +9,7 @@ mod addresses;
 mod endpoints;
 mod ports;
 mod retired;
+mod routes;
 mod subnets;
 mod tasks;
 #[cfg(test)]

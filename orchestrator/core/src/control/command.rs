@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     AddressCommand, TokenCommand, VolumeCommand, features, floating, token, volume_lifecycle,
 };
-use super::{BackupCommand, BanCommand, backup_schedule, ban, policy};
+use super::{BackupCommand, BanCommand, HttpCommand, backup_schedule, ban, http, policy};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -64,6 +64,8 @@ pub enum Command {
     Volume(VolumeCommand),
     /// A change of a floating IP.
     Address(AddressCommand),
+    /// A change of HTTPS by host name.
+    Http(HttpCommand),
     /// A change of the tokens, or of the API over TLS.
     Token(TokenCommand),
     /// A change of the cluster's own backups.
@@ -180,6 +182,7 @@ pub fn run(
         Command::Volume(order) => return Ok(volume_lifecycle::run(tx, order)?.map(String::from)),
         Command::Backup(change) => return Ok(backup_schedule::run(tx, change)?.map(String::from)),
         Command::Address(command) => floating::run(tx, command),
+        Command::Http(command) => http::run(tx, command),
         Command::Token(command) => token::run(tx, command),
         Command::Ban(command) => ban::run(tx, &command),
         Command::RestrictNetwork { id, only } => policy::restrict_network(tx, &id, only),

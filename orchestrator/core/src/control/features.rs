@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use super::http::HttpCommand;
 use super::network::encrypts_by_default;
+use super::token::TokenCommand;
 use super::{AddressCommand, Command, ControlError, VolumeCommand, encryption};
 use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
@@ -19,7 +21,7 @@ use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
-use crate::objects::options::{policy, volumes};
+use crate::objects::options::{http, policy, volumes};
 use crate::objects::schedule::Schedule;
 use crate::objects::{Node, ServiceSpec};
 use crate::orchestrate::cron;
@@ -154,6 +156,11 @@ const FEATURES: &[Feature] = &[
     fifth(REPLICA_NAME, |_, command| {
         has_container_label(command, REPLICA_NAME)
     }),
+    // An older node cannot read the frontend of a route.
+    Feature {
+        concerns_all_nodes: true,
+        ..fifth("HTTPS by host name", |_, command| asks_for_http(command))
+    },
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),
@@ -248,6 +255,15 @@ fn asks_for_policy(command: &Command) -> bool {
         || policy::LABELS.iter().any(|it| has_label(command, it))
 }
 
+fn asks_for_http(command: &Command) -> bool {
+    if let Command::Token(TokenCommand::Create(token)) = command {
+        return token.rights.grants.traefik_labels || !token.rights.grants.hosts.is_empty();
+    }
+    matches!(command, Command::Http(change) if *change != HttpCommand::Disable)
+        || has_container_label(command, http::PROXY)
+        || spec_of(command).is_some_and(|spec| !spec.options().http.is_empty())
+}
+
 fn asks_for_volumes(command: &Command) -> bool {
     if let Command::UpdateCluster { spec, .. } = command {
         return volumes::has_options(&spec.labels);
@@ -287,6 +303,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::RevertVolumes { .. }
         | Command::Volume(_)
         | Command::Address(_)
+        | Command::Http(_)
         | Command::Token(_)
         | Command::Backup(_)
         | Command::Ban(_)

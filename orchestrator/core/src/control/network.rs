@@ -61,6 +61,11 @@ pub fn remove_network(tx: &mut Tx<'_>, id: &NetworkId) -> Result<(), ControlErro
             service.spec.name
         )));
     }
+    if tx.proxy_network().is_some_and(|proxy| proxy.id == *id) {
+        return Err(ControlError::FailedPrecondition(format!(
+            "network {name} is in use by the HTTP proxy: see \"orchctl http disable\""
+        )));
+    }
     if let Some(task) = holders(tx, id).next() {
         return Err(ControlError::FailedPrecondition(format!(
             "network {name} is in use by task {}",

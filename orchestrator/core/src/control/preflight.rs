@@ -6,7 +6,7 @@ use super::command::Command;
 use crate::objects::{Node, ServiceSpec};
 use crate::schedule::may_run_on;
 use crate::store::State;
-use crate::{allocate, validate};
+use crate::{allocate, http, validate};
 
 /// Fails if creating or updating the service would, or if no node could ever run it. Networks,
 /// secrets, configs and files are not checked: the deployment creates them first.
@@ -20,6 +20,7 @@ pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlErr
     validate::schedule(spec)?;
     let existing = state.service_by_name(&spec.name);
     allocate::check_ports(state, existing.map(|service| &service.id), spec)?;
+    http::routes::check(state, spec)?;
     check_platform(state, &spec.task.container)?;
     let task = &spec.task;
     let options = task.container.options();

@@ -7,6 +7,7 @@ use super::floating::check_floating_ports;
 use super::image::keep_digest;
 use super::volume_lifecycle::{check_volume_options, volume_warnings};
 use crate::allocate;
+use crate::http::routes;
 use crate::ids::{ID_LEN, ServiceId};
 use crate::network;
 use crate::network::Protocol;
@@ -45,6 +46,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     check_volume_options(tx, None, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
     check_floating_ports(tx, &spec)?;
+    routes::check(tx, &spec)?;
     if tx.service_by_name(&spec.name).is_some() {
         return Err(ControlError::AlreadyExists {
             kind: "service".into(),
@@ -103,6 +105,7 @@ pub fn update_service(
     check_volume_options(tx, Some(&service.spec), &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
     check_floating_ports(tx, &spec)?;
+    routes::check(tx, &spec)?;
     keep_digest(tx, &service, &mut spec);
     let previous = service.spec.clone();
     // An update in progress continues if its tasks stay as they are, when the service is scaled for
@@ -173,6 +176,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     check_files(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;
     check_floating_ports(tx, &previous)?;
+    routes::check(tx, &previous)?;
     let current = service.spec.clone();
     let mut service = with_spec(tx, service, *previous);
     service.previous_spec = Some(Box::new(current));
@@ -324,6 +328,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(super::balancing::warnings(state, spec))
         .chain(super::policy::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))
+        .chain(routes::warnings(state, spec))
         .chain(volume_warnings(spec))
         .chain(hosts.into_iter().flatten())
         .collect()

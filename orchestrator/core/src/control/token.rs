@@ -126,7 +126,7 @@ fn check_rights(rights: &Rights) -> Result<(), ControlError> {
     ];
     let lengths = named.iter().map(|(_, names)| names.len());
     if lengths
-        .chain([grants.images.len(), grants.ports.len()])
+        .chain([grants.images.len(), grants.ports.len(), grants.hosts.len()])
         .any(|n| n > MAX_ENTRIES)
     {
         return Err(ControlError::invalid(format!(

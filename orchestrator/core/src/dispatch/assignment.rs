@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::artifacts;
 use crate::difference::{Differ, Listed, Whole, differences};
+use crate::http::proxy::ProxyConfig;
 use crate::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
 use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
 use crate::objects::artifact::{AssignedArtifact, Digest};
@@ -60,6 +61,9 @@ pub struct Assignment {
     /// The operations of which the node is the source or the worker.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<CopyId, Arc<Operation>>,
+    /// The routes and keys of the HTTP proxy, if the node has a task of it.
+    #[serde(default, skip_serializing_if = "ProxyConfig::is_empty")]
+    pub http: Arc<ProxyConfig>,
     /// How often the node must send a heartbeat.
     pub heartbeat_period: Duration,
     /// The node's role.
@@ -95,6 +99,7 @@ differences! {
         artifacts: BTreeMap<Digest, AssignedArtifact>,
         volumes: BTreeMap<String, Arc<Volume>>,
         operations: BTreeMap<CopyId, Arc<Operation>>,
+        http: Arc<ProxyConfig>,
         heartbeat_period: Duration,
         role: Role,
         member: Option<u64>,
@@ -281,6 +286,7 @@ pub(super) struct Common {
     pub attachable: Arc<Vec<Arc<Network>>>,
     pub managers: Arc<BTreeMap<NodeId, SocketAddr>>,
     pub trust: Option<Trust>,
+    pub http: Arc<ProxyConfig>,
 }
 
 impl Common {
@@ -290,6 +296,7 @@ impl Common {
             attachable: Arc::new(attachable(state)),
             managers: Arc::new(managers(state)),
             trust: trust::for_nodes(state),
+            http: Arc::new(ProxyConfig::of(state)),
         }
     }
 }
@@ -374,6 +381,10 @@ pub(super) fn assemble<'a>(
         network: Arc::clone(&common.network),
         published: network::published_here(state, tasks.iter()),
         host_ports,
+        http: match live().any(|task| task.spec.container.options().http_proxy) {
+            true => Arc::clone(&common.http),
+            false => Arc::default(),
+        },
         heartbeat_period: cluster.spec.heartbeat_period,
         role: this.serves_as(),
         member: this.manager.as_ref().map(|manager| manager.raft_id),

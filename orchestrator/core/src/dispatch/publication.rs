@@ -10,6 +10,7 @@ use super::assignment::{Assignment, Common, assemble, attachable, is_paused, man
 use super::drain::InForce;
 use super::encode::{EncodeError, encode};
 use crate::difference::{Differ, Listed};
+use crate::http::{self, proxy::ProxyConfig};
 use crate::ids::NodeId;
 use crate::network::{CommonNetwork, DesiredNetwork, NetworkDifference};
 use crate::objects::{Artifact, Network, Service, Task};
@@ -107,6 +108,7 @@ impl Publication {
         look_at_services(state, &before, &mut effects);
         (effects.nodes).extend(super::volumes::affected(state, &before));
         self.look_at_networks(&before, &mut effects);
+        self.look_at_http(&before, &mut effects);
         self.look_at_nodes(&before, &mut effects);
         self.note_versions(&effects);
         Ok(match effects.all || difference.is_some() {
@@ -126,6 +128,17 @@ impl Publication {
         if is_for_all {
             self.common.attachable = Arc::new(attachable(&self.state));
             effects.all = true;
+        }
+    }
+
+    /// The proxy usually runs on all nodes.
+    fn look_at_http(&mut self, before: &State, effects: &mut Effects) {
+        if http::has_changed(before, &self.state) {
+            let config = ProxyConfig::of(&self.state);
+            if config != *self.common.http {
+                self.common.http = Arc::new(config);
+                effects.all = true;
+            }
         }
     }
 

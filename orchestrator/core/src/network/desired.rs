@@ -6,6 +6,7 @@ mod hosts;
 mod names;
 mod policies;
 mod pools;
+mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -183,6 +184,7 @@ impl<'a> View<'a> {
             let options = &service.spec.options().endpoint;
             self.add_vips(service, options, tasks);
             self.add_published(service, options, tasks, PublishMode::Ingress);
+            self.add_routes(service, tasks);
             self.add_service_names(service, tasks);
         }
         self.add_removed();
@@ -337,7 +339,7 @@ impl<'a> View<'a> {
                 Frontend::Published { protocol, port, .. } => {
                     self.state.publishers(*protocol, *port).next().is_none()
                 }
-                Frontend::Vip { .. } => false,
+                Frontend::Vip { .. } | Frontend::Route { .. } => false,
             });
             self.refuse_at(&ports, task);
         }
@@ -470,7 +472,7 @@ fn served_by(families: &BTreeSet<Family>, client: Family, protocol: Protocol) ->
 pub(crate) fn drain_time(state: &State, task: &Task) -> Duration {
     let service = task.service().and_then(|id| state.service(id));
     let removed = task.removed_service.as_ref().map(|removed| removed.drain);
-    let of_service = service.map(|s| s.spec.options().endpoint.drain);
+    let of_service = service.map(|service| routes::drain_of(state, service));
     of_service.or(removed).unwrap_or_default()
 }
 

@@ -250,7 +250,7 @@ impl DesiredNetwork {
                 port,
                 address,
             } => Some((protocol, port, address)),
-            Frontend::Vip { .. } => None,
+            Frontend::Vip { .. } | Frontend::Route { .. } => None,
         })
     }
 }

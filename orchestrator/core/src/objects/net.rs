@@ -99,6 +99,16 @@ pub enum Frontend {
         /// The virtual address.
         address: IpAddr,
     },
+    /// A TCP port of the HTTP proxy's gateway. It works like a published port that only the
+    /// proxy's network can reach. Level 5.
+    Route {
+        /// The proxy's network.
+        vni: Vni,
+        /// The address of its gateway.
+        address: IpAddr,
+        /// The port there.
+        port: u16,
+    },
     /// A port of this host.
     Published {
         /// Transport protocol.
@@ -109,6 +119,23 @@ pub enum Frontend {
         /// backends may be of the other family: the data plane translates.
         address: IpAddr,
     },
+}
+
+/// The gateway of the HTTP proxy's network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gateway {
+    /// The network.
+    pub vni: Vni,
+    /// The gateway's address.
+    pub address: IpAddr,
+}
+
+impl Gateway {
+    /// The frontend at one of its ports.
+    pub fn frontend(self, port: u16) -> Frontend {
+        let Self { vni, address } = self;
+        Frontend::Route { vni, address, port }
+    }
 }
 
 /// Which clients a published port accepts. The longest prefix that contains a client's address

@@ -119,6 +119,7 @@ fn roll_back(tx: &mut Tx<'_>, mut service: Service, cause: &str) -> Arc<Service>
     };
     let possible = references::check_networks(tx, &previous)
         .and_then(|()| references::check_files(tx, &previous))
+        .and_then(|()| crate::http::routes::check(tx, &previous))
         .and_then(|()| allocate::check_ports(tx, Some(&service.id), &previous));
     if let Err(error) = possible {
         service.previous_spec = Some(previous);

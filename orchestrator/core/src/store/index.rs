@@ -56,6 +56,10 @@ pub(super) struct Index {
     pub port_counts: OrdMap<ServiceId, usize>,
     /// The services by their retired addresses.
     pub retired: Pairs<(NetworkId, IpAddr), ServiceId>,
+    /// The services with HTTP routes.
+    pub routed: OrdSet<ServiceId>,
+    /// The same, by their ports of the proxy's gateway.
+    pub gateway_ports: Pairs<u16, ServiceId>,
     /// The services that run the add-on swarm-cronjob.
     pub cron_add_ons: OrdSet<ServiceId>,
     /// The services that are to be rebalanced, with whether they still wait for their turn.
@@ -163,6 +167,13 @@ impl Index {
         follow(&mut self.retired, change, |service| {
             let retired = service.endpoint.retired.iter();
             retired.map(|r| ((r.network.clone(), r.address), service.id.clone()))
+        });
+        follow(&mut self.routed, change, |service| {
+            (!service.spec.options().http.is_empty()).then(|| service.id.clone())
+        });
+        follow(&mut self.gateway_ports, change, |service| {
+            let ports = service.endpoint.routes.values();
+            ports.map(|port| (*port, service.id.clone()))
         });
         follow(&mut self.cron_add_ons, change, |service| {
             is_add_on(&service.spec).then(|| service.id.clone())

@@ -19,8 +19,9 @@ use super::tables::{Changed, changed, stored_kinds};
 use crate::ids::{ClusterId, CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::{
-    Artifact, BackupSchedule, Ban, ClaimKey, Cluster, FloatingIp, Meta, Network, Node, Operation,
-    Service, ServiceStats, StoredFile, Task, Token, Volume, VolumeClaim,
+    Artifact, BackupSchedule, Ban, Certificate, ClaimKey, Cluster, FloatingIp, HostName,
+    HttpSettings, Meta, Network, Node, Operation, Service, ServiceStats, StoredFile, Task, Token,
+    Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -143,6 +144,22 @@ stored_kinds! {
         table: backup_schedules,
         get: backup_schedule,
         changed: changed_backup_schedules,
+    }
+    /// The settings of HTTPS by host name.
+    HttpSettings(HttpSettings) {
+        key: id as ClusterId,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: http_settings,
+        get: http_settings_of,
+        changed: changed_http_settings,
+    }
+    /// The certificate of a host name.
+    Certificate(Certificate) {
+        key: name as HostName,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: certificates,
+        get: certificate,
+        changed: changed_certificates,
     }
 }
 

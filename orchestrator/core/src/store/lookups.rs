@@ -10,11 +10,11 @@ use super::index::{self, Load, TakenAddresses};
 use super::kinds::State;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
-use crate::objects::net::Protocol;
+use crate::objects::net::{Gateway, Protocol};
 use crate::objects::token::{Scope, stack_of};
 use crate::objects::{
-    Artifact, ClaimKey, FileKind, ImageRef, Network, Service, ServiceSpec, StoredFile, Task,
-    Volume, VolumeClaim,
+    Artifact, ClaimKey, FileKind, HttpSettings, ImageRef, Network, Service, ServiceSpec,
+    StoredFile, Task, Volume, VolumeClaim,
 };
 
 /// The lowest address in their order.
@@ -181,6 +181,44 @@ impl State {
     pub fn tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let placed = index::of(&self.index.placed, node.clone(), TaskId::LOWEST);
         placed.filter_map(|id| self.task(id))
+    }
+
+    /// The settings of HTTPS by host name, if any were made.
+    pub fn http(&self) -> Option<&HttpSettings> {
+        self.http_settings().next().map(AsRef::as_ref)
+    }
+
+    /// The network of the HTTP proxy, while that is enabled.
+    pub fn proxy_network(&self) -> Option<&Arc<Network>> {
+        self.network(self.http()?.network.as_ref()?)
+    }
+
+    /// Its gateway, with IPv4 if it has that.
+    pub fn proxy_gateway(&self) -> Option<Gateway> {
+        let network = self.proxy_network()?;
+        let address = network.subnets.iter().map(|subnet| subnet.gateway).min()?;
+        Some(Gateway {
+            vni: network.vni,
+            address,
+        })
+    }
+
+    /// Whether the HTTP proxy follows `traefik.*` labels.
+    pub fn follows_traefik_labels(&self) -> bool {
+        self.http()
+            .is_some_and(|http| http.traefik_labels && http.network.is_some())
+    }
+
+    /// The services with HTTP routes, in id order.
+    pub fn routed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.index.routed.iter().filter_map(|id| self.service(id))
+    }
+
+    /// Whether a port of the proxy's gateway leads to a service.
+    pub(crate) fn is_gateway_port_taken(&self, port: u16) -> bool {
+        index::of(&self.index.gateway_ports, port, ServiceId::LOWEST)
+            .next()
+            .is_some()
     }
 
     /// The services that publish this port, or want to, in id order.

@@ -43,6 +43,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
         update_config(rollback)?;
     }
     canary(spec)?;
+    routes(spec)?;
     endpoint(spec)
 }
 
@@ -52,6 +53,15 @@ fn without_network(spec: &ServiceSpec) -> Verdict {
         true => invalid(format!(
             "a service with {NO_NETWORK} cannot have networks or ports"
         )),
+        false => Ok(()),
+    }
+}
+
+fn routes(spec: &ServiceSpec) -> Verdict {
+    match !spec.options().http.is_empty() && (spec.mode.is_job() || !spec.needs_network()) {
+        true => invalid(
+            "orch.http labels need a service that is not a job and is on an overlay network",
+        ),
         false => Ok(()),
     }
 }

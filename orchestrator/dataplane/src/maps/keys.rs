@@ -11,6 +11,14 @@ pub(crate) fn frontend_key(frontend: &network::Frontend) -> FrontendKey {
         network::Frontend::Vip { vni, address } => {
             FrontendKey::vip(common_vni(vni), address.into())
         }
+        network::Frontend::Route { vni, address, port } => FrontendKey {
+            vni: common_vni(vni),
+            ..FrontendKey::published_at(
+                address.into(),
+                protocol_number(Protocol::Tcp),
+                Be16::new(port),
+            )
+        },
         network::Frontend::Published {
             protocol,
             port,

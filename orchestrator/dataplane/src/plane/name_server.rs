@@ -34,6 +34,8 @@ pub struct NameServer {
 impl NameServer {
     /// Port for questions that a container sent to [`Self::ENGINE_RESOLVER`].
     pub const LED_PORT: u16 = dns::LED_PORT.get();
+    /// Port at which the HTTP proxy reaches its node.
+    pub const CHALLENGE_PORT: u16 = dns::CHALLENGE_PORT.get();
     /// The engine's resolver in each container.
     pub const ENGINE_RESOLVER: SocketAddr =
         SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), dns::PORT.get());

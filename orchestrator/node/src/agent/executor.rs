@@ -10,6 +10,7 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::{NetworkId, NodeId, TaskId};
 use orch_core::network::Protocol;
 use orch_core::objects::Problem;
+use orch_core::objects::mount::Mount;
 use orch_core::objects::node::NodeDescription;
 use orch_core::objects::{Network, StoredFile, Task};
 use tokio::sync::mpsc;
@@ -119,8 +120,9 @@ impl Executor {
         let provided = tokio::task::spawn_blocking(provide).await;
         let files = provided.map_err(io::Error::other).flatten();
         let files = files.map_err(|error| SpecError::Files(error.to_string()))?;
+        let of_proxy = self.proxy_mount(&task)?;
         let container = &mut Arc::make_mut(&mut task.spec).container;
-        container.mounts.extend(files);
+        container.mounts.extend(files.into_iter().chain(of_proxy));
         let mut new = new_container(&task, &self.node, &networks)?;
         let report_progress = |progress| {
             // If the receiver is busy, it gets the next message.
@@ -135,6 +137,13 @@ impl Executor {
         self.create(&task, new).await?;
         // Marks the volumes that the engine has just created.
         self.volumes.prepare(&task, assignment).await.map(drop)
+    }
+
+    /// Provides the directory with routes and keys, if the task is an HTTP proxy.
+    fn proxy_mount(&self, task: &Task) -> Result<Option<Mount>, SpecError> {
+        let is_proxy = task.spec.container.options().http_proxy;
+        let provided = is_proxy.then(|| self.files.provide_proxy()).transpose();
+        provided.map_err(|error| SpecError::Files(error.to_string()))
     }
 
     /// Provides a task's image: from the cluster if it was pushed, or else from its registry or
@@ -229,6 +238,8 @@ impl Executor {
             .await?;
         let _admitted = self.volumes.admit(task, assignment).await?;
         self.artifacts.place_files(id, &task.spec.container).await?;
+        // A reboot has removed the directory.
+        self.proxy_mount(task)?;
         self.engine.start_container(id).await?;
         if engine_rules::are_in(task) {
             let started = vec![id.to_owned()];

@@ -7,9 +7,9 @@
 mod shared;
 
 use std::borrow::Cow;
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,11 +18,15 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use orch_core::dispatch::Assignment;
 use orch_core::ids::{ServiceId, TaskId};
 use orch_core::objects::mount::{Mount, MountSource};
+use orch_core::objects::options::http;
 use orch_core::objects::{FileMount, StoredFile, Task};
 use orchd_trust::disk;
 
 use self::shared::{Content, Shared};
 use crate::templates::Context;
+
+/// The directory that the HTTP proxy mounts.
+const PROXY: &str = "http";
 
 /// The folder of all tasks' files.
 #[derive(Debug, Clone)]
@@ -86,6 +90,39 @@ impl Files {
         files.map(provide).collect()
     }
 
+    /// Creates the directory of the HTTP proxy, and returns its mount. A mounted file could not be
+    /// replaced in one step.
+    pub fn provide_proxy(&self) -> io::Result<Mount> {
+        self.keep_in_memory()?;
+        let directory = self.folder.join(PROXY);
+        fs::create_dir_all(&directory)?;
+        // For any user in the container. On the host, only root can enter the parent.
+        fs::set_permissions(&directory, Permissions::from_mode(0o755))?;
+        Ok(Mount {
+            target: http::DIRECTORY.to_owned(),
+            source: MountSource::bind(directory.display().to_string()),
+            read_only: true,
+        })
+    }
+
+    /// Replaces or removes the configuration of the HTTP proxy.
+    pub fn configure_proxy(&self, content: Option<&str>) -> io::Result<()> {
+        let file = self.folder.join(PROXY).join("orchd.yml");
+        let Some(content) = content else {
+            return orchd_trust::durable::remove(&file);
+        };
+        // After a restart of the daemon, the proxy need not reload.
+        if fs::read(&file).is_ok_and(|known| known == content.as_bytes()) {
+            return Ok(());
+        }
+        self.provide_proxy()?;
+        // Traefik reads its directory again at every write there.
+        let new = self.folder.join(PROXY).with_extension("new");
+        fs::write(&new, content)?;
+        fs::set_permissions(&new, Permissions::from_mode(0o644))?;
+        fs::rename(new, file)
+    }
+
     /// Removes the files of tasks that have ended or are not assigned to this node.
     pub fn tidy(&self, assignment: &Assignment) -> io::Result<()> {
         let entries = match fs::read_dir(&self.folder) {
@@ -97,6 +134,9 @@ impl Files {
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name();
+            if Path::new(&name).file_stem() == Some(PROXY.as_ref()) {
+                continue;
+            }
             let is_of = |id: &TaskId| name.to_str() == Some(id.as_str());
             let is_shared = |task: &Task| name.to_str() == task.service().map(ServiceId::as_str);
             let tasks = assignment.tasks.iter();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::agent::{self, Action, Container, Refusal, container_name};
+use orch_core::agent::{self, Action, Container, Refusal, Step, container_name};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskStatus;
@@ -24,6 +24,8 @@ pub(super) struct Job {
     /// The signal that ends the container was sent.
     pub ending: Option<Ending>,
     pub work: Work,
+    /// Whether this agent has not decided about the container yet.
+    is_first_sight: bool,
 }
 
 /// What a job waits for.
@@ -47,7 +49,18 @@ impl Job {
             container,
             ending: None,
             work: Work::Idle,
+            is_first_sight: true,
         }
+    }
+
+    pub fn next_step(&mut self) -> Step {
+        if let (Some(task), Some(container)) = (&self.task, &self.container)
+            && std::mem::take(&mut self.is_first_sight)
+            && agent::resumes(task, &self.status, container)
+        {
+            return Step::Act(Action::Start);
+        }
+        agent::next(self.task.as_ref(), &self.status, self.container.as_ref())
     }
 
     pub fn is_wanted(&self) -> bool {

@@ -26,6 +26,7 @@ mod networks;
 mod observer;
 mod ports;
 mod process;
+mod proxy;
 mod ranges;
 mod saved;
 mod swarm;
@@ -145,8 +146,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         &assigned,
     );
     node.watch_engine(&mut loops);
-    let handles = (plane.clone(), ledger.clone());
-    loops.keep("DNS", handles, |(plane, ledger)| dns::serve(plane, ledger));
+    let files = Files::below(&options.run_dir);
+    serve_containers(&mut loops, &plane, &ledger, &assigned, &files);
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
     loops.start("engine networks", keeper);
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
@@ -163,7 +164,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         volumes,
         node: node_id,
         networks,
-        files: Files::below(&options.run_dir),
+        files,
         socket: DockerSocket::of(&options),
         allows_privileges: options.allow_privileges,
         progress,
@@ -180,6 +181,24 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     swarm::part(&plane, &ledger).await;
     plane.close().await;
     ended.map_or(Ok(()), |name| Err(anyhow!("its loop \"{name}\" has ended")))
+}
+
+/// Starts the DNS server, and the writer of the HTTP proxy's configuration.
+fn serve_containers(
+    loops: &mut Loops,
+    plane: &NetPlane,
+    ledger: &Ledger,
+    assigned: &watch::Receiver<Option<Arc<Assignment>>>,
+    files: &Files,
+) {
+    let handles = (plane.clone(), ledger.clone(), assigned.clone());
+    loops.keep("DNS", handles, |(plane, ledger, assigned)| {
+        dns::serve(plane, ledger, assigned)
+    });
+    let handles = (files.clone(), assigned.clone(), plane.applied());
+    loops.keep("HTTP proxy", handles, |(files, assigned, applied)| {
+        proxy::configure(files, assigned, applied)
+    });
 }
 
 fn create_folder(options: &Options) -> anyhow::Result<PathBuf> {

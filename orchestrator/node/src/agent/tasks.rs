@@ -388,8 +388,7 @@ impl Tasks {
             return;
         }
         while matches!(job.work, Work::Idle) {
-            let next = || agent::next(job.task.as_ref(), &job.status, job.container.as_ref());
-            let Ok(step) = panics::contain_now(next) else {
+            let Ok(step) = panics::contain_now(|| job.next_step()) else {
                 job.work = Work::Paused(Instant::now() + PAUSE_AFTER_PANIC);
                 return;
             };

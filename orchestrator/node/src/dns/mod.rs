@@ -36,6 +36,7 @@ use message::{NoQuestion, Question, Transport};
 use places::{Limits, Places};
 use refusals::Refusals;
 
+use crate::challenge::{self, Assigned};
 use crate::netplane::{Asked, Asker, NetPlane, NetPlaneError};
 use crate::panics;
 use crate::plugin::Ledger;
@@ -71,20 +72,28 @@ enum ServeError {
 }
 
 /// Never ends by itself.
-pub async fn serve(plane: NetPlane, ledger: Ledger) {
+pub async fn serve(plane: NetPlane, ledger: Ledger, assigned: Assigned) {
     loop {
-        let Err(error) = try_serve(&plane, &ledger).await;
+        let Err(error) = try_serve(&plane, &ledger, &assigned).await;
         tracing::warn!(%error, "cannot serve DNS for containers; will retry");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn try_serve(plane: &NetPlane, ledger: &Ledger) -> Result<Infallible, ServeError> {
+async fn try_serve(
+    plane: &NetPlane,
+    ledger: &Ledger,
+    assigned: &Assigned,
+) -> Result<Infallible, ServeError> {
     let server = plane.open_name_server().await?;
     let mut serving = JoinSet::new();
     let (questions, clients) = (Places::new(QUESTIONS), Places::new(CLIENTS));
     let refusals = Arc::default();
     for address in server.addresses {
+        let of_proxy = SocketAddr::new(address, NameServer::CHALLENGE_PORT);
+        let bound = bind(&server.namespace, of_proxy);
+        let (_, listener) = bound.map_err(|error| ServeError::Listen(of_proxy, error))?;
+        serving.spawn(challenge::serve(listener, plane.clone(), assigned.clone()));
         for port in [PORT, NameServer::LED_PORT] {
             let address = SocketAddr::new(address, port);
             let bound = bind(&server.namespace, address);

@@ -21,7 +21,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::network::{DesiredNetwork, Vni};
+use imbl::OrdMap;
+use orch_core::network::{DesiredNetwork, Frontend, Pool, Vni};
 use orch_core::objects::floating::AddressReports;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
@@ -88,6 +89,8 @@ pub struct Applied {
     pub version: u64,
     /// Its endpoints that drain.
     pub draining: BTreeSet<(Vni, IpAddr)>,
+    /// Its frontends.
+    pub frontends: OrdMap<Frontend, Pool>,
 }
 
 /// Handle to the data plane's owner.

@@ -172,6 +172,7 @@ impl Owner {
             self.done.send_replace(Some(Applied {
                 version: desired.version,
                 draining: desired.draining,
+                frontends: desired.frontends,
             }));
         }
     }

@@ -140,7 +140,7 @@ impl Node {
                 port,
                 owner: format!("service {}", pool.service),
             }),
-            Frontend::Vip { .. } => None,
+            Frontend::Vip { .. } | Frontend::Route { .. } => None,
         })
         .collect()
     }

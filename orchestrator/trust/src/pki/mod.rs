@@ -19,6 +19,7 @@ pub mod signing;
 mod tests;
 pub mod tls;
 pub mod token;
+pub mod web;
 
 use std::fmt;
 use std::ops::Range;

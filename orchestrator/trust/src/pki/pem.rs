@@ -36,6 +36,11 @@ pub fn of_certificate(der: &CertificateDer<'_>) -> String {
     encode("CERTIFICATE", der)
 }
 
+/// The private key as text.
+pub fn of_key(key: &PrivatePkcs8KeyDer<'_>) -> String {
+    encode("PRIVATE KEY", key.secret_pkcs8_der())
+}
+
 /// The certificate request (PKCS#10, DER) as text.
 pub fn of_request(der: &[u8]) -> String {
     encode("CERTIFICATE REQUEST", der)

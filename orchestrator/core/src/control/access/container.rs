@@ -13,6 +13,7 @@ use crate::objects::options::container::{
     API_ROLE, DEVICES, ENGINE_SOCKET, GPUS, PRIVILEGED, SECURITY_OPT,
 };
 use crate::objects::options::files::{FILES, FILES_MODE, FILES_SYNC};
+use crate::objects::options::http::PROXY;
 use crate::objects::task::{AppArmor, ContainerSpec, Seccomp, SelinuxContext, Ulimit};
 use crate::objects::{ContainerOptions, FileKind, FileMount, ImageRef};
 
@@ -242,6 +243,7 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         engine_socket,
         gpus,
         api_role,
+        http_proxy,
         shm_size: _,
         attached: _,
         no_network: _,
@@ -267,6 +269,7 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         ),
         (*engine_socket, ENGINE_SOCKET, "the engine's socket"),
         (api_role.is_some(), API_ROLE, "a socket of the API"),
+        (*http_proxy, PROXY, "access to the keys of all certificates"),
     ]
     .into_iter();
     refused.try_for_each(|(is_used, label, what)| {

@@ -176,6 +176,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         Command::Rebalance(_)
         | Command::Volume(_)
         | Command::Address(_)
+        | Command::Http(_)
         | Command::SwitchEncryption { .. }
         | Command::UpdateNode { .. }
         | Command::RemoveNode { .. } => Role::Operator,
@@ -224,6 +225,7 @@ impl Deployer<'_> {
             | Command::Backup(_)
             | Command::Ban(_)
             | Command::Address(_)
+            | Command::Http(_)
             | Command::SwitchEncryption { .. }
             | Command::UpdateNode { .. }
             | Command::RemoveNode { .. }

@@ -13,6 +13,7 @@ use crate::objects::network::INGRESS;
 use crate::objects::options::Parsed;
 use crate::objects::options::container::REPLICA_NAME;
 use crate::objects::options::endpoint::PortOptions;
+use crate::objects::options::http::{self, HttpPort};
 use crate::objects::options::service::ServiceLabel;
 use crate::objects::options::volumes::{BackupMethod, REPOSITORY, VolumeOptions};
 use crate::objects::schedule::is_add_on;
@@ -47,6 +48,7 @@ impl Stack<'_> {
         labels
             .keys()
             .try_for_each(|key| self.check_option(key, labels))?;
+        self.check_traefik_labels(labels)?;
         self.check_task(name, task)?;
         // orchd leaves the add-on's schedules of all stacks to such a service.
         refuse_if(
@@ -98,6 +100,7 @@ impl Stack<'_> {
             // The members of a group follow each other to one node.
             Some(ServiceLabel::Group) => self.check_name(&format!("Labels.{key}"), &labels[key]),
             Some(ServiceLabel::Volumes) => self.check_backups(labels),
+            Some(ServiceLabel::Http) => self.check_routes(labels),
             Some(ServiceLabel::Endpoint) => {
                 let EndpointOptions {
                     affinity: _,
@@ -127,6 +130,47 @@ impl Stack<'_> {
                 | ServiceLabel::Policy,
             ) => Ok(()),
             // The user's own label, or one that validation refuses.
+            None => Ok(()),
+        }
+    }
+
+    fn check_routes(&self, labels: &Parsed<ServiceOptions>) -> Verdict {
+        for (port, options) in &labels.options().http {
+            let HttpPort {
+                locations,
+                middlewares: _,
+                is_h2c: _,
+            } = options;
+            for host in locations.iter().map(|location| &location.host) {
+                if !self
+                    .deployer
+                    .grants
+                    .hosts
+                    .iter()
+                    .any(|granted| granted.includes(host))
+                {
+                    let field = format!("Labels.{}{port}.hosts", http::PREFIX);
+                    return Err(needs_grant(
+                        field,
+                        "this host name",
+                        &format!("--hostname {host}"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Such labels can claim any free name, and lead it to any routed service.
+    fn check_traefik_labels(&self, labels: &Parsed<ServiceOptions>) -> Verdict {
+        let is_guarded =
+            self.deployer.state.follows_traefik_labels() && !self.deployer.grants.traefik_labels;
+        match http::traefik_labels(labels).next().filter(|_| is_guarded) {
+            Some((label, _)) => Err(needs_grant(
+                format!("Labels.{label}"),
+                "a label for the HTTP proxy",
+                "--traefik-labels",
+            )),
             None => Ok(()),
         }
     }

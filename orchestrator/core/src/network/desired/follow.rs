@@ -30,7 +30,7 @@ enum Key {
     Address(Vni, IpAddr),
     /// The addresses of a name, in lower case.
     Name(Vni, String),
-    /// A published port.
+    /// A published or routed port.
     Port(Frontend),
     /// The policy of the service with this name.
     Policy(String),
@@ -66,7 +66,8 @@ impl CommonNetwork {
 
     /// Continues from the state `before` to `state`. Returns the difference, if there is one.
     pub fn follow(&mut self, before: &State, state: &State) -> Option<NetworkDifference> {
-        let next = if before.cluster().is_none() || has_other_networks(before, state) {
+        let is_new = before.cluster().is_none() || before.proxy_gateway() != state.proxy_gateway();
+        let next = if is_new || has_other_networks(before, state) {
             let services = state.services().map(|s| Unit::Service(s.id.clone()));
             let units: BTreeSet<Unit> =
                 services.chain(state.tasks().map(|t| Unit::of(t))).collect();
@@ -261,6 +262,8 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
         let options = &service.spec.options().endpoint;
         let ports = view.published(service, options, super::PublishMode::Ingress);
         keys.extend(ports.into_iter().map(|port| Key::Port(port.frontend)));
+        let routes = view.routes(service).into_iter();
+        keys.extend(routes.map(|(frontend, _)| Key::Port(frontend)));
     }
     for task in tasks {
         if let TaskOwner::Service { name, labels, .. } = &task.owner {

@@ -8,7 +8,7 @@ pub use orch_common::labels::container::{
     REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
 };
 
-use super::{Errors, Labels, OptionError, Parse, options_of};
+use super::{Errors, Labels, OptionError, Parse, http, options_of};
 use crate::objects::role::Role;
 
 /// The options of a container.
@@ -38,6 +38,8 @@ pub struct ContainerOptions {
     pub replica_name: Option<String>,
     /// See [`API_ROLE`].
     pub api_role: Option<Role>,
+    /// See [`http::PROXY`].
+    pub http_proxy: bool,
 }
 
 /// A request for GPUs, as in `docker run --gpus`.
@@ -97,6 +99,7 @@ impl ContainerOptions {
                 PRIVILEGED => options.privileged = yes()?,
                 ENGINE_SOCKET => options.engine_socket = yes()?,
                 ATTACHED => options.attached = yes()?,
+                http::PROXY => options.http_proxy = yes()?,
                 NO_NETWORK => options.no_network = yes()?,
                 HEALTH if ["report", "replace"].contains(&value.as_str()) => {
                     options.only_reports_health = value == "report";
@@ -133,6 +136,10 @@ impl ContainerOptions {
                     options.shm_size = Some(size.ok_or_else(|| refuse("a size such as 64m"))?);
                 }
                 SECURITY_OPT => options.security = list().map(str::to_owned).collect(),
+                _ if label.starts_with(http::PREFIX) => {
+                    let label = label.clone();
+                    return Err(OptionError::OfService { label });
+                }
                 _ => {
                     return Err(OptionError::UnknownOfContainer {
                         label: label.clone(),

@@ -12,6 +12,7 @@ pub mod container;
 pub mod cron;
 pub mod endpoint;
 pub mod files;
+pub mod http;
 pub mod node;
 mod parsed;
 pub mod placement;
@@ -55,7 +56,8 @@ pub enum OptionError {
     /// There is no such option of a service.
     #[error(
         "label {label} is not known; a service's labels under \"orch.\" are: {}, {}, {}, {}, \
-         {}, {}, {}, {}, {HOST_LOSS_DELAY}, and those under \"orch.endpoint.\": {KNOWN}",
+         {}, {}, {}, {}, {HOST_LOSS_DELAY}, orch.http.PORT.hosts, \
+         and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
         rebalance::REBALANCE,
         update::CANARY,
@@ -92,9 +94,30 @@ pub enum OptionError {
     #[error(
         "label {label} is not known; a container's labels under \"orch.\" are: {PRIVILEGED}, \
          {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}, {GPUS}, {ATTACHED}, \
-         {NO_NETWORK}, {API_ROLE}, {HEALTH}, {OWN_NAMES}, {REPLICA_NAME}"
+         {NO_NETWORK}, {API_ROLE}, {HEALTH}, {OWN_NAMES}, {REPLICA_NAME}, orch.http.proxy"
     )]
     UnknownOfContainer {
+        /// The label's key.
+        label: String,
+    },
+    /// There is no such option of an HTTP route.
+    #[error(
+        "label {label} is not known; a route has the service labels orch.http.PORT.hosts, \
+         orch.http.PORT.middlewares and orch.http.PORT.protocol, with the port of the task"
+    )]
+    UnknownOfHttp {
+        /// The label's key.
+        label: String,
+    },
+    /// A port has options of an HTTP route, but no name.
+    #[error("label orch.http.{port}.hosts must name a host, or all labels of that port must go")]
+    NoHosts {
+        /// The port inside the task.
+        port: u16,
+    },
+    /// A route is among the labels of a container.
+    #[error("label {label} belongs to the service: use --label, or deploy.labels in a stack file")]
+    OfService {
         /// The label's key.
         label: String,
     },

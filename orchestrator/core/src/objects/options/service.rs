@@ -1,11 +1,13 @@
 //! All options of a service.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::balancing::Locality;
 use super::cluster::{HOST_LOSS_DELAY, host_loss_delay};
 use super::cron::Timing;
 use super::endpoint::{EndpointOptions, OPTION_PREFIX};
+use super::http::{self, HttpPort};
 use super::policy::Policy;
 use super::rebalance::{REBALANCE, is_automatic};
 use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
@@ -17,6 +19,8 @@ use super::{Errors, Labels, OptionError, Parse, cron, options_of, placement, pol
 pub struct ServiceOptions {
     /// Those of its virtual IP and its published ports.
     pub endpoint: EndpointOptions,
+    /// Its HTTP routes, by the port of its tasks.
+    pub http: BTreeMap<u16, HttpPort>,
     /// Its network policy.
     pub policy: Option<Policy>,
     /// Those of its volumes and their backups.
@@ -49,6 +53,7 @@ impl Parse for ServiceOptions {
         }
         Self {
             endpoint: EndpointOptions::parse(labels, errors),
+            http: errors.note(http::ports(labels)).unwrap_or_default(),
             policy: Policy::parse(labels, errors),
             volumes: VolumeOptions::parse(labels, errors),
             timing: Timing::parse(labels),
@@ -88,6 +93,7 @@ pub(crate) enum ServiceLabel {
     Schedule,
     Endpoint,
     Policy,
+    Http,
 }
 
 impl ServiceLabel {
@@ -104,6 +110,7 @@ impl ServiceLabel {
             _ if cron::LABELS.contains(&key) => Self::Schedule,
             _ if policy::LABELS.contains(&key) => Self::Policy,
             _ if key.starts_with(OPTION_PREFIX) => Self::Endpoint,
+            _ if key.starts_with(http::PREFIX) => Self::Http,
             _ => return None,
         })
     }

@@ -1,6 +1,6 @@
 //! A service: how many tasks of what kind, and how clients find them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -261,6 +261,9 @@ pub struct Endpoint {
     /// Retired addresses of its tasks, if clients use the addresses of tasks.
     #[serde(default)]
     pub retired: Vec<RetiredAddress>,
+    /// For each port with an HTTP route, the port of the proxy's gateway. Level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: BTreeMap<u16, u16>,
 }
 
 /// An address of an ended task that clients may still use.

@@ -12,7 +12,7 @@ use crate::ids::TokenId;
 use crate::objects::ca::RootCa;
 use crate::objects::net::Protocol;
 pub use crate::objects::role::Role;
-use crate::objects::{Labels, Meta};
+use crate::objects::{HostName, Labels, Meta};
 use crate::time::Timestamp;
 
 /// The label by which an object belongs to a stack.
@@ -125,6 +125,12 @@ pub struct Grants {
     pub images: BTreeSet<String>,
     /// Ports to publish.
     pub ports: Vec<PortRange>,
+    /// Host names to route. A wildcard stands for one or more labels. Level 5.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub hosts: BTreeSet<HostName>,
+    /// Whether it may set `traefik.*` labels while the HTTP proxy follows them. Level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub traefik_labels: bool,
 }
 
 /// Ports of one protocol, written as `PORT[-PORT][/PROTOCOL]`.

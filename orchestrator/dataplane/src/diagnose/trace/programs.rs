@@ -1,5 +1,7 @@
 //! The programs' decisions, one function for each place where packets come in.
 
+mod gateway;
+
 use std::net::IpAddr;
 
 use orch_core::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
@@ -147,34 +149,6 @@ impl<'a> Decision<'a> {
             };
         }
         self.lead_to(pool, Asked::VirtualIp, self.packet)
-    }
-
-    /// An address of the network that is neither a service's nor a task's.
-    fn inside(&mut self, vni: Vni, subnet: &Subnet) -> Vec<Outcome> {
-        let destination = self.packet.destination;
-        let is_broadcast = match (subnet.range, destination) {
-            (ipnet::IpNet::V4(range), IpAddr::V4(to)) => range.broadcast() == to,
-            _ => false,
-        };
-        if is_broadcast {
-            let step = "it is the broadcast address of the network";
-            return self.drop(step, DropReason::Multicast);
-        }
-        if destination != subnet.gateway {
-            let step = "this address is not in use in the network";
-            return self.end(step, Outcome::Answered(Answer::HostUnreachable));
-        }
-        self.say("it is the network's gateway, which every node serves");
-        let Transport::Port(_, port) = self.packet.transport else {
-            return vec![Outcome::Answered(Answer::Echo)];
-        };
-        if self.packet.transport == Transport::Port(Protocol::Udp, 53) && self.is_from_task() {
-            self.say("DNS queries for cluster names are answered here; others are forwarded");
-        }
-        if port == 53 && self.is_from_task() && !self.is_internal(vni) {
-            return self.end("the daemon's DNS server responds", Outcome::Host);
-        }
-        self.refuse("the gateway serves nothing else")
     }
 
     /// Whether a task sends it, and not the host.

@@ -5,5 +5,6 @@ pub mod floating;
 mod loopback;
 pub mod mesh;
 pub mod published;
-pub mod shared_ports;
+pub mod routes;
+mod shared_ports;
 pub mod to_v4;

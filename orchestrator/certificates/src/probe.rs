@@ -1,0 +1,142 @@
+//! Fetches a challenge by a host name, as the CA will. A failed validation counts toward the CA's
+//! limits, and this request does not.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::Request;
+use http::header::HOST;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use orch_core::http::proxy::CHALLENGE_PATH;
+use orch_core::http::renewal::{Progress, Setback};
+use orch_core::http::status::proxy_problem;
+use orch_core::objects::Certificate;
+use orchd_cluster::manager::now;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::worker::{Failure, Worker};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_ADDRESSES: usize = 8;
+/// The time in which nodes learn of a new account. A failure is reported only afterwards.
+const GRACE: Duration = Duration::from_secs(5);
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// Where a name leads.
+pub struct Found {
+    pub reaches_proxy: bool,
+    /// What DNS has returned, and what is wrong with it.
+    pub description: String,
+}
+
+/// Waits until the name leads to the proxy, or until it is time to let the CA try anyway.
+pub async fn await_name(worker: &Worker, thumbprint: &str) -> Result<Found, Failure> {
+    let mut states = worker.shared.manager.watch();
+    drop(
+        states
+            .wait_for(|state| proxy_problem(state).is_none())
+            .await,
+    );
+    let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
+    loop {
+        let found = {
+            let _permit = worker.shared.probes.acquire().await;
+            look(worker.job.name.as_str(), thumbprint).await
+        };
+        let certificate = worker.certificate()?;
+        let Certificate {
+            failure,
+            issued,
+            order,
+            ..
+        } = &*certificate;
+        let failure = failure
+            .as_ref()
+            .filter(|failure| failure.source == worker.job.source);
+        match failure {
+            _ if found.reaches_proxy => return Ok(found),
+            _ if began.elapsed() < GRACE => {}
+            Some(failure) if failure.retry_at > now() => {}
+            None if issued.is_none() && order.is_none() => {
+                worker
+                    .record(Progress::Failed(
+                        Setback::NameUnreachable,
+                        found.description,
+                    ))
+                    .await?;
+            }
+            // That includes renewals: the CA has reached this name before.
+            _ => return Ok(found),
+        }
+        sleep(pause).await;
+        pause = pause.mul_f32(1.5).min(LONGEST_PAUSE);
+    }
+}
+
+async fn look(name: &str, thumbprint: &str) -> Found {
+    let resolved = timeout(TIMEOUT, tokio::net::lookup_host((name, 80))).await;
+    let addresses = match resolved.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(addresses) => BTreeSet::from_iter(addresses.take(MAX_ADDRESSES)),
+        Err(error) => {
+            let description = format!(
+                "DNS has no address for {name} ({error}): point it to a node or a floating IP"
+            );
+            return Found {
+                reaches_proxy: false,
+                description,
+            };
+        }
+    };
+    let faults = addresses.iter().map(|address| async move {
+        let fetched = timeout(TIMEOUT, fetch(*address, name, thumbprint)).await;
+        let error = fetched.map_err(|_| anyhow!("timed out")).flatten().err()?;
+        Some(format!(
+            "{address} does not lead to the proxy ({})",
+            error.root_cause()
+        ))
+    });
+    let fault = join_all(Vec::from_iter(faults))
+        .await
+        .into_iter()
+        .flatten()
+        .next();
+    let list = Vec::from_iter(addresses.iter().map(|address| address.ip().to_string())).join(", ");
+    Found {
+        reaches_proxy: fault.is_none(),
+        description: match fault {
+            Some(fault) => format!("DNS returns {list} for {name}, and {fault}"),
+            None => format!("DNS returns {list} for {name}"),
+        },
+    }
+}
+
+/// Follows no redirect and shows no body, because a deployer may control where the name leads.
+async fn fetch(address: SocketAddr, name: &str, thumbprint: &str) -> anyhow::Result<()> {
+    let token = format!("orchd-{:x}", rand::random::<u64>());
+    let request = Request::get(format!("http://{address}{CHALLENGE_PATH}{token}"));
+    let request = request.header(HOST, name).body(Empty::<Bytes>::new())?;
+    let response = Client::builder(TokioExecutor::new())
+        .build_http()
+        .request(request)
+        .await?;
+    ensure!(
+        response.status().is_success(),
+        "status {}",
+        response.status().as_u16()
+    );
+    let body = Limited::new(response.into_body(), 1024)
+        .collect()
+        .await
+        .ok();
+    let body = body
+        .map(|body| body.to_bytes())
+        .filter(|body| *body == format!("{token}.{thumbprint}"));
+    body.map(drop).context("another server responds")
+}

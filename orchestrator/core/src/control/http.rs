@@ -1,0 +1,220 @@
+//! What operators change about the HTTP proxy, its middlewares and its certificates.
+
+use std::collections::BTreeMap;
+
+use orch_common::labels::http::NAME;
+use serde::{Deserialize, Serialize};
+
+use super::ControlError;
+use super::network::create_network;
+use crate::http::{certificates, routes};
+use crate::ids::NetworkId;
+use crate::objects::http::certificate::Issuer;
+use crate::objects::http::middleware::Middleware;
+use crate::objects::http::settings::AcmeSettings;
+use crate::objects::token::stack_of;
+use crate::objects::{Certificate, HostName, HttpSettings, Meta, NetworkSpec};
+use crate::store::{ObjectKey, Tx};
+
+/// All middlewares are in one object.
+const MAX_MIDDLEWARES: usize = 100;
+
+/// A change of HTTPS by host name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HttpCommand {
+    /// Provides the proxy's network, and replaces the settings. The client deploys the proxy.
+    Enable {
+        /// Where certificates are ordered.
+        acme: Option<AcmeSettings>,
+        /// Whether the proxy follows `traefik.*` labels.
+        traefik_labels: bool,
+    },
+    /// Stops routing. Settings and certificates stay.
+    Disable,
+    /// Creates or replaces a middleware.
+    SetMiddleware {
+        /// Its name in labels.
+        name: String,
+        /// What it does.
+        middleware: Middleware,
+    },
+    /// Removes a middleware that no route uses.
+    RemoveMiddleware(String),
+    /// Creates a certificate, or changes its issuer. The current one is served until it is replaced.
+    SetCertificate {
+        /// Its name.
+        name: HostName,
+        /// How it is obtained.
+        issuer: Issuer,
+    },
+    /// Ends the wait for a renewal or a retry.
+    RenewCertificate(HostName),
+    /// Removes a certificate with its key.
+    RemoveCertificate(HostName),
+}
+
+pub(super) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlError> {
+    let mut settings = tx.http().cloned().map_or_else(|| new_settings(tx), Ok)?;
+    match command {
+        HttpCommand::Enable {
+            acme,
+            traefik_labels,
+        } => {
+            for service in tx.services().filter(|_| traefik_labels) {
+                routes::check_traefik_labels(&service.spec)
+                    .map_err(ControlError::FailedPrecondition)?;
+            }
+            settings.network = Some(provide_network(tx)?);
+            settings.traefik_labels = traefik_labels;
+            set_acme(tx, &mut settings, acme);
+        }
+        HttpCommand::Disable => settings.network = None,
+        HttpCommand::SetMiddleware { name, middleware } => {
+            set_middleware(&mut settings, name, middleware)?
+        }
+        HttpCommand::RemoveMiddleware(name) => {
+            if let Some(route) =
+                routes::all(tx).find(|route| route.options.middlewares.contains(&name))
+            {
+                let user = &route.service.spec.name;
+                let message = format!("middleware {name} is in use by service {user}");
+                return Err(ControlError::FailedPrecondition(message));
+            }
+            let removed = settings.middlewares.remove(&name);
+            removed.ok_or_else(|| ControlError::not_found("middleware", name))?;
+        }
+        HttpCommand::SetCertificate { name, issuer } => set_certificate(tx, name, issuer)?,
+        HttpCommand::RenewCertificate(name) => {
+            let mut certificate = find(tx, &name)?;
+            certificate.failure = None;
+            if let Some(issued) = &mut certificate.issued {
+                issued.renew_at = Some(tx.now());
+            }
+            tx.put(certificate);
+        }
+        HttpCommand::RemoveCertificate(name) => remove_certificate(tx, name)?,
+    }
+    if tx.http() != Some(&settings) {
+        tx.put(settings);
+    }
+    Ok(())
+}
+
+fn new_settings(tx: &Tx<'_>) -> Result<HttpSettings, ControlError> {
+    let cluster = tx
+        .cluster()
+        .ok_or_else(|| ControlError::not_found("swarm", "default"))?;
+    Ok(HttpSettings {
+        id: cluster.id.clone(),
+        meta: Meta::default(),
+        network: None,
+        traefik_labels: false,
+        acme: None,
+        account: None,
+        middlewares: BTreeMap::new(),
+        authorities: BTreeMap::new(),
+    })
+}
+
+/// An operator may have created the network, to choose its ranges or to give it IPv6.
+fn provide_network(tx: &mut Tx<'_>) -> Result<NetworkId, ControlError> {
+    let Some(network) = tx.network_by_name(NAME) else {
+        return create_network(
+            tx,
+            NetworkSpec {
+                name: NAME.to_owned(),
+                ..NetworkSpec::default()
+            },
+        );
+    };
+    let (spec, mut members) = (&network.spec, tx.services_in(Some(&network.id)));
+    let is_shared = members.any(|service| !service.spec.task.container.options().http_proxy);
+    match is_shared || spec.attachable || spec.ingress || stack_of(&spec.labels).is_some() {
+        true => Err(ControlError::FailedPrecondition(format!(
+            "network {NAME} is attachable, belongs to a stack or has other services, but must be \
+             the proxy's alone: remove it"
+        ))),
+        false => Ok(network.id.clone()),
+    }
+}
+
+/// Corrected settings are tried at once. Accounts, orders and limits belong to one server.
+fn set_acme(tx: &mut Tx<'_>, settings: &mut HttpSettings, acme: Option<AcmeSettings>) {
+    if settings.acme == acme {
+        return;
+    }
+    let [old, new] = [&settings.acme, &acme].map(|acme| acme.as_ref().map(|acme| &acme.directory));
+    let is_other_server = old != new;
+    let unfinished = tx
+        .certificates()
+        .filter(|certificate| certificate.failure.is_some() || certificate.order.is_some());
+    for mut certificate in Vec::from_iter(unfinished.map(|found| Certificate::clone(found))) {
+        certificate.failure = None;
+        if is_other_server {
+            (certificate.order, certificate.rejections) = (None, Vec::new());
+        }
+        tx.put(certificate);
+    }
+    settings.account.take_if(|_| is_other_server);
+    settings.acme = acme;
+}
+
+fn set_middleware(
+    settings: &mut HttpSettings,
+    name: String,
+    middleware: Middleware,
+) -> Result<(), ControlError> {
+    let is_plain = name
+        .bytes()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+    if !is_plain || !(1..=63).contains(&name.len()) || name.starts_with("orch-") {
+        return Err(ControlError::invalid(format!(
+            "invalid middleware name {name:?}: use up to 63 lowercase letters, digits, - and _, \
+             and do not begin with orch-"
+        )));
+    }
+    settings.middlewares.insert(name, middleware);
+    match settings.middlewares.len() > MAX_MIDDLEWARES {
+        true => Err(ControlError::ResourceExhausted(format!(
+            "a swarm can have at most {MAX_MIDDLEWARES} middlewares"
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn find(tx: &Tx<'_>, name: &HostName) -> Result<Certificate, ControlError> {
+    let found = tx.certificate(name).map(|found| Certificate::clone(found));
+    found.ok_or_else(|| ControlError::not_found("certificate", name))
+}
+
+fn set_certificate(tx: &mut Tx<'_>, name: HostName, issuer: Issuer) -> Result<(), ControlError> {
+    if name.is_wildcard() && issuer == Issuer::Http {
+        return Err(ControlError::invalid(format!(
+            "the HTTP challenge cannot prove the wildcard {name}: use --issuer dns, \
+             --issuer cluster or --secret"
+        )));
+    }
+    certificates::source(tx, &issuer).map_err(ControlError::FailedPrecondition)?;
+    let mut certificate =
+        find(tx, &name).unwrap_or_else(|_| Certificate::new(name, issuer.clone()));
+    if certificate.issuer != issuer {
+        (certificate.order, certificate.failure) = (None, None);
+    }
+    (certificate.issuer, certificate.is_automatic) = (issuer, false);
+    tx.put(certificate);
+    Ok(())
+}
+
+fn remove_certificate(tx: &mut Tx<'_>, name: HostName) -> Result<(), ControlError> {
+    let is_wanted = certificates::wanted(tx)
+        .iter()
+        .any(|wanted| wanted.name == name);
+    if find(tx, &name)?.is_automatic && is_wanted {
+        return Err(ControlError::FailedPrecondition(format!(
+            "certificate {name} is in use by a route, and would be ordered again: to replace it, \
+             run \"orchctl certificate renew {name}\""
+        )));
+    }
+    tx.remove(ObjectKey::Certificate(name));
+    Ok(())
+}

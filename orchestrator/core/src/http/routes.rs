@@ -1,0 +1,169 @@
+//! The routes of all services, and the rules for adding one.
+
+use std::collections::BTreeMap;
+
+use crate::objects::options::http::{HttpPort, Location, PREFIX, PROXY, traefik_labels};
+use crate::objects::token::stack_of;
+use crate::objects::{Service, ServiceSpec};
+use crate::refusal::ControlError;
+use crate::store::State;
+
+/// The highest priority of a router in `traefik.*` labels. orchd's own routers are above it.
+pub const MAX_LABEL_PRIORITY: i64 = u32::MAX as i64;
+
+/// A location, and the port to which it leads.
+#[derive(Debug, Clone, Copy)]
+pub struct Route<'a> {
+    /// The requests.
+    pub location: &'a Location,
+    /// The service.
+    pub service: &'a Service,
+    /// The port of its tasks.
+    pub port: u16,
+    /// The labels of that port.
+    pub options: &'a HttpPort,
+}
+
+/// The routes in the labels of all services.
+pub fn all(state: &State) -> impl Iterator<Item = Route<'_>> {
+    state.routed_services().flat_map(|service| {
+        service
+            .spec
+            .options()
+            .http
+            .iter()
+            .flat_map(move |(port, options)| {
+                options.locations.iter().map(move |location| Route {
+                    location,
+                    service,
+                    port: *port,
+                    options,
+                })
+            })
+    })
+}
+
+/// The route of each location. Services of one stack may claim the same one, so that a deployment
+/// can hand it over in any order. The older service keeps it until its label is removed.
+pub fn active(state: &State) -> BTreeMap<&Location, Route<'_>> {
+    let mut active = BTreeMap::new();
+    for route in all(state) {
+        let known = active.entry(route.location).or_insert(route);
+        if route.service.meta.created_at < known.service.meta.created_at {
+            *known = route;
+        }
+    }
+    active
+}
+
+/// Fails unless a service may have this spec, as far as the proxy is concerned.
+pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+    check_names(state, spec).map_err(ControlError::FailedPrecondition)?;
+    check_middlewares(state, spec).map_err(ControlError::FailedPrecondition)?;
+    check_network(state, spec).map_err(ControlError::InvalidArgument)?;
+    match state.follows_traefik_labels() {
+        true => check_traefik_labels(spec).map_err(ControlError::InvalidArgument),
+        false => Ok(()),
+    }
+}
+
+fn locations(spec: &ServiceSpec) -> impl Iterator<Item = &Location> {
+    spec.options()
+        .http
+        .values()
+        .flat_map(|port| &port.locations)
+}
+
+fn check_names(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+    if spec.options().http.is_empty() {
+        return Ok(());
+    }
+    for route in all(state).filter(|route| route.service.spec.name != spec.name) {
+        let (taken, stack) = (&route.location.host, stack_of(&route.service.spec.labels));
+        let overlaps = |own: &&Location| own.host.covers(taken) || taken.covers(&own.host);
+        if stack != stack_of(&spec.labels)
+            && let Some(own) = locations(spec).find(overlaps)
+        {
+            return Err(format!(
+                "host name {} is taken: service {} has {taken}, and a name belongs to one stack",
+                own.host, route.service.spec.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn check_middlewares(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+    let exists = |name: &str| {
+        state
+            .http()
+            .is_some_and(|http| http.middlewares.contains_key(name))
+    };
+    for (port, options) in &spec.options().http {
+        if let Some(name) = options.middlewares.iter().find(|name| !exists(name)) {
+            return Err(format!(
+                "label {PREFIX}{port}.middlewares: there is no middleware {name:?}; an operator \
+                 defines one with \"orchctl http middleware set\""
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whoever is on the proxy's network reaches every routed port, past its middlewares.
+fn check_network(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+    let Some(network) = state.proxy_network() else {
+        return Ok(());
+    };
+    let is_attached = spec
+        .networks()
+        .iter()
+        .any(|config| config.target == network.id);
+    match is_attached && !spec.task.container.options().http_proxy {
+        true => Err(format!(
+            "network {} is only for containers with the label {PROXY}: a route needs no network",
+            network.spec.name
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Refuses the labels by which a router could come before orchd's own.
+pub(crate) fn check_traefik_labels(spec: &ServiceSpec) -> Result<(), String> {
+    for (label, value) in traefik_labels(&spec.labels) {
+        let key = label.to_lowercase();
+        let is_low = value
+            .parse()
+            .is_ok_and(|priority: i64| priority <= MAX_LABEL_PRIORITY);
+        let obstacle = match Vec::from_iter(key.split('.'))[1..] {
+            ["tcp", ..] => "a TCP router comes before all of them; publish a port instead",
+            ["http", "routers", _, "priority", ..] if !is_low => "use a priority below 2^32",
+            _ => continue,
+        };
+        return Err(format!(
+            "label {label} of service {} could override orch.http names: {obstacle}",
+            spec.name
+        ));
+    }
+    Ok(())
+}
+
+/// Warnings about routes that get no requests.
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    if spec.options().http.is_empty() {
+        return Vec::new();
+    }
+    if state.proxy_network().is_none() {
+        return vec![format!(
+            "{PREFIX}* labels have no effect until \"orchctl http enable\""
+        )];
+    }
+    let active = active(state);
+    let shadowed = locations(spec).filter_map(|location| {
+        let holder = &active.get(location)?.service.spec.name;
+        (*holder != spec.name).then(|| {
+            format!("service {holder} has {location} too: the older service gets its requests")
+        })
+    });
+    shadowed.collect()
+}

@@ -1,0 +1,111 @@
+//! What users are told about routes and certificates: in lists, `why`, the web UI and metrics.
+
+use std::time::Duration;
+
+use super::certificates::{by_host, source};
+use super::routes::{self, Route};
+use crate::objects::{Certificate, HostName};
+use crate::store::State;
+use crate::time::Timestamp;
+
+/// How long before its expiry a certificate from a secret is a problem, at most.
+const NOTICE: Duration = Duration::from_secs(14 * 86_400);
+
+/// A route with its certificate.
+#[derive(Debug)]
+pub struct RouteStatus<'a> {
+    /// The route.
+    pub route: Route<'a>,
+    /// Its certificate, which may not be issued yet.
+    pub certificate: Option<&'a Certificate>,
+    /// Why clients get an error or a warning, or soon will. The service's own tasks do not count.
+    pub problem: Option<String>,
+}
+
+/// All routes, in the order of their locations.
+pub fn routes(state: &State, now: Timestamp) -> Vec<RouteStatus<'_>> {
+    let (active, certificates) = (routes::active(state), by_host(state));
+    let of_proxy = proxy_problem(state);
+    let mut all = Vec::from_iter(routes::all(state).map(|route| {
+        let host = &route.location.host;
+        let certificate = certificates.get(host).copied().flatten();
+        let holder = active
+            .get(route.location)
+            .filter(|active| active.service.id != route.service.id);
+        let shadowed =
+            holder.map(|active| format!("service {} gets its requests", active.service.spec.name));
+        let problem = of_proxy
+            .map(str::to_owned)
+            .or(shadowed)
+            .or_else(|| match certificate {
+                Some(certificate) => certificate_problem(state, certificate, now),
+                None => lack_of_certificate(state, host),
+            });
+        RouteStatus {
+            route,
+            certificate,
+            problem,
+        }
+    }));
+    all.sort_by_key(|status| status.route.location);
+    all
+}
+
+/// Why no request is served at all.
+pub fn proxy_problem(state: &State) -> Option<&'static str> {
+    let Some(network) = state.proxy_network() else {
+        return Some("the proxy is not enabled: run \"orchctl http enable\"");
+    };
+    let is_served = state.tasks_in(&network.id).any(|task| task.is_serving());
+    (!is_served).then_some("no task of the proxy is running: see \"orchctl why orch-http\"")
+}
+
+/// What is wrong with a certificate. Waiting for the first attempt is not a problem.
+pub fn certificate_problem(
+    state: &State,
+    certificate: &Certificate,
+    now: Timestamp,
+) -> Option<String> {
+    let cause = match source(state, &certificate.issuer) {
+        Ok(source) => {
+            let failure = certificate
+                .failure
+                .as_ref()
+                .filter(|failure| failure.source == source);
+            failure.map(|failure| failure.message.clone())
+        }
+        Err(missing) => Some(missing),
+    };
+    let Some(issued) = &certificate.issued else {
+        return cause.map(|cause| format!("no certificate yet: {cause}"));
+    };
+    let expiry = issued.leaf.not_after;
+    let notice = NOTICE.min(expiry.since(issued.leaf.not_before) / 4);
+    let cause = match (cause, issued.renew_at) {
+        (Some(cause), _) => cause,
+        (None, None) if expiry.before(notice) <= now => "update its secret".to_owned(),
+        (None, Some(_)) if expiry <= now => "its renewal is pending".to_owned(),
+        (None, _) => return None,
+    };
+    let verb = if expiry <= now { "expired" } else { "expires" };
+    Some(format!(
+        "the certificate {verb} at {} and is not renewed: {cause}",
+        expiry.to_utc_text()
+    ))
+}
+
+fn lack_of_certificate(state: &State, host: &HostName) -> Option<String> {
+    let create = format!("\"orchctl certificate create '{host}'\"");
+    if host.is_wildcard() {
+        return Some(format!(
+            "a wildcard gets no automatic certificate: run {create} with --issuer dns, \
+             --issuer cluster or --secret"
+        ));
+    }
+    state.http()?.acme.is_none().then(|| {
+        format!(
+            "no certificate: run \"orchctl http enable --acme-email ADDRESS\", or {create} with \
+             --issuer cluster or --secret"
+        )
+    })
+}
