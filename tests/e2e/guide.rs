@@ -209,9 +209,8 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
 /// The page must show exactly the files that `cargo xtask test proxies` runs with the real proxies.
 #[test]
 fn guide_page_about_proxies_shows_the_files_that_are_tested() -> Result<()> {
-    let stack = include_str!("../../packaging/files/usr/share/orchd/traefik.yml");
     let haproxy = include_str!("../proxies/haproxy.cfg");
-    let tested = [("traefik.yml", stack), ("haproxy.cfg", haproxy)];
+    let tested = [("haproxy.cfg", haproxy)];
     let tested = tested.map(|(name, text)| (name.to_owned(), text.to_owned()));
     assert_eq!(Page::read("proxies.md")?.files, tested);
     Ok(())
