@@ -2,6 +2,7 @@
 
 mod client;
 mod encryption;
+mod https;
 mod networks;
 mod nonsense;
 mod released;

@@ -19,6 +19,12 @@ pub struct Rights {
     pub images: Vec<String>,
     /// What it may publish, as `PORT[-PORT][/PROTOCOL]`.
     pub ports: Vec<String>,
+    /// Host names that it may route. A wildcard stands for one or more labels.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    /// Whether it may set `traefik.*` labels while the HTTP proxy follows them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub traefik_labels: bool,
 }
 
 /// The body of `POST /orch/tokens`.

@@ -8,6 +8,7 @@ mod address;
 mod artifact;
 mod backup_schedule;
 mod cluster;
+mod http;
 mod net;
 mod plan;
 mod policy;
@@ -26,6 +27,10 @@ pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackV
 pub use backup_schedule::{BackupSchedule, BackupScheduleSpec, RestoredSwarm, SwarmSnapshot};
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
+};
+pub use http::{
+    Acme, AcmeSpec, Certificate, CertificateSpec, Http, HttpCa, HttpRoute, HttpSpec, Middleware,
+    MiddlewareSpec,
 };
 pub use net::{
     Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::TaskMemory;
+use super::{HttpRoute, TaskMemory};
 
 /// `GET /orch/why`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub struct Reasons {
     pub ejections: Option<Ejections>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<TaskMemory>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<HttpRoute>,
 }
 
 /// The tasks that load balancers avoid, because connections to them have failed.

@@ -1,14 +1,15 @@
 //! What the audit log says about a command: its object, and the names of the changed fields.
 
 use orch_api_types::text::short_list;
-use orch_core::control::{AddressCommand, Command, TokenCommand, VolumeCommand};
+use orch_core::control::{AddressCommand, Command, HttpCommand, TokenCommand, VolumeCommand};
 use orch_core::ids::{FileId, NetworkId, NodeId, ServiceId};
 use orch_core::objects::ServiceSpec;
+use orch_core::objects::http::settings::AcmeSettings;
 use orch_core::store::State;
 use orch_units::show_range;
 use serde_json::{Value, json};
 
-use crate::convert::{cluster, node, service};
+use crate::convert::{acme, cluster, node, service};
 
 /// Maps whose keys are the user's. A key could be as private as a value.
 const MAPS: [&str; 3] = ["Labels", "Options", "Sysctls"];
@@ -85,6 +86,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         Command::Volume(_)
         | Command::Address(_)
         | Command::Backup(_)
+        | Command::Http(_)
         | Command::Token(_)
         | Command::UpdateCluster { .. } => None,
     })
@@ -124,12 +126,28 @@ fn fields(state: &State, command: &Command) -> Option<Vec<String>> {
             json!(api.map(|it| json!({"Enabled": it.is_enabled, "Port": it.port, "Names": it.names, "CA": it.ca.certificate_pem})))
         });
         (old, new)
+    } else if let Command::Http(HttpCommand::Enable {
+        acme,
+        traefik_labels,
+    }) = command
+    {
+        let old = state.http().and_then(|settings| settings.acme.as_ref());
+        (
+            http_settings(old, state.follows_traefik_labels()),
+            http_settings(acme.as_ref(), *traefik_labels),
+        )
     } else {
         return None;
     };
     let mut names = Vec::new();
     differences("", &old, &new, &mut names);
     Some(names)
+}
+
+fn http_settings(server: Option<&AcmeSettings>, traefik_labels: bool) -> Value {
+    let mut fields = json!(server.map(acme::render).unwrap_or_default());
+    fields["EabKey"] = json!(server.and_then(|server| Some(&server.binding.as_ref()?.key.0)));
+    json!({"Acme": fields, "TraefikLabels": traefik_labels})
 }
 
 fn differences(path: &str, old: &Value, new: &Value, names: &mut Vec<String>) {

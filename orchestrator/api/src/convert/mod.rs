@@ -7,6 +7,7 @@
 //! Nothing here reads the store or the network; names of networks are resolved by the caller
 //! ([`task_spec::resolve_networks`]).
 
+pub mod acme;
 pub mod address;
 #[cfg(test)]
 pub mod any_spec;
@@ -18,6 +19,7 @@ mod external_ca;
 pub mod file;
 pub mod generic;
 pub mod history;
+pub mod https;
 pub mod ignored;
 mod log_driver;
 pub mod lossless;

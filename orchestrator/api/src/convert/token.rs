@@ -1,8 +1,8 @@
 //! Tokens and their rights.
 
 use orch_api_types::orch;
-use orch_core::objects::Token;
 use orch_core::objects::token::{Grants, PortRange, Rights, Role};
+use orch_core::objects::{HostName, Token};
 
 use super::ConvertError;
 use super::scalar::rfc3339;
@@ -14,6 +14,11 @@ pub fn decode_rights(wire: orch::Rights) -> Result<Rights, ConvertError> {
     })?;
     let ports = wire.ports.iter().map(|port| port.parse::<PortRange>());
     let ports = ports.collect::<Result<_, _>>();
+    let hosts: Result<_, _> = wire
+        .hosts
+        .iter()
+        .map(|host| host.trim().parse::<HostName>())
+        .collect();
     Ok(Rights {
         role,
         stacks: wire.stacks.into_iter().collect(),
@@ -23,6 +28,8 @@ pub fn decode_rights(wire: orch::Rights) -> Result<Rights, ConvertError> {
             configs: wire.configs.into_iter().collect(),
             images: wire.images.into_iter().collect(),
             ports: ports.map_err(|reason| ConvertError::invalid("Ports", reason))?,
+            hosts: hosts.map_err(|reason| ConvertError::invalid("Hosts", reason))?,
+            traefik_labels: wire.traefik_labels,
         },
     })
 }
@@ -41,6 +48,8 @@ pub fn render_rights(rights: &Rights) -> orch::Rights {
         configs: grants.configs.into_iter().collect(),
         images: grants.images.into_iter().collect(),
         ports: grants.ports.iter().map(PortRange::to_string).collect(),
+        hosts: grants.hosts.iter().map(HostName::to_string).collect(),
+        traefik_labels: grants.traefik_labels,
     }
 }
 

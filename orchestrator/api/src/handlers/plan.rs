@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
+use crate::convert::https;
 use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;
@@ -136,6 +137,7 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .map(|status| status.message.clone()),
         ejections: None,
         memory: Some(next_task(usage, service)),
+        routes: https::routes(state, now(), |routed| routed.id == service.id),
         is_job: service.runs_once(),
         lost_volumes: match exhausted.is_empty() {
             true => Vec::new(),

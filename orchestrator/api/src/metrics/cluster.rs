@@ -38,6 +38,7 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
         super::volumes::describe(&state, sheet);
         super::backup::describe(&state, sheet);
         super::addresses::describe(&state, sheet);
+        super::https::describe(&state, sheet);
         each_node(&state, sheet);
         nodes(&state, &manager.group(), sheet);
         networks(&state, sheet);

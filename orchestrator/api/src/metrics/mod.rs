@@ -5,6 +5,7 @@ mod addresses;
 mod backup;
 mod cluster;
 mod host;
+mod https;
 mod sheet;
 mod usage;
 mod volumes;

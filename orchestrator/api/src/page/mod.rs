@@ -14,6 +14,7 @@ mod actions;
 mod assets;
 mod details;
 mod feed;
+pub mod https;
 mod login;
 mod recorder;
 mod streams;

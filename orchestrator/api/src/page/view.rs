@@ -64,6 +64,7 @@ pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> V
         .filter(|ip| !ip.problem.is_empty())
         .take(WARNINGS);
     warnings.extend(troubled.map(|ip| format!("Floating IP {}: {}", ip.address, ip.problem)));
+    warnings.extend(super::https::warnings(state, scope, now()).take(WARNINGS));
     let (sentence, tone) = sentence(state, &services);
     let tone = if leader.is_none() { "bad" } else { tone };
     let summary =
@@ -219,6 +220,7 @@ fn service(state: &State, service: &Service, health: &Health<'_>) -> Value {
         "why": why(state, service, health),
         "schedule": schedule(state, service, health),
         "ports": ports.collect::<Vec<_>>(),
+        "urls": super::https::urls(service),
     })
 }
 

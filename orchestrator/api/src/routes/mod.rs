@@ -22,7 +22,7 @@ use crate::handlers::{
     nodes, plan, rebalance, remote_api, schedules, services, stack_volumes, swarm, system, tasks,
     tokens, usage, volumes,
 };
-use crate::handlers::{backup_schedule, bans, containers, prune};
+use crate::handlers::{backup_schedule, bans, certificates, containers, https, prune};
 use crate::page;
 use crate::peers::remote;
 
@@ -158,6 +158,8 @@ pub fn of_the_cluster() -> Router<Api> {
         .merge(addresses::routes())
         .merge(backup_schedule::routes())
         .merge(bans::routes())
+        .merge(certificates::routes())
+        .merge(https::routes())
         .merge(net::policy::routes())
         .merge(tokens::routes())
         .merge(volumes::routes())

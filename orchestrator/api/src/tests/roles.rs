@@ -60,10 +60,10 @@ async fn each_of_our_routes_has_an_entry_in_the_table() {
 }
 
 /// A client of the API over TLS, without the TLS.
-struct Client(axum::Router, String);
+pub(super) struct Client(axum::Router, String);
 
 impl Client {
-    async fn with(host: &Host, api: &Api, name: &str, rights: Value) -> Self {
+    pub(super) async fn with(host: &Host, api: &Api, name: &str, rights: Value) -> Self {
         let created = host
             .want(
                 "POST",
@@ -90,7 +90,7 @@ impl Client {
             .unwrap()
     }
 
-    async fn ask(&self, request: &str, body: Value) -> (StatusCode, String) {
+    pub(super) async fn ask(&self, request: &str, body: Value) -> (StatusCode, String) {
         let response = self.send(request, &body.to_string()).await;
         let status = response.status();
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
@@ -98,7 +98,7 @@ impl Client {
     }
 }
 
-async fn enabled() -> (Host, Api) {
+pub(super) async fn enabled() -> (Host, Api) {
     let host = Host::start().await;
     let next = Box::new(orch_core::objects::token::RemoteApi {
         is_enabled: true,
@@ -130,7 +130,8 @@ fn lowest_role(route: &Route) -> Role {
     let objects = "(services|tasks|networks|secrets|configs|nodes)";
     if is(&format!(
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
-    )) {
+    )) || is("GET /orch/(http/.*|certificates.*)")
+    {
         Role::Viewer
     } else if is(".* /orch/bans.*") {
         Role::Bouncer

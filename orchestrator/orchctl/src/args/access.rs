@@ -55,6 +55,12 @@ pub struct TokenCreate {
     /// Let a deployer push and use images of this repository
     #[arg(long, value_name = "REPOSITORY", value_delimiter = ',')]
     pub image: Vec<String>,
+    /// Let a deployer route this host name, or all names below a wildcard such as '*.example.com'
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub hostname: Vec<String>,
+    /// Let a deployer set traefik.* labels while the HTTP proxy follows them
+    #[arg(long)]
+    pub traefik_labels: bool,
     /// Lifetime, such as 12h or 90d [default: never expires]
     #[arg(long, value_name = "DURATION")]
     pub expires: Option<Lifetime>,

@@ -14,6 +14,7 @@ mod context;
 #[cfg(test)]
 mod documented;
 mod file;
+mod http;
 mod image;
 mod net;
 mod network;
@@ -51,6 +52,7 @@ pub use compose_deployed::{
 pub use connection::{ConnectionFlags, PRECEDENCE};
 pub use context::ContextCommand;
 pub use file::{FileCommand, FileCreate, FileInspect, FileUpdate};
+pub use http::{CertificateCommand, HttpCommand, HttpEnable, MiddlewareCommand, NameListFlags};
 pub use image::ImageCommand;
 pub use net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
 pub use network::{
@@ -122,6 +124,12 @@ pub enum Command {
     /// Manage floating IPs
     #[command(subcommand)]
     Address(AddressCommand),
+    /// Serve HTTPS by host name
+    #[command(subcommand)]
+    Http(HttpCommand),
+    /// Manage the certificates of host names
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
     /// Check and suggest network policy
     #[command(subcommand)]
     Policy(PolicyCommand),

@@ -9,6 +9,7 @@ mod doctor;
 mod fields;
 mod file;
 mod filters;
+mod http;
 mod image;
 mod inspect;
 mod lookup;
@@ -47,6 +48,8 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Service(command) => service::run(&client()?, command).await,
         Command::Network(command) => network::run(&client()?, command).await,
         Command::Address(command) => address::run(&client()?, command).await,
+        Command::Http(command) => http::run(&client()?, command).await,
+        Command::Certificate(command) => http::certificate(&client()?, command).await,
         Command::Volume(command) => volume::run(&client()?, command).await,
         Command::Stack(command) => stack::run(&client()?, command).await,
         Command::Compose(args) => compose::run(endpoint(), args).await,

@@ -20,6 +20,7 @@ pub mod outline;
 mod placement;
 mod proxies;
 mod recall;
+mod routes;
 pub mod swaps;
 #[cfg(test)]
 mod tests;
@@ -265,6 +266,7 @@ impl Project {
             }
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
+            self.write_routes(name, plan, &mut keys);
             volumes::move_by_default(&mut keys);
             ensure!(
                 key == *name || !self.services.contains_key(&key),

@@ -8,6 +8,7 @@ pub mod endpoint_options;
 pub mod host_options;
 pub mod network;
 pub mod node;
+pub mod proxy;
 mod resolved;
 pub mod schedule;
 pub mod swarm;

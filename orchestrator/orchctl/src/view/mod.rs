@@ -4,6 +4,7 @@ mod artifact;
 mod cluster;
 mod context;
 mod file;
+pub mod http;
 mod networking;
 mod processes;
 mod services;

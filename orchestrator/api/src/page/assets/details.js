@@ -79,6 +79,7 @@ function OfService({ service, task, view }) {
     ["Schedule", schedule && runs(schedule)],
     ["Stack", stack],
     ["Ports", ports.join(", ")],
+    ["URLs", service.urls?.join(", ")],
     ["Traffic", html`<${TrafficLine} name=${name} rates=${view.rates} />`],
     ["Image", image],
   ];

@@ -83,6 +83,7 @@
  * @property {string | null} why
  * @property {Schedule | null} schedule
  * @property {string[]} ports
+ * @property {string[]} [urls]
  */
 
 /**

@@ -51,6 +51,8 @@ async fn create(client: &Client, args: TokenCreate) -> Result<()> {
             configs: args.config,
             images: args.image,
             ports: args.port,
+            hosts: args.hostname,
+            traefik_labels: args.traefik_labels,
         },
         lifetime: args.expires.map(|lifetime| lifetime.0),
         certificate: args.context.is_some(),

@@ -18,7 +18,7 @@ use super::{Cluster, attached, check, deployed, import, read_stack};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::commands::stack::deploy::{Deployment, Options};
 use crate::commands::stack::started::Goal;
-use crate::commands::{fail_with, image, stack::remove_one, warn};
+use crate::commands::{fail_with, http, image, stack::remove_one, warn};
 use crate::output;
 use crate::project::directory::shown;
 use crate::project::outline::{self, Ties};
@@ -95,6 +95,7 @@ pub async fn run(
         deployment.wait_for_each(Goal::Ready).await?;
     }
     prepared.finish(cluster).await?;
+    http::announce(client, &services).await;
     match args.detach || args.wait {
         true => Ok(()),
         false => attached::follow(cluster, &name, &services, (started, ending)).await,

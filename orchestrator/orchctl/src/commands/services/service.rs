@@ -132,13 +132,15 @@ pub struct Fetched {
     /// Its id.
     pub id: String,
     version: u64,
-    spec: Value,
+    /// Its spec.
+    pub spec: Value,
     previous_spec: Value,
     /// The state of its last update.
-    update_state: Value,
+    pub update_state: Value,
 }
 
-async fn fetch(client: &Client, reference: &str) -> Result<Fetched> {
+/// The service with a name or an ID.
+pub async fn fetch(client: &Client, reference: &str) -> Result<Fetched> {
     let path = format!("/services/{}", segment(reference));
     let text = client.get(&path).text().await?;
     let mut service: Value = serde_json::from_str(&text)?;
@@ -167,7 +169,8 @@ pub async fn wish(client: &Client, id: &str, state: &Value, before: &Value) -> R
     Ok(Wish::during_rollback(before, &after["Spec"]))
 }
 
-async fn post(
+/// Sends an update, and returns what to wait for.
+pub async fn post(
     client: &Client,
     service: &Fetched,
     spec: &Value,
@@ -359,7 +362,8 @@ async fn tasks(client: &Client, mut args: ServicePs) -> Result<()> {
     fail_with(failures)
 }
 
-fn is_not_found(error: &anyhow::Error) -> bool {
+/// Whether the daemon said that the object does not exist.
+pub fn is_not_found(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<crate::client::Error>()
         .is_some_and(crate::client::Error::is_not_found)

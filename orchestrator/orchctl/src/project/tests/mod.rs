@@ -9,6 +9,7 @@ use super::*;
 
 mod compose_habits;
 mod nested;
+mod routes;
 
 fn version(number: u8) -> Version {
     Version {

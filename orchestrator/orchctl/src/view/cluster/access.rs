@@ -66,10 +66,12 @@ pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
             ("secret", &rights.secrets),
             ("config", &rights.configs),
             ("image", &rights.images),
+            ("hostname", &rights.hosts),
         ];
         let grants = grants
             .iter()
-            .flat_map(|(kind, all)| all.iter().map(move |it| format!("{kind} {it}")));
+            .flat_map(|(kind, all)| all.iter().map(move |it| format!("{kind} {it}")))
+            .chain(rights.traefik_labels.then(|| "traefik-labels".to_owned()));
         vec![
             token.id.clone(),
             token.name.clone(),

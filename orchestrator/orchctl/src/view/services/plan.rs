@@ -6,7 +6,8 @@ use orch_api_types::text::short_list;
 
 use crate::format::{align, human_duration};
 use crate::view::{
-    failure::in_short, natural_order, time::seconds_since, waiting::WAITS_FOR_ITS_TURN,
+    failure::in_short, http::route_line, natural_order, time::seconds_since,
+    waiting::WAITS_FOR_ITS_TURN,
 };
 
 /// The longest reason in a table, in characters.
@@ -28,6 +29,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         canary,
         ejections,
         memory,
+        routes,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
     for note in canary.iter().chain(volume_switches).chain(lost_volumes) {
@@ -40,6 +42,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
             exhausted.join(", ")
         );
     }
+    out.extend(routes.iter().map(|route| route_line(route) + "\n"));
     out += &stuck("WAITING", waiting, now);
     out += &stuck("FAILED", failed, now);
     out.extend(ejections.as_ref().map(ejected));

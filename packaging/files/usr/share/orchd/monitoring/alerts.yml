@@ -73,6 +73,33 @@ groups:
           summary: No node announces the floating IP {{ $labels.address }}.
           description: Run `orchctl address ls` on a manager to see why.
 
+      - alert: OrchdHttpCertificateFailing
+        expr: max by (job, certificate) (last_over_time(orchd_http_certificate_failing[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of {{ $labels.certificate }} cannot be issued or renewed.
+          description: Run `orchctl certificate ls` on a manager to see why.
+
+      - alert: OrchdHttpCertificateExpiring
+        expr: |
+          max by (job, certificate)
+            (last_over_time(orchd_http_certificate_expiry_timestamp_seconds[2m])) < time() + 3 * 86400
+          and on (job, certificate) last_over_time(orchd_http_certificate_failing[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate of {{ $labels.certificate }} has less than 3 days left.
+          description: Run `orchctl certificate ls` on a manager to see why it is not renewed.
+
+      - alert: OrchdHttpRouteProblem
+        expr: max by (job, service) (last_over_time(orchd_http_route_problems[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A host name of service {{ $labels.service }} has a problem.
+          description: Run `orchctl http ls` on a manager to see which one, and why.
+
       - alert: OrchdBackupOverdue
         expr: >-
           time() > max by (job, volume)
