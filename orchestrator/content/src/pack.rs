@@ -1,6 +1,8 @@
 //! Packs a directory or a file into a tar archive that depends only on names, contents, modes and
-//! owners. Times are left out, so that a fresh checkout has the same digest.
+//! owners. Times and hard links are left out, so that a fresh checkout has the same digest, unless
+//! the files may be data.
 
+use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
@@ -25,6 +27,7 @@ pub const SINGLE_FILE: &str = "file";
 #[derive(Debug, Clone, Default)]
 pub struct Tree {
     entries: Vec<Entry>,
+    is_data: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -119,6 +122,13 @@ impl Tree {
         Ok(tree)
     }
 
+    /// Makes its archive keep hard links, and modification times to the second.
+    #[must_use]
+    pub fn with_times_and_links(mut self) -> Self {
+        self.is_data = true;
+        self
+    }
+
     /// Whether the root is a file.
     pub fn is_file(&self) -> bool {
         self.entries
@@ -140,7 +150,11 @@ impl Tree {
         for entry in &mut entries {
             entry.access = entry.access.in_any_checkout(checkout, &entry.metadata);
         }
-        Ok(Self { entries }.blob()?.digest)
+        let plain = Self {
+            entries,
+            is_data: false,
+        };
+        Ok(plain.blob()?.digest)
     }
 
     /// The digest and size of its archive.
@@ -153,16 +167,35 @@ impl Tree {
     /// Writes its archive.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut archive = tar::Builder::new(out);
+        let mut first_names = HashMap::new();
         for entry in &self.entries {
-            entry.append_to(&mut archive).map_err(at(&entry.path))?;
+            let (mut header, file) = (Header::new_gnu(), &entry.metadata);
+            let mut first_name = &entry.name;
+            if self.is_data {
+                // 0 stands for no time.
+                header.set_mtime(file.mtime().max(1).unsigned_abs());
+                if file.is_file() && file.nlink() > 1 {
+                    first_name = *first_names
+                        .entry((file.dev(), file.ino()))
+                        .or_insert(first_name);
+                }
+            }
+            entry
+                .append_to(&mut archive, header, first_name)
+                .map_err(at(&entry.path))?;
         }
         archive.finish()
     }
 }
 
 impl Entry {
-    fn append_to(&self, archive: &mut tar::Builder<&mut dyn Write>) -> io::Result<()> {
-        let mut header = Header::new_gnu();
+    /// It becomes a hard link unless `first_name` is its own.
+    fn append_to(
+        &self,
+        archive: &mut tar::Builder<&mut dyn Write>,
+        mut header: Header,
+        first_name: &Path,
+    ) -> io::Result<()> {
         header.set_mode(self.access.mode);
         header.set_uid(self.access.uid.into());
         header.set_gid(self.access.gid.into());
@@ -174,6 +207,10 @@ impl Entry {
         if self.metadata.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
             return archive.append_link(&mut header, &self.name, fs::read_link(&self.path)?);
+        }
+        if first_name != self.name {
+            header.set_entry_type(EntryType::Link);
+            return archive.append_link(&mut header, &self.name, first_name);
         }
         header.set_size(self.metadata.len());
         let mut content = File::open(&self.path)?.take(self.metadata.len());

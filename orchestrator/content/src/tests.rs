@@ -448,3 +448,34 @@ fn platform_is_parsed_and_written_as_the_engine_reads_it() {
         assert!(text.parse::<image::Platform>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn data_keeps_times_and_hard_links_through_an_update() {
+    let project = Project::with(&[("db/table", "")]);
+    let (local, volume) = (&project.local, &project.volume);
+    fs::hard_link(local.join("db/table"), local.join("link")).unwrap();
+    let names = ["", "db", "db/table", "link"];
+    for content in ["one", "two"] {
+        fs::write(local.join("link"), content).unwrap();
+        for name in names {
+            let file = fs::File::open(local.join(name)).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(77))
+                .unwrap();
+        }
+        let (tree, mut bytes) = (Tree::scan(local, &[]).unwrap(), Vec::new());
+        tree.with_times_and_links().write(&mut bytes).unwrap();
+        let wanted = Wanted {
+            archive: blob(&bytes).digest,
+            update: Update::UnlessWritten,
+            sync: 0,
+        };
+        volume.update(&wanted, || Ok(&bytes[..])).unwrap();
+        let found = |name| fs::metadata(volume.0.join(name)).unwrap();
+        assert_eq!(names.map(|name| found(name).mtime()), [77; 4]);
+        assert_eq!(found("link").ino(), found("db/table").ino());
+        assert_eq!(project.read("link").unwrap(), content);
+        assert!(volume.is_unchanged());
+    }
+    fs::write(volume.0.join("link"), "own").unwrap();
+    assert_eq!(volume.writes(), Writes::Content);
+}

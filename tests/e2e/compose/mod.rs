@@ -8,6 +8,7 @@ mod images;
 mod imports;
 mod laptop;
 mod policy;
+mod refusals;
 
 use std::fs;
 use std::path::Path;

@@ -98,4 +98,7 @@ pub struct NodeVolume {
     pub superseded: bool,
     /// Whether the scheduler knows of it yet.
     pub reported: bool,
+    /// Whether the cluster has no record of it, so that no policy protects it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub untracked: bool,
 }

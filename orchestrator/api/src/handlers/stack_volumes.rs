@@ -33,6 +33,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `GET`: the stack's volumes, and any others in `names=A,B`. With `prefixed=1`, a node that does
 /// not respond contributes all that are named like the stack's: its reports have no labels.
+/// With `report=1`, the nodes that have written volumes also send their next report at once.
 pub async fn list(
     State(api): State<Api>,
     caller: Caller,
@@ -101,9 +102,10 @@ fn names(params: &Params) -> BTreeSet<&str> {
 async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
-        "{}?names={}",
+        "{}?names={}&report={}",
         NODE_PATH.replace("{stack}", &encode(stack)),
-        encode(params.text("names"))
+        encode(params.text("names")),
+        encode(params.text("report"))
     );
     let timeout = if method == Method::GET {
         LIST_TIMEOUT
@@ -129,6 +131,7 @@ async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params)
                 node: node.name().to_owned(),
                 reported: node.has_volume(&volume.name),
                 superseded: is_superseded(&manager, &node, &volume.name),
+                untracked: manager.state().volume_by_name(&volume.name).is_none(),
                 ..volume
             }));
     }
@@ -194,6 +197,10 @@ pub async fn list_here(
                 ..NodeVolume::default()
             });
         }
+    }
+    let is_due = params.text("report") == "1" && found.volumes.iter().any(|copy| !copy.unchanged);
+    if let Some(volumes) = api.daemon.volumes().filter(|_| is_due) {
+        volumes.flush_report().await;
     }
     Ok(Json(found))
 }

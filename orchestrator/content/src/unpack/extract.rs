@@ -14,10 +14,13 @@ use super::record::{Files, Stamp};
 use crate::{at, invalid};
 
 pub(super) fn extract(root: &OwnedFd, archive: impl Read) -> io::Result<Files> {
-    let mut files = Files::new();
+    let (mut files, mut directories) = (Files::new(), Vec::new());
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
+        if entry.header().entry_type() == EntryType::Directory {
+            directories.extend(time(entry.header()).map(|time| (path.clone(), time)));
+        }
         if path.components().eq([Component::CurDir]) {
             set_owner_and_mode(root, entry.header())?;
             continue;
@@ -26,7 +29,39 @@ pub(super) fn extract(root: &OwnedFd, archive: impl Read) -> io::Result<Files> {
         let stamp = create(root, &path, &mut entry).map_err(at(&path))?;
         files.insert(key(&path), stamp);
     }
+    for (path, time) in directories {
+        set_time(root, &path, time).map_err(at(&path))?;
+    }
     Ok(files)
+}
+
+fn time(header: &tar::Header) -> Option<i64> {
+    let seconds = header.mtime().ok().filter(|seconds| *seconds > 0)?;
+    seconds.try_into().ok()
+}
+
+/// Sets the modification time of an entry, or of the root for `.`.
+fn set_time(root: &OwnedFd, path: &Path, seconds: i64) -> io::Result<()> {
+    let times = sys::Timestamps {
+        last_access: sys::Timespec {
+            tv_sec: 0,
+            tv_nsec: sys::UTIME_OMIT,
+        },
+        last_modification: sys::Timespec {
+            tv_sec: seconds,
+            tv_nsec: 0,
+        },
+    };
+    if path == Path::new(".") {
+        return Ok(sys::futimens(root, &times)?);
+    }
+    let (parent, name) = open_parent(root, path)?;
+    Ok(sys::utimensat(
+        parent,
+        name,
+        &times,
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
 }
 
 fn create(
@@ -44,14 +79,18 @@ fn create(
         sys::symlinkat(&*target, &parent, name)?;
         let (uid, gid) = owner(entry.header())?;
         sys::chownat(&parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
+    } else if let Some(target) = entry.link_name()?.filter(|_| kind == EntryType::Link) {
+        let (directory, original) = open_parent(root, &target)?;
+        sys::linkat(directory, original, &parent, name, AtFlags::empty())?;
     } else if kind == EntryType::Regular {
         let mut file = File::from(open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?);
         io::copy(entry, &mut file)?;
         set_owner_and_mode(&file.into(), entry.header())?;
     } else {
-        return Err(invalid(
-            "only files, directories and symbolic links can travel",
-        ));
+        return Err(invalid("only files, directories and links can travel"));
+    }
+    if let Some(time) = time(entry.header()).filter(|_| kind != EntryType::Link) {
+        set_time(root, path, time)?;
     }
     Ok(Stamp::of(&File::from(open(OFlags::PATH)?).metadata()?))
 }

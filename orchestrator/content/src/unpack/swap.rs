@@ -90,7 +90,9 @@ impl Swap {
             true => BTreeSet::new(),
             false => self.in_use(&list(&self.volume))?,
         };
-        copy_owner_and_mode(&fs::metadata(&self.incoming)?, &self.root)?;
+        let staged_root = fs::metadata(&self.incoming)?;
+        copy_owner_and_mode(&staged_root, &self.root)?;
+        let mut directories = Listing::new();
         for (path, staged) in list(&self.incoming) {
             let (parent, name) = match open_parent(&self.root, &path) {
                 Err(error) if !is_forced && is_displaced(&error) => continue,
@@ -113,11 +115,29 @@ impl Swap {
             let placed = if !is_forced && !is_untouched {
                 Ok(())
             } else if staged.is_dir() {
+                directories.push((path.clone(), staged.clone()));
                 make_directory((&parent, name), &staged, is_forced)
             } else {
                 place_file(&source, (&parent, name), found.is_some(), is_forced)
             };
             placed.map_err(at(&path))?;
+        }
+        if !is_forced {
+            self.copy_times(&directories)?;
+            File::from(self.root.try_clone()?).set_modified(staged_root.modified()?)?;
+        }
+        Ok(())
+    }
+
+    /// Gives directories the times of the staged ones, which placing their files has changed.
+    fn copy_times(&self, directories: &Listing) -> io::Result<()> {
+        for (path, staged) in directories {
+            let opened = open_parent(&self.root, path)
+                .and_then(|(parent, name)| open_entry(&parent, name, OFlags::DIRECTORY));
+            match opened {
+                Err(error) if is_displaced(&error) => {}
+                opened => File::from(opened.map_err(at(path))?).set_modified(staged.modified()?)?,
+            }
         }
         Ok(())
     }

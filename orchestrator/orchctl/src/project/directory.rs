@@ -14,6 +14,8 @@ use orch_content::pack::SINGLE_FILE;
 
 /// Label of a volume: see [`Version::content`].
 const CONTENT: &str = "orchctl.compose.content";
+/// Label of a volume: [`Version::plain`], if that differs from the archive.
+const PLAIN: &str = "orchctl.compose.plain";
 
 /// A directory or file that services mount by a relative path.
 #[derive(Debug, Clone)]
@@ -70,6 +72,8 @@ const MODES: [(Mode, &str); 4] = [
 pub struct Version {
     /// The digest of its archive.
     pub archive: Digest,
+    /// The digest that its archive has without times and hard links, which are never a change.
+    pub plain: Digest,
     /// The fingerprint of its files, which is the same in every checkout. Version 0.4.0 has none.
     pub content: Option<Digest>,
     /// Whether it is a single file.
@@ -79,7 +83,7 @@ pub struct Version {
 impl Version {
     /// Whether they differ at most in `.git`, and in the owner and umask of their checkouts.
     pub fn has_same_files(self, other: Self) -> bool {
-        self.archive == other.archive || (self.content.is_some() && self.content == other.content)
+        self.plain == other.plain || (self.content.is_some() && self.content == other.content)
     }
 }
 
@@ -111,6 +115,8 @@ pub struct Facts<'a> {
     pub sync: Option<u64>,
     /// Whether every difference counts, because the tasks are replaced anyway.
     pub is_exact: bool,
+    /// Whether no node has the archive of `running`, which another checkout cannot reproduce.
+    pub is_lost: bool,
 }
 
 /// A directory as users write it.
@@ -144,11 +150,18 @@ impl Directory {
         }
     }
 
+    /// Whether it is data, or becomes that with the first write.
+    pub fn may_be_data(&self) -> bool {
+        self.stated
+            .map_or(self.is_writable, |kind| kind == Kind::Data)
+    }
+
     /// Decides what its mounts say from now on.
     pub fn decide(&self, facts: &Facts<'_>) -> Result<Shipment> {
         let local = facts.local.clone().map_err(|error| anyhow!(error));
         let is_same = |local: Version, running: Version| match facts.is_exact {
-            true => local.archive == running.archive,
+            _ if facts.is_lost => local.archive == running.archive,
+            true => local.plain == running.plain,
             false => local.has_same_files(running),
         };
         let local = local.map(|(version, is_empty)| match facts.running {
@@ -194,6 +207,7 @@ impl Directory {
                 Ok((version, _)) if version.is_file => data(version),
                 Ok(_) | Err(_) => data(Version {
                     archive: facts.empty,
+                    plain: facts.empty,
                     content: None,
                     is_file: false,
                 }),
@@ -226,6 +240,9 @@ impl Shipment {
                 .content
                 .map(|digest| (CONTENT.to_owned(), digest.to_string())),
         );
+        if self.version.plain != self.version.archive {
+            labels.insert(PLAIN.to_owned(), self.version.plain.to_string());
+        }
         labels
     }
 
@@ -236,6 +253,7 @@ impl Shipment {
         Some(Self {
             version: Version {
                 archive: labels.get(FILES)?.parse().ok()?,
+                plain: labels.get(PLAIN).or(labels.get(FILES))?.parse().ok()?,
                 content: labels.get(CONTENT).and_then(|digest| digest.parse().ok()),
                 is_file: mount.volume_options.subpath == SINGLE_FILE,
             },

@@ -14,12 +14,14 @@ pub mod directory;
 mod keys;
 mod links;
 mod mounts;
+mod moved;
 mod nested;
 mod network;
 pub mod outline;
 mod placement;
 mod proxies;
 mod recall;
+mod salvage;
 pub mod swaps;
 #[cfg(test)]
 mod tests;
@@ -59,6 +61,9 @@ pub const PROJECT: &str = "com.docker.compose.project";
 /// differs from its [`stack_key`].
 pub const SERVICE: &str = "com.docker.compose.service";
 
+/// By service: the mounts of writable directories that it had when it was removed.
+pub type FormerMounts = BTreeMap<String, Vec<orch_api_types::Mount>>;
+
 /// A project, as Docker Compose has loaded it.
 #[derive(Debug, Clone)]
 pub struct Project {
@@ -70,9 +75,13 @@ pub struct Project {
     pub directories: BTreeMap<PathBuf, Directory>,
     /// What `x-orch.moved` says about other paths.
     unmounted_moves: BTreeMap<PathBuf, PathBuf>,
+    /// The directories and subpaths that `x-orch.moved` has led to.
+    moved_subpaths: BTreeSet<(PathBuf, PathBuf)>,
     /// The top-level `networks`, `volumes`, `secrets` and `configs`.
     sections: Map<String, Value>,
     warnings: Vec<String>,
+    /// Why none of its services can be deployed.
+    refusals: Vec<String>,
 }
 
 /// A service of a project.
@@ -163,7 +172,9 @@ impl Project {
             directories: BTreeMap::new(),
             unmounted_moves: BTreeMap::new(),
             sections: Map::new(),
+            moved_subpaths: BTreeSet::new(),
             warnings: Vec::new(),
+            refusals: Vec::new(),
         };
         for (name, keys) in entries(&config["services"]) {
             let mut service = keys::read(&project.name, name, keys.clone());
@@ -226,7 +237,10 @@ impl Project {
             });
             lines.collect()
         };
-        match all(|service| &service.refusals).join("\n") {
+        match [self.refusals.clone(), all(|service| &service.refusals)]
+            .concat()
+            .join("\n")
+        {
             refusals if refusals.is_empty() => {
                 Ok([self.warnings.clone(), all(|service| &service.warnings)].concat())
             }
@@ -305,6 +319,13 @@ impl Project {
         names
             .find(|name| self.cluster_name(name) == in_cluster)
             .map_or(in_cluster, String::as_str)
+    }
+
+    /// The key in the files, such as `networks.front`, of an object with this name in the cluster.
+    pub fn key_of(&self, section: &str, name: &str) -> String {
+        let mut declared = self.sections.get(section).into_iter().flat_map(entries);
+        let found = declared.find(|(_, object)| object["name"] == name);
+        format!("{section}.{}", found.map_or(name, |(key, _)| key))
     }
 
     /// Overrides the number of a service's replicas.

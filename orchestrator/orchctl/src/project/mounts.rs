@@ -307,9 +307,12 @@ impl Project {
                     self.read_moves(paths)?;
                     continue;
                 }
-                _ => bail!(
-                    "{EXTENSION}.{key} is not a known key: use \"files\", \"data\" or \"moved\""
-                ),
+                _ => {
+                    self.refusals.push(format!(
+                        "{EXTENSION}.{key} is not a known key: use \"files\", \"data\" or \"moved\""
+                    ));
+                    continue;
+                }
             };
             for path in paths
                 .items()
@@ -321,7 +324,9 @@ impl Project {
                     Some(directory) if directory.stated.is_none_or(|other| other == kind) => {
                         directory.stated = Some(kind)
                     }
-                    Some(_) => bail!("{EXTENSION} lists {path} as both files and data"),
+                    Some(_) => self
+                        .refusals
+                        .push(format!("{EXTENSION} lists {path} as both files and data")),
                     None => self.warnings.push(format!(
                         "{EXTENSION}.{key} has {path}, which no enabled service mounts"
                     )),

@@ -16,7 +16,7 @@ use orch_content::pack::SINGLE_FILE;
 use super::directory::{Kind, shown};
 use super::mounts::{Mount, Source};
 use super::volumes::OVERLAID;
-use super::{Project, entries, text};
+use super::{FormerMounts, Project, entries, text};
 
 /// What this machine has at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,8 @@ pub struct Surroundings<'a> {
     pub find: &'a dyn Fn(&Path) -> Local,
     /// The specs by service.
     pub deployed: &'a BTreeMap<String, ServiceSpec>,
+    /// What the services mounted before `down`.
+    pub removed: &'a FormerMounts,
     /// The volumes of all nodes. Those of a node that does not respond have no labels.
     pub volumes: &'a [NodeVolume],
     /// Whether a node may not create directories in its volumes.
@@ -47,11 +49,17 @@ pub struct Surroundings<'a> {
 
 /// A directory that contains another path of the project.
 #[derive(Debug, Clone)]
-struct Outer {
-    key: PathBuf,
-    volume: String,
+pub(super) struct Outer {
+    pub key: PathBuf,
+    pub volume: String,
     /// The other path, relative to it.
-    subpath: PathBuf,
+    pub subpath: PathBuf,
+}
+
+impl Outer {
+    fn is_source_of(&self, mount: &orch_api_types::Mount) -> bool {
+        mount.source == self.volume && Path::new(&mount.volume_options.subpath) == self.subpath
+    }
 }
 
 impl Surroundings<'_> {
@@ -101,19 +109,12 @@ impl Surroundings<'_> {
             .unwrap_or_default()
     }
 
-    fn has_overlay(&self, outer: &Outer) -> bool {
-        self.overlaid(&outer.volume).contains(&outer.subpath)
-    }
-
     fn has_subpath(&self, outer: &Outer) -> bool {
-        self.mounts().any(|mount| {
-            mount.source == outer.volume
-                && Path::new(&mount.volume_options.subpath) == outer.subpath
-        })
+        self.mounts().any(|mount| outer.is_source_of(mount))
     }
 
     /// Whether the directory with this volume has been shipped as read-only files.
-    fn has_versions(&self, volume: &str) -> bool {
+    pub(super) fn has_versions(&self, volume: &str) -> bool {
         let (sources, prefix) = (
             self.mounts().map(|mount| &mount.source),
             format!("{volume}_"),
@@ -127,34 +128,42 @@ impl Project {
     /// Joins each inner path with the directories around it, or warns that it cannot. Fails if it
     /// is not certain where a path's data is.
     pub fn nest(&mut self, found: &Surroundings<'_>) -> Result<()> {
+        let mut errors = Vec::new();
         if !found.is_below_level_5 {
+            self.follow_moved_subpaths(found);
             self.recall(found)?;
         }
         let mut keys = Vec::from_iter(self.directories.keys().cloned());
         keys.sort_by_key(|key| self.directories[key].path.components().count());
         for key in keys {
             let outers = self.around(&key);
-            if let Some(outer) = self.holder(&key, &outers, found)? {
+            let holder = self.holder(&key, &outers, found);
+            if let Ok(Some(outer)) = holder.map_err(|error| errors.push(error.to_string())) {
                 self.warnings.extend(self.unshipped(&key, outer, found));
                 self.redirect(&key, outer);
                 continue;
             }
             let is_shared = self.is_shared(&key, &outers, found);
-            for outer in outers
-                .iter()
-                .filter(|outer| is_shared || found.has_overlay(outer))
-            {
-                self.overlay(&key, outer, found);
+            for outer in &outers {
+                if is_shared || self.has_overlay(outer, found) {
+                    self.overlay(&key, outer, found);
+                }
             }
         }
         let used = self.directories_of(&self.services.keys().cloned().collect());
         self.directories
             .retain(|key, directory| !directory.is_recalled || used.contains(key));
+        errors.extend(self.reused_paths());
+        ensure!(errors.is_empty(), errors.join("\n"));
         Ok(())
     }
 
+    fn has_overlay(&self, outer: &Outer, found: &Surroundings<'_>) -> bool {
+        self.covered(&outer.key, found).contains(&outer.subpath)
+    }
+
     /// The other directories that contain this one, the innermost first.
-    fn around(&self, key: &Path) -> Vec<Outer> {
+    pub(super) fn around(&self, key: &Path) -> Vec<Outer> {
         let inner = &self.directories[key].path;
         let others = self.directories.iter().filter(|(other, _)| *other != key);
         let mut outers = Vec::from_iter(others.filter_map(|(other, outer)| {
@@ -182,8 +191,9 @@ impl Project {
         if let Some(outer) = outers.iter().find(|outer| found.has_subpath(outer)) {
             return Ok(Some(outer));
         }
-        let is_reserved =
-            |outer: &Outer| found.has_overlay(outer) || outer.subpath == Path::new(SINGLE_FILE);
+        let is_reserved = |outer: &Outer| {
+            self.has_overlay(outer, found) || outer.subpath == Path::new(SINGLE_FILE)
+        };
         if found.exists(&self.volume_of(key))
             || found.is_below_level_5
             || outers.iter().any(is_reserved)
@@ -191,7 +201,7 @@ impl Project {
             return Ok(None);
         }
         let existing = outers.iter().find(|outer| {
-            let covered = found.overlaid(&outer.volume);
+            let covered = self.covered(&outer.key, found);
             found.exists(&outer.volume)
                 && !covered.iter().any(|path| outer.subpath.starts_with(path))
         });
@@ -257,7 +267,9 @@ impl Project {
         let is_news =
             has_files(key) || (has_files(&outer.key) && self.directories[key].is_writable);
         let (inner, parent) = (shown(key), shown(&outer.key));
-        (is_news && found.exists(&outer.volume) && !found.has_subpath(outer)).then(|| {
+        let mut known = found.mounts().chain(found.removed.values().flatten());
+        let is_known = known.any(|mount| outer.is_source_of(mount));
+        (is_news && found.exists(&outer.volume) && !is_known).then(|| {
             format!(
                 "{inner} lives in the existing volume of {parent}. Once tasks have written to \
                  either, local files reach them only with --sync {parent}"
@@ -295,7 +307,8 @@ impl Project {
         })
     }
 
-    fn users_of(&self, key: &Path) -> BTreeSet<&String> {
+    /// The services that mount a directory.
+    pub fn users_of(&self, key: &Path) -> BTreeSet<&String> {
         let names = self.services.keys();
         names
             .filter(|name| self.directories_of(&[(*name).clone()].into()).contains(key))
@@ -312,7 +325,7 @@ impl Project {
                 || parents.any(|parent| parent.is_writable && parent.stated != Some(Kind::Files)))
     }
 
-    fn redirect(&mut self, key: &Path, outer: &Outer) {
+    pub(super) fn redirect(&mut self, key: &Path, outer: &Outer) {
         let inner = self.directories.remove(key);
         if let Some((inner, parent)) = inner.zip(self.directories.get_mut(&outer.key)) {
             parent.is_writable |= inner.is_writable;
@@ -348,7 +361,7 @@ impl Project {
         }
         if let Some(parent) = self.directories.get_mut(&outer.key) {
             parent.excluded.push(parent.path.join(&outer.subpath));
-            if !parent.overlaid.contains(&outer.subpath) {
+            if !found.exists(&outer.volume) && !parent.overlaid.contains(&outer.subpath) {
                 parent.overlaid.push(outer.subpath.clone());
             }
         }
@@ -375,7 +388,7 @@ impl Project {
         let (volume, exists) = (self.volume_of(key), found.exists(&outer.volume));
         let is_declared = self.directories[key].former.is_some()
             || self.directories[&outer.key].stated == Some(Kind::Files);
-        let reason = if found.has_overlay(outer) {
+        let reason = if self.has_overlay(outer, found) {
             return None;
         } else if found.is_below_level_5 {
             "Joining them needs feature level 5"

@@ -54,7 +54,7 @@ impl Project {
     fn volumes_inside(&self, key: &Path, found: &Surroundings<'_>) -> Vec<(PathBuf, PathBuf)> {
         let (outer, volume) = (&self.directories[key], self.volume_of(key));
         let base = outer.former.as_deref().unwrap_or(key);
-        let mut subpaths = found.overlaid(&volume);
+        let mut subpaths = self.covered(key, found);
         if !found.exists(&volume) {
             let mounted = found.mounts().map(|mount| &mount.volume_options.labels);
             let all = mounted.chain(found.volumes.iter().map(|copy| &copy.labels));
@@ -79,7 +79,12 @@ impl Project {
     }
 
     /// Returns whether the project has had neither the directory nor its volume.
-    fn add_recalled(&mut self, key: &Path, mut new: Directory, found: &Surroundings<'_>) -> bool {
+    pub(super) fn add_recalled(
+        &mut self,
+        key: &Path,
+        mut new: Directory,
+        found: &Surroundings<'_>,
+    ) -> bool {
         let volume = self.volume_of(new.former.as_deref().unwrap_or(key));
         let mut known = self.directories.iter();
         if known.any(|(other, known)| known.path == new.path || self.volume_of(other) == volume) {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orch_api_types::ServiceSpec;
 use orch_api_types::orch::NodeVolume;
+use orch_api_types::{Mount, ServiceSpec};
 use orch_content::pack::SINGLE_FILE;
 
 use super::directory::shown;
 use super::mounts::Source;
-use super::{DIRECTORY, Project, normalized};
+use super::{DIRECTORY, FormerMounts, Project, normalized};
 
 impl Project {
     /// A refusal for each directory of the `selected` services that takes the place of another
@@ -17,42 +17,50 @@ impl Project {
     pub fn swaps(
         &self,
         selected: &BTreeSet<String>,
-        deployed: &BTreeMap<String, ServiceSpec>,
+        (deployed, removed): (&BTreeMap<String, ServiceSpec>, &FormerMounts),
         volumes: &[NodeVolume],
     ) -> BTreeSet<String> {
         let mut refusals = BTreeSet::new();
         for name in selected {
+            let running = deployed
+                .get(name)
+                .map(|spec| &spec.task_template.container_spec.mounts);
+            let before = running.or(removed.get(name)).map_or(&[][..], Vec::as_slice);
             for mount in self.mounts_of(name, &|_| Vec::new()) {
                 let Source::Directory(key) = &mount.source else {
                     continue;
                 };
-                if self.directories[key].former.is_some() {
+                let subpath = mount.subpath.as_deref();
+                let is_moved = self.directories[key].former.is_some();
+                if subpath.map_or(is_moved, |path| {
+                    self.moved_subpaths
+                        .contains(&(key.clone(), path.to_owned()))
+                }) {
                     continue;
                 }
-                refusals.extend(match deployed.get(name) {
-                    Some(spec) => {
-                        self.replaced_in(spec, (key, &mount.target), volumes)
-                            .map(|former| {
-                                refusal_of_parts(name, (key, mount.subpath.as_deref()), former)
-                            })
-                    }
-                    None => self
-                        .left_behind(key, volumes)
-                        .map(|former| refusal(name, &shown(key), former)),
-                });
+                refusals.extend(
+                    match self.replaced_in(before, (key, &mount.target), volumes) {
+                        Some((_, former)) if is_moved && subpath == Some(Path::new(former)) => None,
+                        Some(former) => Some(refusal_of_parts(name, (key, subpath), former)),
+                        None if running.is_some() || is_moved => None,
+                        None => self
+                            .left_behind(key, volumes)
+                            .map(|former| refusal(name, &shown(key), former)),
+                    },
+                );
             }
         }
         refusals
     }
 
-    /// The written directory and subpath that a deployed service has at the target of this one.
+    /// The written directory and subpath that a service has had at the target of this one.
     fn replaced_in<'a>(
         &self,
-        spec: &'a ServiceSpec,
+        before: &'a [Mount],
         (key, target): (&Path, &str),
         volumes: &[NodeVolume],
     ) -> Option<(&'a String, &'a str)> {
-        let mut mounts = spec.task_template.container_spec.mounts.iter();
+        let mut mounts = before.iter();
         let old =
             mounts.find(|mount| mount.target == target && mount.source != self.volume_of(key))?;
         let is_written = |name: &str| {
@@ -96,7 +104,7 @@ impl Project {
     }
 }
 
-/// The refusal if either mount may have a subpath. `moved` can only name a whole volume.
+/// The refusal if either mount may have a subpath.
 fn refusal_of_parts(
     service: &str,
     (key, subpath): (&Path, Option<&Path>),
@@ -109,12 +117,7 @@ fn refusal_of_parts(
     if ["", SINGLE_FILE].contains(&former_subpath) {
         return refusal(service, &path, former);
     }
-    format!(
-        "services.{service}.volumes has {path} in place of {former}/{former_subpath}, whose data \
-         is in the volume of {former}. Keep the old path, or fetch the data into {path} with \
-         \"orchctl compose cp\" and add \"x-orch: {{moved: {{{path}: {path}}}}}\" to the \
-         Compose file"
-    )
+    refusal(service, &path, &format!("{former}/{former_subpath}"))
 }
 
 fn refusal(service: &str, path: &str, former: &str) -> String {

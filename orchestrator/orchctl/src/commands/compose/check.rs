@@ -1,17 +1,48 @@
 //! Lets the manager check a project before anything changes, and lists all problems at once.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use orch_api_types::ServiceSpec;
 use orch_content::Digest;
 
 use super::Cluster;
 use crate::commands::fail_with;
-use crate::commands::stack::{deploy, remade};
+use crate::commands::stack::{objects, remade, resources};
 use crate::model::Network;
 use crate::project::Project;
 use crate::stack::Stack;
+
+/// The problems that the checks have found so far, each once.
+#[derive(Default)]
+pub struct Problems(Vec<String>);
+
+impl Problems {
+    pub fn extend(&mut self, problems: impl IntoIterator<Item = impl Display>) {
+        for problem in problems {
+            for line in format!("{problem:#}").lines().map(str::to_owned) {
+                if !self.0.contains(&line) {
+                    self.0.push(line);
+                }
+            }
+        }
+    }
+
+    /// Keeps the error of a check, so that the next one can run.
+    pub fn note<T>(&mut self, checked: Result<T>) -> Option<T> {
+        checked.map_err(|error| self.extend([error])).ok()
+    }
+
+    /// The outcome of the last step, unless there are problems.
+    pub fn finish<T>(mut self, last: Result<T>) -> Result<T> {
+        if self.0.is_empty() {
+            return last;
+        }
+        self.note(last);
+        Err(anyhow!(self.0.join("\n")))
+    }
+}
 
 /// With `frees_ports`, conflicts with the ports of deployed services may yet go away.
 pub async fn run(
@@ -28,6 +59,7 @@ pub async fn run(
         .filter(|network| network.request.is_none() && !network.is_hosts_own())
     {
         let name = external.name.as_str();
+        let key = project.key_of("networks", name);
         let create = format!("orchctl network create --driver overlay --attachable {name}");
         let found = networks
             .iter()
@@ -36,15 +68,12 @@ pub async fn run(
         match found.max_by_key(|scope| *scope == "swarm") {
             Some("swarm") => existing.extend([name]),
             Some(_) => problems.push(format!(
-                "networks.{name} is external, but exists only on one node: run \"docker network rm {name}\" there, then \"{create}\""
+                "{key} is external, but exists only on one node: run \"docker network rm {name}\" there, then \"{create}\""
             )),
-            None => problems.push(format!("networks.{name} is external, but does not exist: run \"{create}\"")),
+            None => problems.push(format!("{key} is external, but does not exist: run \"{create}\"")),
         }
     }
-    if problems.is_empty() {
-        let lacking = deploy::check(&cluster.client, &project.name, stack).await;
-        problems.extend(lacking.err().map(|error| error.to_string()));
-    }
+    problems.extend(lacking(cluster, project, stack).await?);
     problems.extend(lost_tasks(cluster, project, stack).await?);
     let mut published = BTreeSet::new();
     for service in &stack.services {
@@ -79,6 +108,31 @@ pub fn without_images(mut stack: Stack) -> Stack {
         *image = format!("{name}@{}", Digest::LOWEST);
     }
     stack
+}
+
+/// Missing secrets and configs, and changes that existing networks and services do not allow.
+async fn lacking(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<Vec<String>> {
+    let (client, mut problems) = (&cluster.client, Problems::default());
+    for (noun, files) in [("secret", &stack.secrets), ("config", &stack.configs)] {
+        for file in files.iter().filter(|file| file.spec.is_none()) {
+            let name = &file.name;
+            if resources::find(client, &format!("/{noun}s"), name)
+                .await?
+                .is_none()
+            {
+                let key = project.key_of(&format!("{noun}s"), name);
+                problems.extend([format!(
+                    "{key} is external, but does not exist: run \"orchctl {noun} create {name} \
+                     FILE\""
+                )]);
+            }
+        }
+    }
+    problems.note(resources::check_encryption(client, stack).await);
+    let deployed = objects(client, "/services", &project.name).await?;
+    let changes = remade::refusals(&stack.services, &deployed)?;
+    problems.extend(changes.iter().map(|fault| &fault.words));
+    Ok(problems.0)
 }
 
 async fn lost_tasks(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<Vec<String>> {

@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use orch_api_types::orch::{StackVolumes, Versions};
 use serde_json::json;
 
-use super::Cluster;
 use super::files::Deployed;
 use super::host::REPORT_TIMEOUT;
+use super::{Cluster, is_available, removed};
 use crate::client::segment;
-use crate::commands::lookup;
 use crate::commands::stack::started::tasks;
+use crate::commands::{image, lookup};
 use crate::model::Service;
 use crate::project::{ANONYMOUS, GENERATION, ONE_OFF, Project, is_anonymous_of, normalized};
 
@@ -45,7 +45,13 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
     let services = services
         .into_iter()
         .filter(|(_, service)| !service.spec.labels.contains_key(ONE_OFF));
+    let stored = image::artifacts(&cluster.client)
+        .await?
+        .into_iter()
+        .filter(is_available);
     let mut deployed = Deployed {
+        archives: stored.map(|artifact| artifact.id).collect(),
+        removed: removed::mounts(&cluster.client, &project.name).await?,
         services: services
             .map(|(name, service)| (name, service.spec))
             .collect(),
@@ -78,13 +84,6 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
             Some(_) => tokio::time::sleep(Duration::from_millis(500)).await,
             None => break,
         }
-    }
-    let is_missing = |name: &str| !deployed.volumes.iter().any(|volume| volume.name == name);
-    if let Some((name, _)) = project
-        .volumes()
-        .find(|(name, is_external)| *is_external && is_missing(name))
-    {
-        bail!("external volume \"{name}\" not found on any node");
     }
     Ok(deployed)
 }
@@ -123,6 +122,19 @@ async fn is_below_level_5(cluster: &Cluster) -> Result<bool> {
 }
 
 impl Deployed {
+    /// A refusal for each external volume that no node has.
+    pub fn missing_volumes(&self, project: &Project) -> Vec<String> {
+        let is_missing = |name: &str| !self.volumes.iter().any(|volume| volume.name == name);
+        let missing = project
+            .volumes()
+            .filter(|(name, is_external)| *is_external && is_missing(name));
+        let refusal = |(name, _)| {
+            let key = project.key_of("volumes", name);
+            format!("{key}: external volume \"{name}\" not found on any node")
+        };
+        missing.map(refusal).collect()
+    }
+
     /// The generation of each service's anonymous volumes. A deployed service keeps its volumes,
     /// unless it is to be `renewed`. Another one must not find those that `down` has left.
     pub fn generations(

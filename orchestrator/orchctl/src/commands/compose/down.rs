@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use orch_api_types::orch::StackVolumes;
 
 use super::tool::Tool;
-use super::{Cluster, lifecycle};
+use super::{Cluster, lifecycle, removed};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::segment;
 use crate::commands::stack::started::task::until_stopped;
@@ -58,7 +58,7 @@ pub async fn down(
         .await?;
     }
     match args.services.is_empty() {
-        true => remove_project(cluster, &name).await?,
+        true => remove_project(cluster, &name, services).await?,
         false => remove_services(cluster, &name, &services).await?,
     }
     for image in images {
@@ -116,7 +116,13 @@ fn mounts(service: &Service, volume: &str) -> bool {
     mounts.any(|mount| mount.source.contains(&template))
 }
 
-async fn remove_project(cluster: &Cluster, project: &str) -> Result<()> {
+async fn remove_project(
+    cluster: &Cluster,
+    project: &str,
+    services: BTreeMap<String, Service>,
+) -> Result<()> {
+    removed::remember(&cluster.client, project, &services).await;
+    removed::await_tracking(&cluster.client, &lifecycle::in_order(services)).await;
     stack::remove(&cluster.client, project, true).await?;
     until_stopped(&cluster.client, project, |_| true).await
 }
@@ -127,6 +133,7 @@ async fn remove_services(
     project: &str,
     services: &BTreeMap<String, Service>,
 ) -> Result<()> {
+    removed::remember(&cluster.client, project, services).await;
     for service in services.values() {
         remove_one(
             &cluster.client,

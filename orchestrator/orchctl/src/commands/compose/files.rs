@@ -14,7 +14,7 @@ use orch_content::{Blob, Digest};
 use crate::client::Client;
 use crate::commands::image;
 use crate::project::directory::{Directory, Facts, Kind, Mode, Shipment, Version, shown};
-use crate::project::{Local, Project, Surroundings, normalized};
+use crate::project::{FormerMounts, Local, Project, Surroundings, normalized};
 use crate::{input, output};
 
 /// Files that only keep an empty directory in version control.
@@ -27,6 +27,10 @@ pub struct Deployed {
     pub services: BTreeMap<String, ServiceSpec>,
     /// The names of the volumes that running tasks of replicated services mount, with their nodes.
     pub mounted: BTreeSet<(String, String)>,
+    /// What its services mounted before `down`.
+    pub removed: FormerMounts,
+    /// The archives that some node has.
+    pub archives: BTreeSet<Digest>,
     /// Its volumes on all nodes.
     pub volumes: Vec<NodeVolume>,
     /// Whether a node lacks feature level 5.
@@ -44,15 +48,18 @@ impl Deployed {
     }
 
     /// The facts about the directory with this volume, as if it were empty on this machine. Of
-    /// several deployed versions, that with the `local` archive counts.
+    /// several deployed versions, that with the `local` plain digest counts.
     fn facts(&self, volume: &str, empty: Version, local: Option<Digest>) -> Facts<'_> {
+        let running = self.shipments(volume).max_by_key(|shipment| {
+            let is_local = Some(shipment.version.plain) == local;
+            (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
+        });
         Facts {
             local: Ok((empty, true)),
             empty: empty.archive,
-            running: self.shipments(volume).max_by_key(|shipment| {
-                let is_local = Some(shipment.version.archive) == local;
-                (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
-            }),
+            running,
+            is_lost: running
+                .is_some_and(|running| !self.archives.contains(&running.version.archive)),
             copies: self
                 .volumes
                 .iter()
@@ -95,8 +102,8 @@ pub struct Files {
     archives: BTreeMap<Digest, (Tree, Option<Blob>)>,
     /// The data directories that are still to be [imported](super::import).
     pub imports: BTreeSet<PathBuf>,
-    /// A refusal for each directory whose replicas have written to separate copies.
-    pub diverged: Vec<String>,
+    /// A refusal for each directory that cannot be read, or whose copies have diverged.
+    pub problems: Vec<String>,
     /// The data whose local directory has other files.
     differing: BTreeSet<PathBuf>,
 }
@@ -110,17 +117,24 @@ impl Files {
         deployed: &Deployed,
         (sync, is_exact): (&[PathBuf], bool),
     ) -> Result<Self> {
-        let synced = sync.iter().map(|path| find(project, needed, path));
-        let synced: BTreeSet<&PathBuf> = synced.collect::<Result<_>>()?;
-        let mut files = Self::default();
-        let empty = files.add(Tree::default(), None)?;
+        let (mut files, mut synced) = (Self::default(), BTreeSet::new());
+        for path in sync {
+            match find(project, needed, path) {
+                Ok(key) => synced.extend([key]),
+                Err(error) => files.problems.push(error.to_string()),
+            }
+        }
+        let empty = files.add(Tree::default(), None, false)?;
         for (key, directory) in &project.directories {
             let volume = project.volume_of(key);
             let known = deployed.shipments(&volume).filter(|_| !is_exact);
-            let known = Vec::from_iter(known.map(|shipment| shipment.version));
-            let local = files.scan(key, directory, &known);
-            let archive = local.as_ref().ok().map(|(version, _)| version.archive);
-            let mut facts = deployed.facts(&volume, empty, archive);
+            let mut known = Vec::from_iter(known.map(|shipment| shipment.version));
+            known.retain(|version| deployed.archives.contains(&version.archive));
+            // An older node refuses an archive with hard links.
+            let keeps_times = directory.may_be_data() && !deployed.is_below_level_5;
+            let local = files.scan(key, directory, &known, keeps_times);
+            let plain = local.as_ref().ok().map(|(version, _)| version.plain);
+            let mut facts = deployed.facts(&volume, empty, plain);
             facts.is_exact = is_exact;
             facts.sync = synced
                 .contains(key)
@@ -134,7 +148,16 @@ impl Files {
             }
             let shipment = match directory.decide(&facts) {
                 Err(_) if !needed.contains(key) => continue,
-                decided => decided?,
+                Err(error) => {
+                    let users = project.users_of(key).into_iter();
+                    files
+                        .problems
+                        .extend(users.map(|name| format!("services.{name}.volumes: {error}")));
+                    // An empty directory stands in, so that the other checks can run.
+                    facts.local = Ok((empty, true));
+                    directory.decide(&facts)?
+                }
+                Ok(shipment) => shipment,
             };
             if !facts.local.is_ok_and(|(version, is_empty)| {
                 is_empty || version.has_same_files(shipment.version)
@@ -143,12 +166,14 @@ impl Files {
             }
             if shipment.is_data && needed.contains(key) && !synced.contains(key) {
                 files
-                    .diverged
+                    .problems
                     .extend(deployed.divergence(&shown(key), &volume));
             }
             files.shipments.insert(key.clone(), shipment);
         }
-        synced.into_iter().try_for_each(|key| files.list(key))?;
+        if files.problems.is_empty() {
+            synced.into_iter().try_for_each(|key| files.list(key))?;
+        }
         Ok(files)
     }
 
@@ -158,6 +183,7 @@ impl Files {
         key: &Path,
         directory: &Directory,
         known: &[Version],
+        keeps_times: bool,
     ) -> Result<(Version, bool)> {
         let path = &directory.path;
         ensure!(
@@ -191,21 +217,39 @@ impl Files {
             self.archives.entry(version.archive).or_insert((tree, None));
             return Ok((*version, is_empty));
         }
-        Ok((self.add(tree, content)?, is_empty))
+        Ok((self.add(tree, content, keeps_times)?, is_empty))
     }
 
-    fn add(&mut self, tree: Tree, content: Option<Digest>) -> io::Result<Version> {
-        let (blob, is_file) = (tree.blob()?, tree.is_file());
+    fn add(
+        &mut self,
+        mut tree: Tree,
+        content: Option<Digest>,
+        keeps_times: bool,
+    ) -> io::Result<Version> {
+        let (mut blob, is_file) = (tree.blob()?, tree.is_file());
+        let plain = blob.digest;
+        if keeps_times {
+            // A deployed version may have the plain archive.
+            self.archives.insert(plain, (tree.clone(), Some(blob)));
+            tree = tree.with_times_and_links();
+            blob = tree.blob()?;
+        }
         self.archives.insert(blob.digest, (tree, Some(blob)));
         Ok(Version {
             archive: blob.digest,
+            plain,
             content,
             is_file,
         })
     }
 
     fn list(&self, key: &Path) -> Result<()> {
-        let (tree, _) = &self.archives[&self.shipments[key].version.archive];
+        let version = self.shipments[key].version;
+        let found = self
+            .archives
+            .get(&version.archive)
+            .or(self.archives.get(&version.plain));
+        let (tree, _) = found.with_context(|| format!("{} was not read", shown(key)))?;
         output::line(&format!(
             "Syncing {} overwrites these files in its data, and deletes none:",
             shown(key)
@@ -299,6 +343,7 @@ pub fn nest(project: &mut Project, deployed: &Deployed) -> Result<()> {
     project.nest(&Surroundings {
         find: &find_local,
         deployed: &deployed.services,
+        removed: &deployed.removed,
         volumes: &deployed.volumes,
         is_below_level_5: deployed.is_below_level_5,
     })

@@ -12,7 +12,7 @@ use orch_api_types::{Mode, ServiceSpec};
 use serde_json::json;
 
 use super::up::{self, Prepared, Purpose};
-use super::{Cluster, tool};
+use super::{Cluster, removed, tool};
 use crate::args::{ComposeUp, ProjectFlags, Scale};
 use crate::client::segment;
 use crate::commands::stack::deploy::Deployment;
@@ -107,6 +107,7 @@ pub async fn with_tasks(cluster: &Cluster, services: Vec<Service>) -> Result<Vec
 /// Stops services, the last one first. Tasks that run for another `timeout` seconds are killed.
 pub async fn stop(cluster: &Cluster, services: Vec<Service>, timeout: Option<u32>) -> Result<()> {
     let timeout = timeout.map(|seconds| Duration::from_secs(seconds.into()));
+    removed::await_tracking(&cluster.client, &services).await;
     for service in services.iter().rev() {
         let stopped = stop_one(cluster, service, timeout).await;
         stopped.with_context(|| format!("cannot stop service {}", service.spec.name))?;

@@ -11,12 +11,13 @@ mod images;
 mod import;
 mod inspect;
 mod lifecycle;
+mod removed;
 mod run;
 mod secrets;
 mod tool;
 mod up;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
@@ -37,6 +38,7 @@ use crate::model::Service;
 use crate::output;
 use crate::project::{NO_NETWORK, Plan, Project, SERVICE, cluster_name};
 use crate::stack::{self, Stack, full_name};
+use check::Problems;
 use files::{Deployed, Files};
 use tool::Tool;
 
@@ -240,25 +242,46 @@ fn read_stack(flags: &ProjectFlags, project: &Project, document: &Document) -> R
     Ok(stack)
 }
 
+/// The stack of the `selected` services. If it has `problems`, only as much of it as is valid.
+fn read_valid_part(
+    flags: &ProjectFlags,
+    (project, plan): (&Project, &Plan),
+    selected: &BTreeSet<String>,
+    problems: &mut Problems,
+) -> Option<Stack> {
+    let read = |project: &Project, names: &BTreeSet<String>| {
+        read_stack(flags, project, &project.stack(names, plan)?)
+    };
+    problems.note(read(project, selected)).or_else(|| {
+        let (mut project, mut valid) = (project.clone(), selected.clone());
+        problems
+            .extend(project.salvage(&mut valid, &|project, names| read(project, names).map(drop)));
+        valid
+            .first()
+            .and_then(|_| problems.note(read(&project, &valid)))
+    })
+}
+
 fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
     let mut project = Tool::find(flags)?.load(&args.services)?;
     let selected = project.select(&args.services, true)?;
     if args.only_services {
         return Ok(selected.iter().try_for_each(|name| output::line(name))?);
     }
-    files::nest(&mut project, &Deployed::default())?;
-    warn(&project.check(&selected)?);
+    let mut problems = Problems::default();
+    problems.note(files::nest(&mut project, &Deployed::default()));
+    warn(&problems.note(project.check(&selected)).unwrap_or_default());
     let directories = project.directories_of(&selected);
     let files = Files::read(&project, &directories, &Deployed::default(), (&[], false))?;
+    problems.extend(&files.problems);
+    let plan = Plan {
+        directories: files.shipments.clone(),
+        ..Plan::default()
+    };
+    read_valid_part(flags, (&project, &plan), &selected, &mut problems);
+    problems.finish(Ok(()))?;
     files.describe_data(&project, &directories, &[]);
-    let document = project.stack(
-        &selected,
-        &Plan {
-            directories: files.shipments,
-            ..Plan::default()
-        },
-    )?;
-    read_stack(flags, &project, &document)?;
+    let document = project.stack(&selected, &plan)?;
     Ok(output::print(&if args.quiet {
         String::new()
     } else {

@@ -10,15 +10,16 @@ use anyhow::Result;
 use jiff::Timestamp;
 use orch_content::Digest;
 
+use super::check::Problems;
 use super::files::{self, Deployed, Files};
 use super::host::{self, Home};
 use super::images::{self, Build, Images, Wishes};
 use super::tool::Tool;
-use super::{Cluster, attached, check, deployed, import, read_stack};
+use super::{Cluster, attached, check, deployed, import, read_stack, read_valid_part};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::commands::stack::deploy::{Deployment, Options};
 use crate::commands::stack::started::Goal;
-use crate::commands::{fail_with, image, stack::remove_one, warn};
+use crate::commands::{image, stack::remove_one, warn};
 use crate::output;
 use crate::project::directory::shown;
 use crate::project::outline::{self, Ties};
@@ -129,6 +130,75 @@ pub fn options<'a>(project: &'a str, args: &ComposeUp) -> Options<'a> {
     }
 }
 
+/// What the checks have found out about a project, before anything is built.
+struct Survey<'a> {
+    deployed: Deployed,
+    files: Files,
+    plan: Plan,
+    home: Option<Home>,
+    orphans: Vec<String>,
+    images: Images<'a>,
+}
+
+impl<'a> Survey<'a> {
+    /// Adds to the `problems`, and fails only if it cannot go on.
+    async fn of(
+        cluster: &'a Cluster,
+        (flags, args, purpose): (&ProjectFlags, &ComposeUp, Purpose),
+        (tool, project): (&Tool, &mut Project),
+        selected: &BTreeSet<String>,
+        problems: &mut Problems,
+    ) -> Result<Self> {
+        problems.note(project.check(selected));
+        problems.note(attached::Ending::of(project, args));
+        let deployed = read_between_imports(cluster, project, problems).await?;
+        problems.extend(deployed.missing_volumes(project));
+        if problems.note(files::nest(project, &deployed)).is_some() {
+            let before = (&deployed.services, &deployed.removed);
+            problems.extend(project.swaps(selected, before, &deployed.volumes));
+        }
+        warn(&problems.note(project.check(selected)).unwrap_or_default());
+        let directories = project.directories_of(selected);
+        let is_exact = args.force_recreate || purpose == Purpose::Restart;
+        let mut files = Files::read(project, &directories, &deployed, (&args.sync, is_exact))?;
+        files.imports.retain(|_| purpose != Purpose::Restart);
+        problems.extend(&files.problems);
+        // Dependencies keep their anonymous volumes.
+        let renewed = match args.renew_anon_volumes {
+            true => project.select(&args.services, false)?,
+            false => BTreeSet::new(),
+        };
+        let adopted = host::former_volumes(&cluster.client, &project.name, &deployed.services);
+        let adopted = problems.note(adopted.await).unwrap_or_default();
+        let mut plan = first_plan(project, (&deployed, &files), adopted, &renewed);
+        let home = problems
+            .note(choose_home(cluster, project, &mut plan).await)
+            .flatten();
+        let orphans = orphans(tool, project, &deployed, args.remove_orphans)?;
+        let stack = read_valid_part(flags, (project, &plan), selected, problems);
+        let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
+        if purpose != Purpose::Restart {
+            if let Some(stack) = stack.map(check::without_images) {
+                let frees_ports = args.remove_orphans && !orphans.is_empty();
+                problems.note(check::run(cluster, project, &stack, frees_ports).await);
+            }
+            problems.extend(
+                images
+                    .refusals(project, selected, &deployed.services)
+                    .await?,
+            );
+        }
+        Ok(Self {
+            deployed,
+            files,
+            plan,
+            home,
+            orphans,
+            images,
+        })
+    }
+}
+
 impl Prepared {
     pub async fn new(
         cluster: &Cluster,
@@ -139,42 +209,33 @@ impl Prepared {
         let mut tool = Tool::find(flags)?;
         let mut project = load(&mut tool, args)?;
         let selected = project.select(&args.services, !args.start.no_deps)?;
-        project.check(&selected)?;
-        let deployed = read_between_imports(cluster, &project).await?;
-        files::nest(&mut project, &deployed)?;
-        warn(&project.check(&selected)?);
-        let directories = project.directories_of(&selected);
-        let is_exact = args.force_recreate || purpose == Purpose::Restart;
-        let mut files = Files::read(&project, &directories, &deployed, (&args.sync, is_exact))?;
-        files.imports.retain(|_| purpose != Purpose::Restart);
-        let swaps = project.swaps(&selected, &deployed.services, &deployed.volumes);
-        fail_with(Vec::from_iter(
-            swaps.into_iter().chain(files.diverged.clone()),
-        ))?;
-        // Dependencies keep their anonymous volumes.
-        let renewed = match args.renew_anon_volumes {
-            true => project.select(&args.services, false)?,
-            false => BTreeSet::new(),
-        };
-        let mut plan = first_plan(cluster, &project, (&deployed, &files), &renewed).await?;
-        let home = choose_home(cluster, &project, &mut plan).await?;
-        let orphans = orphans(&tool, &project, &deployed, args.remove_orphans)?;
-        let frees_ports = args.remove_orphans && !orphans.is_empty();
-        let mut stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
-        let mut images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
+        let (mut problems, command) = (Problems::default(), (flags, args, purpose));
+        let survey = Survey::of(
+            cluster,
+            command,
+            (&tool, &mut project),
+            &selected,
+            &mut problems,
+        );
+        let survey = Box::pin(survey).await;
+        let Survey {
+            deployed,
+            files,
+            mut plan,
+            home,
+            orphans,
+            mut images,
+        } = problems.finish(survey)?;
         if purpose != Purpose::Restart {
-            check::run(
-                cluster,
-                &project,
-                &check::without_images(stack),
-                frees_ports,
-            )
-            .await?;
             let provided = images.provide((&tool, &project), &selected, &deployed.services);
             plan.images.extend(provided.await?);
-            stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
+        }
+        let stack = read_stack(flags, &project, &project.stack(&selected, &plan)?)?;
+        if purpose != Purpose::Restart {
+            let frees_ports = args.remove_orphans && !orphans.is_empty();
             check::run(cluster, &project, &stack, frees_ports).await?;
         }
+        let directories = project.directories_of(&selected);
         let mut outline = changed_outline((&project, &stack), &plan, &deployed, home.as_ref());
         outline.extend(empty_volumes(&selected, &plan, &deployed));
         Ok(Self {
@@ -250,31 +311,33 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
 
 /// What the cluster has of the project. An import that ends or begins meanwhile would show a
 /// volume with a part of the data.
-async fn read_between_imports(cluster: &Cluster, project: &Project) -> Result<Deployed> {
-    import::check(cluster, project).await?;
+async fn read_between_imports(
+    cluster: &Cluster,
+    project: &Project,
+    problems: &mut Problems,
+) -> Result<Deployed> {
+    let before = import::check(cluster, project).await;
     let deployed = deployed::read(cluster, project).await?;
-    import::check(cluster, project).await?;
+    problems.note(before.and(import::check(cluster, project).await));
     Ok(deployed)
 }
 
 /// The plan with the deployed images. The `renewed` services get new anonymous volumes.
-async fn first_plan(
-    cluster: &Cluster,
+fn first_plan(
     project: &Project,
     (deployed, files): (&Deployed, &Files),
+    mut adopted: host::Adopted,
     renewed: &BTreeSet<String>,
-) -> Result<Plan> {
-    let client = &cluster.client;
-    let mut adopted = host::former_volumes(client, &project.name, &deployed.services).await?;
+) -> Plan {
     adopted.retain(|(owner, _), _| !renewed.contains(owner));
-    Ok(Plan {
+    Plan {
         directories: files.shipments.clone(),
         adopted,
         generations: deployed.generations(project, renewed, Timestamp::now()),
         is_below_level_5: deployed.is_below_level_5,
         images: deployed_images(project, deployed),
         home: None,
-    })
+    }
 }
 
 fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {

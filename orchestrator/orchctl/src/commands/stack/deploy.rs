@@ -61,10 +61,11 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
 }
 
 /// Finds what the cluster lacks for a stack, before anything changes.
-pub async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
+async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
     check_external(client, stack).await?;
     check_encryption(client, stack).await?;
-    remade::check(&stack.services, &objects(client, "/services", name).await?)
+    let changes = remade::refusals(&stack.services, &objects(client, "/services", name).await?)?;
+    fail_with(changes.iter().map(ToString::to_string).collect())
 }
 
 /// How a stack is deployed.

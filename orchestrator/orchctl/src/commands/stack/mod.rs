@@ -4,7 +4,7 @@ mod config;
 pub(super) mod deploy;
 pub(super) mod files;
 pub mod remade;
-mod resources;
+pub(super) mod resources;
 pub(super) mod started;
 
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use orch_api_types::Mode;
+use orch_compose::Diagnostic;
 use serde_json::{Value, json};
 
 use super::{objects, started};
 use crate::client::{self, Client};
-use crate::commands::fail_with;
 use crate::stack::Service;
 use crate::view::mode_name;
 
@@ -24,7 +24,7 @@ pub fn has_other_mode(before: &Mode, now: &Mode) -> bool {
 
 /// Refuses a change of mode that would leave clients without a service for a while. A change from
 /// or to a job is allowed, because a job's tasks end anyway.
-pub fn check(services: &[Service], there: &BTreeMap<String, Value>) -> Result<()> {
+pub fn refusals(services: &[Service], there: &BTreeMap<String, Value>) -> Result<Vec<Diagnostic>> {
     let mut changes = Vec::new();
     for service in services {
         let Some(before) = there.get(&service.name) else {
@@ -39,10 +39,10 @@ pub fn check(services: &[Service], there: &BTreeMap<String, Value>) -> Result<()
                 mode_name(now),
                 service.name
             );
-            changes.push(service.fault(words).to_string());
+            changes.push(service.fault(words));
         }
     }
-    fail_with(changes)
+    Ok(changes)
 }
 
 /// The names of those services that must be recreated, but have a task on a node that is down. It

@@ -14,7 +14,7 @@ use crate::{output, view};
 
 /// The secret or config with exactly this name. A request for a single one would also match the
 /// beginning of an id.
-async fn find(client: &Client, path: &str, name: &str) -> Result<Option<Value>> {
+pub async fn find(client: &Client, path: &str, name: &str) -> Result<Option<Value>> {
     let filters = json!({ "name": { name: true } }).to_string();
     let found: Vec<Value> = client.get(path).query("filters", &filters).json().await?;
     let mut found = found.into_iter();
@@ -57,7 +57,7 @@ pub(super) async fn check_external(client: &Client, stack: &Stack) -> Result<()>
 
 /// Fails if a network exists and is plain, while the files ask for encryption. A deployment does
 /// not change existing networks, so the stack's traffic would stay readable.
-pub(super) async fn check_encryption(client: &Client, stack: &Stack) -> Result<()> {
+pub async fn check_encryption(client: &Client, stack: &Stack) -> Result<()> {
     let wanted = stack.networks.iter().filter(|n| n.needs_encryption);
     let wanted: Vec<&str> = wanted.map(|network| network.name.as_str()).collect();
     if wanted.is_empty() {

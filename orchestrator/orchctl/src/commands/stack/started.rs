@@ -77,15 +77,17 @@ pub async fn lost_nodes(client: &Client) -> Result<BTreeSet<String>> {
 /// Waits for the service with this ID. Fails if a replica will not reach the goal.
 pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Result<()> {
     let (mut display, mut stalled_since) = (Display::new(false), None);
+    let mut seen = Vec::new();
     let (cause, task) = loop {
         let service = with_status(client, id).await?;
         if schedule::is_asked(&service.spec.labels) {
             return Ok(());
         }
         let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}});
+        seen = observe::with_attempts(tasks(client, filters).await?, seen);
         let observed = Observed {
             service: &service,
-            tasks: &tasks(client, filters).await?,
+            tasks: &seen,
             lost_nodes: &lost_nodes(client).await?,
             before,
         };

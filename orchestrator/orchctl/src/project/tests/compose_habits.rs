@@ -116,7 +116,11 @@ fn written_directory_is_not_swapped_for_another_spelling_until_the_file_says_how
     // The second case is after `down`.
     for deployed in [BTreeMap::from([("db".to_owned(), spec)]), BTreeMap::new()] {
         let swaps = |project: &Project, unchanged| {
-            project.swaps(&selected, &deployed, &[volume(unchanged)])
+            project.swaps(
+                &selected,
+                (&deployed, &FormerMounts::new()),
+                &[volume(unchanged)],
+            )
         };
         let refusals = Vec::from_iter(swaps(&moved(json!({})), false));
         assert!(
@@ -285,4 +289,24 @@ fn ulimit_that_compose_prints_without_values_is_zero() {
     let ulimits = container(&specs.unwrap()["p_web"]).ulimits.clone();
     let limits = ulimits.iter().map(|limit| (limit.soft, limit.hard));
     assert_eq!(Vec::from_iter(limits), [(0, 0), (0, 9)]);
+}
+
+#[test]
+fn other_times_are_a_change_only_if_the_deployed_archive_is_lost() {
+    let directory = Directory::at("/p".into());
+    let running = directory.decide(&facts(1)).ok();
+    let touched = Version {
+        archive: version(2).archive,
+        ..version(1)
+    };
+    for (is_exact, is_lost) in [(false, false), (true, false), (false, true)] {
+        let decided = directory.decide(&Facts {
+            local: Ok((touched, false)),
+            running,
+            is_exact,
+            is_lost,
+            ..facts(1)
+        });
+        assert_eq!(decided.unwrap().version == touched, is_lost);
+    }
 }

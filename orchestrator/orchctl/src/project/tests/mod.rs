@@ -13,6 +13,7 @@ mod nested;
 fn version(number: u8) -> Version {
     Version {
         archive: Digest([number; 32]),
+        plain: Digest([number; 32]),
         content: None,
         is_file: false,
     }
@@ -26,6 +27,7 @@ fn facts(number: u8) -> Facts<'static> {
         copies: Vec::new(),
         sync: None,
         is_exact: false,
+        is_lost: false,
     }
 }
 

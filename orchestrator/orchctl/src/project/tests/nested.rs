@@ -12,6 +12,7 @@ struct Case {
     /// What the outer and the inner path are on this machine.
     local: [Local; 2],
     deployed: BTreeMap<String, ServiceSpec>,
+    removed: FormerMounts,
     volumes: Vec<NodeVolume>,
 }
 
@@ -23,6 +24,7 @@ impl Case {
             project: project(&json!({"a": mounts(&["./app"]), "b": inner}), extension).unwrap(),
             local: [Local::Directory; 2],
             deployed: BTreeMap::new(),
+            removed: FormerMounts::new(),
             volumes: Vec::new(),
         }
     }
@@ -40,6 +42,8 @@ impl Case {
     fn down(&mut self) {
         for spec in std::mem::take(&mut self.deployed).values() {
             let mounts = &spec.task_template.container_spec.mounts;
+            self.removed
+                .insert(spec.name.replace("p_", ""), mounts.clone());
             self.volumes.extend(mounts.iter().map(|mount| NodeVolume {
                 name: mount.source.clone(),
                 node: "n1".to_owned(),
@@ -61,11 +65,23 @@ impl Case {
         self.project = project(&json!({service: keys}), &json!({})).unwrap();
     }
 
+    /// Gives `b` another path after `down`, and returns the refusals.
+    fn rename(&mut self, path: &str, extension: &Value) -> String {
+        let services = json!({"a": mounts(&["./app"]), "b": mounts(&[path])});
+        self.project = project(&services, extension).unwrap();
+        let (all, before) = (
+            self.project.select(&[], true).unwrap(),
+            (&self.deployed, &self.removed),
+        );
+        String::from_iter(self.nested().unwrap().swaps(&all, before, &self.volumes))
+    }
+
     fn nested(&self) -> Result<Project> {
         let mut project = self.project.clone();
         project.nest(&Surroundings {
             find: &|path| self.local[usize::from(path.ends_with("v1.2"))],
             deployed: &self.deployed,
+            removed: &self.removed,
             volumes: &self.volumes,
             is_below_level_5: false,
         })?;
@@ -183,11 +199,13 @@ fn inner_path_stays_in_the_outer_volume_when_its_service_is_gone() {
 
     case.keep_only("b", "./new");
     let deployed = [("b".to_owned(), case.deployed["p_b"].clone())].into();
-    let swaps = case
-        .project
-        .swaps(&["b".to_owned()].into(), &deployed, &case.volumes);
+    let swaps = case.project.swaps(
+        &["b".to_owned()].into(),
+        (&deployed, &case.removed),
+        &case.volumes,
+    );
     let refusal = swaps.first().unwrap();
-    assert!(refusal.contains("./app/v1.2") && !refusal.contains("./new: ./app"));
+    assert!(refusal.contains("{./new: ./app/v1.2}"));
 }
 
 #[test]
@@ -224,4 +242,55 @@ fn symbolic_link_shares_the_volume_that_has_data() {
             .unify_links(&|_| Some("/p/app".into()), &case.volumes);
         assert_eq!(case.up(), expected);
     }
+}
+
+#[test]
+fn rename_after_down_is_refused_until_moved_leads_to_the_data() {
+    let (plain, data) = (json!({}), json!({"data": "./app"}));
+    let renamed = "./app:/0 ./app/v1.2:/0/new | ./app/v1.2:/0";
+    for (extension, old, new, expected) in [
+        (&data, "./app/v1.2", "./new", SUBPATH),
+        (&data, "./old", "./app/v1.2", "./app:/0 | ./old:/0"),
+        (&plain, "./app/v1.2", "./new", SEPARATE),
+        (&plain, "./app/v1.2", "./app/new", renamed),
+    ] {
+        let (mut case, mut extension) = (Case::new("", extension), extension.clone());
+        case.rename(old, &extension);
+        case.up();
+        case.down();
+        assert_eq!(case.rename(old, &extension), "");
+        assert_eq!(case.nested().unwrap().warnings, [""; 0]);
+        let refusal = case.rename(new, &extension);
+        assert!(
+            refusal.contains(&format!("{{{new}: {old}}}")),
+            "{new}: {refusal}"
+        );
+        for former in [new, old] {
+            extension["moved"] = json!({new: former});
+            assert_eq!(case.rename(new, &extension), "");
+        }
+        assert_eq!([case.up(), case.up()], [expected; 2]);
+        // Each service has the same mounts without the other one.
+        case.down();
+        for ((name, path), expected) in [("a", "./app"), ("b", new)]
+            .into_iter()
+            .zip(expected.split(" | "))
+        {
+            case.project = project(&json!({name: mounts(&[path])}), &extension).unwrap();
+            assert_eq!(case.up(), expected, "{old} to {new}");
+        }
+    }
+}
+
+#[test]
+fn former_path_that_is_still_mounted_is_refused() {
+    let mut case = Case::new("", &json!({}));
+    let services = json!({"a": mounts(&["./old", "./new"])});
+    case.project = project(&services, &json!({"moved": {"./new": "./old"}})).unwrap();
+    assert!(
+        case.nested()
+            .unwrap_err()
+            .to_string()
+            .contains("still mounted")
+    );
 }

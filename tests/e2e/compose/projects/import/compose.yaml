@@ -4,7 +4,7 @@ services:
     command: sleep 1d
     stop_signal: SIGKILL
     scale: 2
-    volumes: ["./many:/many", "./stated:/stated"]
+    volumes: ["./many:/many", "./stated:/stated", "./small:/small"]
 
 x-orch:
   data: [./stated]

@@ -18,7 +18,6 @@ use super::Cluster;
 use super::tool::Tool;
 use crate::args::Pull;
 use crate::client::{Client, credentials};
-use crate::commands::fail_with;
 use crate::commands::image::{self, Engine, Image};
 use crate::output;
 use crate::project::{PinnedImage, Project, PullPolicy, Service};
@@ -77,6 +76,30 @@ impl<'a> Images<'a> {
         })
     }
 
+    /// A refusal for each of the `selected` services whose local image is outdated.
+    pub async fn refusals(
+        &self,
+        project: &Project,
+        selected: &BTreeSet<String>,
+        running: &BTreeMap<String, ServiceSpec>,
+    ) -> Result<Vec<String>> {
+        let (mut built, mut refusals) = (BTreeSet::new(), Vec::new());
+        for service in selected.iter().map(|name| &project.services[name]) {
+            if self.needs_build(service).await? {
+                built.insert(&service.image);
+            }
+        }
+        for name in selected.iter().filter(|_| !self.wishes.is_one_off) {
+            let service = &project.services[name];
+            let spec = running
+                .get(name)
+                .filter(|_| !built.contains(&service.image));
+            let current = spec.and_then(|spec| deployed(spec, &service.image));
+            refusals.extend(self.refusal(name, service, current).await?);
+        }
+        Ok(refusals)
+    }
+
     /// The images of the `selected` services, by service. `running` has the deployed specs.
     pub async fn provide(
         &mut self,
@@ -99,11 +122,6 @@ impl<'a> Images<'a> {
                 to_build.push(name);
             }
         }
-        let mut outdated = Vec::new();
-        for (name, service) in services().filter(|_| !self.wishes.is_one_off) {
-            outdated.extend(self.refusal(name, service, current(name, service)).await?);
-        }
-        fail_with(outdated)?;
         self.build(tool, &to_build)?;
         let mut images = BTreeMap::new();
         for (name, service) in services() {
@@ -161,8 +179,7 @@ impl<'a> Images<'a> {
     ) -> Result<Option<String>> {
         let is_local =
             service.is_built && !self.is_pulled(service) && self.wishes.build == Build::Missing;
-        let Some(current) = current.filter(|_| is_local && !self.built.contains(&service.image))
-        else {
+        let Some(current) = current.filter(|_| is_local) else {
             return Ok(None);
         };
         let local = self.local(service).await?;

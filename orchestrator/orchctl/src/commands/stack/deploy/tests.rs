@@ -34,7 +34,8 @@ async fn request(stream: &mut TcpStream) -> String {
 
 /// A daemon that has one service, in this mode, until it is removed. Outside of the stack, it has
 /// the networks `plain` and `safe`.
-async fn daemon(mode: Value, asked: Asked) -> String {
+/// Its nodes are `up` and `lost`, and the `tasks` never change.
+async fn daemon(mode: Value, tasks: Value, asked: Asked) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("tcp://{}", listener.local_addr().unwrap());
     let spec = json!({ "Name": "shop_migrate", "Mode": mode });
@@ -54,6 +55,11 @@ async fn daemon(mode: Value, asked: Asked) -> String {
                     { "Name": "safe", "Driver": "overlay", "Options": { "encrypted": "" } },
                 ]),
                 line if line.starts_with("GET /networks/") => json!({ "Scope": "swarm" }),
+                line if line.contains("/tasks?") => tasks.clone(),
+                line if line.contains("/nodes") => json!([
+                    { "ID": "up", "Status": { "State": "ready" } },
+                    { "ID": "lost", "Status": { "State": "down" } },
+                ]),
                 _ => json!([]),
             };
             if !line.starts_with("GET ") {
@@ -87,7 +93,7 @@ async fn deploy_file(before: Value, text: &str) -> (Vec<String>, Option<String>)
     let file = folder.path().join("shop.yml");
     std::fs::write(&file, text).unwrap();
     let asked = Asked::default();
-    let address = daemon(before, Arc::clone(&asked)).await;
+    let address = daemon(before, json!([]), Arc::clone(&asked)).await;
     let file = file.display().to_string();
     let words = [
         "orchctl", "-H", &address, "stack", "deploy", "-c", &file, "shop",
@@ -187,5 +193,72 @@ fn image_that_is_not_resolved_again_keeps_its_digest_and_platforms() {
             expected.task_template = before.task_template.clone();
         }
         assert_eq!(spec, expected, "{image} {resolve:?}");
+    }
+}
+
+fn job_stack() -> Stack {
+    let bytes = b"services: {migrate: {image: x, deploy: {mode: replicated-job}}}";
+    let options = orch_compose::Options {
+        folder: Path::new("/"),
+        variables: &|_| None,
+        interpolate: true,
+    };
+    let document = orch_compose::load(&[orch_compose::Source { name: "", bytes }], options);
+    let project = Project {
+        name: "shop",
+        profiles: &[],
+        variables: &|_| None,
+        read: &|_| Ok(Vec::new()),
+    };
+    stack::read(&document.unwrap(), &project).unwrap()
+}
+
+#[tokio::test]
+async fn compose_recreates_no_service_beside_a_task_that_may_still_run() {
+    for (node, state, timeout, refusal) in [
+        ("lost", "running", None, Some("a node that is down")),
+        ("lost", "shutdown", None, None),
+        ("up", "running", Some(1), Some("still stopping")),
+    ] {
+        let tasks = json!([{ "ServiceID": "old", "NodeID": node, "Status": { "State": state } }]);
+        let (asked, stack) = (Asked::default(), job_stack());
+        let address = daemon(json!({ "Replicated": {} }), tasks, Arc::clone(&asked)).await;
+        let cli = Cli::try_parse_from(["orchctl", "-H", &address, "info"]).unwrap();
+        let endpoint = client::Endpoint::choose(&cli.connection, &|_| None).unwrap();
+        let client = Client::new(endpoint).unwrap();
+        let lost = remade::with_lost_tasks(&client, "shop", &stack.services)
+            .await
+            .unwrap();
+        assert_eq!(!lost.is_empty(), (node, state) == ("lost", "running"));
+        // The node may also be lost after that check.
+        let options = Options {
+            stack: "shop",
+            quiet: true,
+            resolve_image: ResolveImage::Never,
+            with_registry_auth: false,
+            timeout,
+            like_compose: true,
+            forced: &[],
+        };
+        let mut deployment = Deployment::begin(&client, options, &stack).await.unwrap();
+        let outcome = format!("{:?}", deployment.deploy(stack.services).await);
+        assert!(outcome.contains(refusal.unwrap_or("Ok")), "{outcome}");
+        let is_created = asked
+            .lock()
+            .unwrap()
+            .contains(&"POST services/create".to_owned());
+        assert_eq!(is_created, refusal.is_none());
+    }
+}
+
+#[test]
+fn wait_for_a_stopping_task_ends_45_seconds_after_its_grace_period() {
+    let tasks: [Task; 1] = serde_json::from_value(json!([{ "ID": "t" }])).unwrap();
+    for (seconds, is_waiting) in [(46, true), (56, false)] {
+        let since = std::time::Instant::now().checked_sub(Duration::from_secs(seconds));
+        assert_eq!(
+            started::task::check_stopping(&tasks, since.unwrap()).is_ok(),
+            is_waiting
+        );
     }
 }

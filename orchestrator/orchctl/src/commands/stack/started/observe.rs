@@ -142,7 +142,10 @@ impl Observed<'_> {
         let is_refused = |task: &Task| {
             task.status.state == "rejected" || (!is_job && was_kept_from_starting(task))
         };
-        let mut rejected = tasks.iter().filter(|task| is_refused(task));
+        // A job is retried after any failure, perhaps for ever.
+        let mut rejected = tasks
+            .iter()
+            .filter(|task| is_refused(task) || task.status.cause() == Some(Cause::NotStarted));
         let has_failed = |task: &&&Task| {
             task.status.state == "failed"
                 && !is_refused(task)
@@ -217,11 +220,22 @@ fn failed(cause: String, task: &Task) -> Observation {
     }
 }
 
+/// The `current` tasks, and the `earlier` ones that could not start. Those count as attempts even
+/// after the limit of the task history has deleted them.
+pub(super) fn with_attempts(mut current: Vec<Task>, mut earlier: Vec<Task>) -> Vec<Task> {
+    earlier.retain(|task| {
+        (task.status.state == "rejected" || task.status.cause() == Some(Cause::NotStarted))
+            && current.iter().all(|other| other.id != task.id)
+    });
+    current.append(&mut earlier);
+    current
+}
+
 /// Whether the newest task of a replica could not be started, and gets no successor.
 fn is_given_up(task: &Task) -> bool {
-    task.status.state == "failed"
-        && task.desired_state == "shutdown"
-        && was_kept_from_starting(task)
+    let state = &task.status.state;
+    task.desired_state == "shutdown"
+        && (state == "rejected" || (state == "failed" && was_kept_from_starting(task)))
 }
 
 /// Whether the cluster may try to start it again.

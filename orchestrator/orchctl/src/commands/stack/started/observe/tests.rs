@@ -95,3 +95,25 @@ fn update_fails_the_wait_only_if_it_keeps_replicas_from_starting_or_is_rolled_ba
         );
     }
 }
+
+#[test]
+fn job_that_is_retried_without_ever_starting_fails_even_with_a_short_history() {
+    let service = serde_json::from_value(json!({"Spec": {"Mode": {"ReplicatedJob": {}}}})).unwrap();
+    for failure in ["rejected", "failed:no-network", "failed:no-program"] {
+        let mut seen = Vec::new();
+        for attempt in [1, 1, 2, 3] {
+            seen = with_attempts(
+                vec![task(attempt, failure), task(attempt + 1, "ready")],
+                seen,
+            );
+            let observed = Observed {
+                service: &service,
+                tasks: &seen,
+                lost_nodes: &BTreeSet::new(),
+                before: &Before::default(),
+            };
+            let has_failed = matches!(observed.judge(Goal::Completed), Observation::Failed { .. });
+            assert_eq!(has_failed, attempt == 3, "{failure} {attempt}");
+        }
+    }
+}
