@@ -89,9 +89,10 @@
 //!
 //! Maps that evict entries allocate all their memory at the start: `FLOWS` 50 MB, `OPENING` 13,
 //! `AFFINITY` 8, `CONVERSATIONS` 8, `ORIGINAL_DESTINATIONS` 5, `OBSERVED` 4, `CLIENT_RATES` 4,
-//! `TARGETS` 3, `FRAGMENTS` 1. The loader can be configured to use other sizes for `FLOWS`,
-//! `OPENING`, `AFFINITY` and `FRAGMENTS`. Each of these has at least 256 entries for each processor
-//! that the host may have. A published port takes 32 KiB of `MAGLEV` while it has a backend.
+//! `TARGETS` 3, `BUCKETS` 2, `FRAGMENTS` 1. The loader can be configured to use other sizes for
+//! `FLOWS`, `OPENING`, `AFFINITY` and `FRAGMENTS`. Each of these has at least 256 entries for each
+//! processor that the host may have. A published port takes 32 KiB of `MAGLEV` while it has a
+//! backend.
 #![no_std]
 
 pub mod address;

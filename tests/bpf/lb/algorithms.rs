@@ -62,7 +62,7 @@ fn busy_task_is_skipped_unless_the_algorithm_is_round_robin() {
 }
 
 #[test]
-fn new_task_gets_about_half_of_the_connections_while_others_hold_long_lived_ones() {
+fn new_task_gets_its_whole_quota_while_others_hold_long_lived_ones() {
     let mut service = Service::new(5);
     for task in 0..5 {
         let mut load = Load::at(0, Targets::now());
@@ -70,10 +70,44 @@ fn new_task_gets_about_half_of_the_connections_while_others_hold_long_lived_ones
         service.change_target(task, |target| target.load = load.packed());
     }
     service.set_tasks(0..6);
-    assert_eq!(service.requests(110, &[]), [10, 10, 10, 10, 10, 60]);
-    service.hold(100);
-    let counts = service.counts();
-    assert!((45..70).contains(&counts[5]), "{counts:?}");
+    let got = service.requests(120, &[]);
+    assert!((29..=34).contains(&got[5]), "{got:?}");
+    assert!(got[..5].iter().all(|old| *old >= 15), "{got:?}");
+}
+
+/// Makes requests that only `fast` ever finishes, and returns how many each task got.
+fn with_fast_task(service: &mut Service, fast: u32, requests: u32) -> Vec<u32> {
+    let mut got = vec![0; service.counts().len()];
+    for _ in 0..requests {
+        let connection = service.hold(1)[0];
+        got[connection.task as usize] += 1;
+        if connection.task == fast {
+            service.close(connection);
+        }
+    }
+    got
+}
+
+#[test]
+fn task_that_fails_fast_gets_at_most_one_and_a_half_fair_shares_of_the_healthy_tasks() {
+    for (tasks, ejected) in [(2, 0), (3, 0), (6, 0), (6, 3), (16, 0), (24, 0)] {
+        let mut service = Service::new(tasks);
+        for task in 1..=ejected {
+            service.change_target(task, |target| {
+                (target.health.until, target.health.ejections) = (u32::MAX, 1);
+            });
+        }
+        let got = with_fast_task(&mut service, 0, 200 * (tasks - ejected));
+        assert!((270..=300).contains(&got[0]), "{got:?}");
+        assert_eq!(got[1..=ejected as usize].iter().sum::<u32>(), 0);
+    }
+}
+
+#[test]
+fn quota_applies_within_a_group_and_keeps_the_weights() {
+    let got = with_fast_task(&mut grouped(9000), 1, 500);
+    assert!(got[0].abs_diff(50) <= 3 && got[3] + got[4] == 0, "{got:?}");
+    assert!((310..=337).contains(&got[1]), "{got:?}");
 }
 
 #[test]
@@ -136,7 +170,7 @@ fn affinity_wins_over_counts_and_ejection() {
     );
     let task = service.hold(1)[0].task;
     service.eject(task);
-    assert_eq!(service.requests(9, &[])[task as usize], 9);
+    assert_eq!(service.requests(40, &[])[task as usize], 40);
 }
 
 /// Task 0 is the canary with 10%, tasks 1 and 2 are near, and 3 and 4 are not.

@@ -23,16 +23,21 @@ use super::statistics::Summary;
 const TASKS: usize = 6;
 const MILLISECONDS: u32 = 20;
 const SECONDS: u32 = 3;
+/// The time for a request with which `probe queue` fails it.
+const FAILS_FAST: Option<u32> = Some(0);
 /// The name of each case, and the time that the first task needs for a request, if it listens.
-const CASES: [(&str, Option<u32>); 3] = [
+const CASES: [(&str, Option<u32>); 4] = [
     ("equal tasks", Some(MILLISECONDS)),
     ("one task ten times slower", Some(10 * MILLISECONDS)),
     ("one task refuses connections", None),
+    ("one task fails every request at once", FAILS_FAST),
 ];
 /// The first ports of the virtual IP, of HAProxy's round robin, and of its leastconn.
 const PORTS: [u32; 3] = [10_000, 15_000, 20_000];
 /// With clients on one node: the least ratio to leastconn, and the limit for failures in percent.
 const AIMS: (f64, f64) = (0.9, 1.0);
+/// With a task that fails fast: the most failures, as a multiple of round robin's.
+const FAILURE_RATIO: f64 = 1.5;
 
 #[derive(Clone, Copy)]
 struct Sample {
@@ -200,6 +205,14 @@ impl Row {
         let [vip, _, leastconn] = self.medians();
         vip.rate / leastconn.rate
     }
+
+    fn meets_aim(&self) -> bool {
+        let [vip, round_robin, _] = self.medians();
+        match self.case.1 {
+            FAILS_FAST => vip.failed <= FAILURE_RATIO * round_robin.failed,
+            _ => self.ratio() >= AIMS.0 && vip.failed < AIMS.1,
+        }
+    }
 }
 
 fn markdown(machine: &Machine, rows: &[Row]) -> Result<String> {
@@ -209,7 +222,9 @@ fn markdown(machine: &Machine, rows: &[Row]) -> Result<String> {
          {TASKS} tasks each serve one request at a time, in {MILLISECONDS} ms. {TASKS} clients \
          open a connection for each request.\nEach node with clients has its own HAProxy. The \
          table shows requests per second (p99), as medians of runs of {SECONDS} s.\nThe aim with \
-         clients on one node is at least {least} of leastconn, and under {failures} % failures.\n\n\
+         clients on one node is at least {least} of leastconn, and under {failures} % failures.\n\
+         If a task fails every request, it is at most {FAILURE_RATIO} times round robin's \
+         failures.\n\n\
          | nodes with clients | case | virtual IP | HAProxy round robin | HAProxy leastconn, with \
          retries | ratio to leastconn | aim |\n|---|---|---|---|---|---|---|\n",
         machine.markdown()
@@ -223,7 +238,7 @@ fn markdown(machine: &Machine, rows: &[Row]) -> Result<String> {
             }
         }
         let verdict = match row.nodes {
-            1 if row.ratio() >= least && row.medians()[0].failed < failures => "met",
+            1 if row.meets_aim() => "met",
             1 => "**missed**",
             _ => "",
         };

@@ -23,7 +23,8 @@ pub struct Queue {
     /// Network namespace file of a client
     #[arg(long)]
     client: Vec<PathBuf>,
-    /// A server, as MILLISECONDS,NAMESPACE: its time for a request, and its network namespace file
+    /// A server, as MILLISECONDS,NAMESPACE: its time for a request, and its network namespace file.
+    /// With 0, it closes each connection without a response
     #[arg(long)]
     server: Vec<String>,
 }
@@ -84,6 +85,9 @@ impl Queue {
 
 fn serve(mut stream: TcpStream, time: Duration) -> io::Result<()> {
     stream.read_exact(&mut [0])?;
+    if time.is_zero() {
+        return Ok(());
+    }
     thread::sleep(time);
     stream.write_all(b"!")
 }

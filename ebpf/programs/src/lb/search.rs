@@ -8,6 +8,7 @@ use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Be16, FrontendKey, Group, Load, Target};
 
 use crate::kernel::numbers::random;
+use crate::lb::quota;
 use crate::state::maps::{self, TARGETS};
 use crate::state::scratch::{Best, Scratch, scratch};
 use crate::state::shared::{Shared, field};
@@ -21,6 +22,8 @@ const STEPS: u32 = 64;
 /// Steps of this length reach every number below [`Group::TOTAL_WEIGHT`]. It is the golden section
 /// of that, so each group has its share in short runs of connections too.
 const DRAW_STEP: u32 = 6181;
+/// The connections that a backend counts as having when it is over its quota.
+const OVER_QUOTA: u32 = u32::MAX - 1;
 
 /// Whose turn it is at one port of a frontend. CPUs that race here choose the same backend.
 #[repr(C)]
@@ -28,6 +31,8 @@ const DRAW_STEP: u32 = 6181;
 struct Turn {
     /// For each group, the position at which its next search starts.
     next: [u32; 3],
+    /// For each group, the clock of its quotas.
+    clock: [u32; 3],
     /// Selects the group of the next connection.
     draw: u32,
     /// Alternates whenever long-lived connections would change the choice.
@@ -54,12 +59,17 @@ fn target(scratch: &mut Scratch) -> Option<Shared<Target>> {
     if scratch.key.protocol != TCP {
         return None;
     }
+    set_member(scratch);
+    Shared::of_table(&TARGETS, &scratch.choice.member.backend)
+}
+
+#[inline(always)]
+fn set_member(scratch: &mut Scratch) {
     let key = &mut scratch.choice.member.backend;
     *key = scratch.backend;
     if key.port == Be16::ZERO {
         key.port = scratch.key.destination_port;
     }
-    Shared::of_table(&TARGETS, key)
 }
 
 /// Whether `scratch.backend` is ejected for this packet's port.
@@ -70,8 +80,8 @@ pub fn is_ejected(scratch: &mut Scratch) -> bool {
 }
 
 /// Writes a backend of `scratch.choice.frontend` to `scratch.backend`: the next healthy one, or
-/// with `compares` the one with the fewest connections. If none is healthy, it is the next one.
-/// `false` if the set has just been replaced.
+/// with `compares` the one with the fewest connections among those within their quota. If none is
+/// healthy, it is the next one. `false` if the set has just been replaced.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn search_backends(compares: bool) -> bool {
@@ -112,6 +122,7 @@ fn turn(scratch: &mut Scratch) -> Option<Shared<Turn>> {
     let start = random();
     let first = Turn {
         next: [start; 3],
+        clock: [start; 3],
         draw: start,
         ignores_long_lived: 0,
     };
@@ -157,6 +168,11 @@ fn try_search(scratch: &mut Scratch, turn: Shared<Turn>, group: u32, compares: b
     (search.first, search.count) = scratch.choice.frontend.slots(group);
     search.position = next.get().checked_rem(search.count)?;
     search.steps = search.count;
+    let clock = field!(turn.clock).element(group)?;
+    search.clock = clock.get();
+    clock.set(search.clock.wrapping_add(quota::DRAIN));
+    search.has_quota = compares && search.count > 1;
+    (search.avoided, search.counts_healthy) = (0, false);
     search.candidates = match search.count {
         _ if !compares => 1,
         ..=ALL_UP_TO => ALL_UP_TO,
@@ -180,7 +196,29 @@ fn try_search(scratch: &mut Scratch, turn: Shared<Turn>, group: u32, compares: b
     }
     ignores.set(ignores.get() ^ u32::from(differs));
     let slot = search.first + position;
-    (slot == scratch.choice.backend.slot || take(scratch, slot)).then_some(())
+    (slot == scratch.choice.backend.slot || take(scratch, slot)).then_some(())?;
+    scratch.lend();
+    charge_backend().then_some(())
+}
+
+/// Counts the connection against the quota of `scratch.backend`, which the search has chosen.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn charge_backend() -> bool {
+    let Ok(scratch) = scratch() else {
+        return false;
+    };
+    let search = &scratch.choice.search;
+    if search.has_quota {
+        let healthy = match search.candidates {
+            // A full window is a sample of a large group.
+            0 => search.count * WINDOW / (WINDOW + search.avoided).max(1),
+            _ => search.count - search.avoided,
+        };
+        set_member(scratch);
+        quota::charge(&scratch.choice, healthy);
+    }
+    true
 }
 
 /// Compares one backend with the best so far, and returns whether the search continues.
@@ -196,16 +234,24 @@ extern "C" fn compare_next_backend() -> bool {
     }
     let target = target(scratch);
     let choice = &mut scratch.choice;
+    let level = if choice.search.has_quota {
+        quota::level(choice)
+    } else {
+        0
+    };
+    let floor = u32::from(level >= quota::capacity(choice)) * OVER_QUOTA;
     let search = &mut choice.search;
+    search.counts_healthy |= level != 0;
     let is_avoided = choice.is_retry && choice.unanswering.is(&scratch.backend.address)
         || target.is_some_and(|target| field!(target.health).get().is_ejected(search.now));
+    search.avoided += u32::from(is_avoided);
     if !is_avoided {
         let load = Load::at(
             target.map_or(0, |target| field!(target.load).get()),
             search.now,
         );
-        keep_better(&mut search.by_total, position, load.total());
-        keep_better(&mut search.by_recent, position, load.recent());
+        keep_better(&mut search.by_total, position, load.total().max(floor));
+        keep_better(&mut search.by_recent, position, load.recent().max(floor));
         search.candidates -= 1;
     }
     search.position = if position + 1 < search.count {
@@ -215,7 +261,8 @@ extern "C" fn compare_next_backend() -> bool {
     };
     search.steps -= 1;
     // Nothing beats an idle backend.
-    search.steps != 0 && search.candidates != 0 && search.by_total.connections != 0
+    let is_decided = search.by_total.connections == 0 && !search.counts_healthy;
+    search.steps != 0 && search.candidates != 0 && !is_decided
 }
 
 #[inline(always)]

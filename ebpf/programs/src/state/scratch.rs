@@ -133,6 +133,14 @@ pub struct Search {
     /// How many more backends may be looked at, and how many more of them may be healthy.
     pub steps: u32,
     pub candidates: u32,
+    /// How many were ejected.
+    pub avoided: u32,
+    /// Whether [`crate::lb::quota`] applies, and the group's clock for it.
+    pub has_quota: bool,
+    pub clock: u32,
+    /// Whether a backend has had more than its share lately. Its quota depends on the number of
+    /// healthy ones, so the search must not end early.
+    pub counts_healthy: bool,
     /// The first backend with the fewest open connections.
     pub by_total: Best,
     /// The same without long-lived connections.

@@ -38,7 +38,9 @@ pub(super) fn choose(
         frontend.algorithm(asked == Asked::FloatingAddress, is_tcp),
     ) {
         (Some(seconds), _) => &format!("sticky per client for {seconds} s"),
-        (None, Algorithm::LeastConnections) => "chosen by least connections",
+        (None, Algorithm::LeastConnections) => {
+            "chosen by least connections, each up to a bounded share"
+        }
         (None, Algorithm::RoundRobin) => "chosen by round robin",
         (None, Algorithm::Hash) => "chosen by a hash of the client's address and port",
     };
