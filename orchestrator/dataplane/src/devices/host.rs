@@ -256,7 +256,7 @@ impl Item {
             Self::Override(range, source) => found.overrides.get(range) == Some(&Some(*source)),
             Self::Barrier(range) => found.has_barrier(*range),
             Self::Announced(range, _) => found.announced().any(|known| known == *range),
-            Self::Group(group) => found.groups().any(|known| known == *group),
+            Self::Group(group) => found.groups().any(|known| known == *group) || group.is_joined(),
             Self::NoRoute(_)
             | Self::NoOverride(_)
             | Self::NoBarrier(_)

@@ -3,6 +3,7 @@
 //! Without one, network cards and switches with MLD snooping hide the neighbor solicitations for a
 //! floating IP.
 
+use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
 
 use rtnetlink::packet_route::AddressFamily;
@@ -33,6 +34,21 @@ impl Group {
             return None;
         };
         Some(Self::soliciting(found.device, address)).filter(|group| group.address == address)
+    }
+
+    /// Whether the device is a member, with or without an entry in the list of addresses. A device
+    /// that goes down loses the entry but stays a member, and the kernel refuses to add it again.
+    pub fn is_joined(self) -> bool {
+        let (device, address) = (
+            self.device.to_string(),
+            format!("{:032x}", self.address.to_bits()),
+        );
+        // Without the file, the attempt to join reports what is wrong.
+        let table = fs::read_to_string("/proc/thread-self/net/igmp6").unwrap_or_default();
+        table.lines().any(|line| {
+            let mut columns = line.split_whitespace();
+            columns.next() == Some(&device) && columns.nth(1) == Some(&address)
+        })
     }
 
     fn message(self) -> AddressMessage {
