@@ -175,7 +175,8 @@ pub(super) fn data_path(
     if !is_own("", ip, interfaces) {
         return Err(bad(format!(
             "{ip} is not an address of this host, so tunnels cannot use it; specify a local \
-             address with --data-path-addr or --advertise-addr"
+             address with --data-path-addr or --advertise-addr. Other nodes must reach it without \
+             NAT, for example over a private network or a VPN"
         )));
     }
     if matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) {

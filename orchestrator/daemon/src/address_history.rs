@@ -144,7 +144,7 @@ impl AddressHistory {
     }
 }
 
-fn in_use(addresses: Addresses) -> impl Iterator<Item = IpAddr> {
+pub(super) fn in_use(addresses: Addresses) -> impl Iterator<Item = IpAddr> {
     let ips = [
         addresses.advertise.ip(),
         addresses.data_path,

@@ -9,6 +9,7 @@ mod address_history;
 mod addresses;
 mod autolock;
 pub mod backup;
+mod carrier;
 mod cleanup;
 mod context;
 #[cfg(test)]

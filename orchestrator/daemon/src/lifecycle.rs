@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::address_history::AddressHistory;
+use super::carrier::Links;
 use super::context::Context;
 use super::join::Joining;
 use super::member::{NodeEvent, Running};
@@ -84,6 +85,7 @@ pub(super) struct Owner {
     /// What is wrong with the host's addresses, and what the user can do.
     misplaced: Option<String>,
     address_history: AddressHistory,
+    links: Links,
     /// Why this node has no valid certificate.
     uncertified: Option<String>,
 }
@@ -109,6 +111,7 @@ impl Owner {
             look_at: None,
             misplaced: None,
             address_history: AddressHistory::default(),
+            links: Links::default(),
             uncertified: None,
         }
     }

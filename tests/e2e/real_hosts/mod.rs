@@ -3,6 +3,7 @@
 //!
 //! One lab serves for all of this, because hosts take a while to boot.
 
+mod cable;
 mod encryption;
 mod packages;
 mod policy;

@@ -6,7 +6,8 @@ use orch_dataplane::{Changes, host_addresses};
 use orchd_link::standing;
 use orchd_trust::pki::credentials::Credentials;
 
-use super::super::address_history::AddressHistory;
+use super::super::address_history::{AddressHistory, in_use};
+use super::super::carrier::{Links, without_carrier};
 use super::super::state_dir::StoredMembership;
 use super::super::{AddressRequest, LifecycleError, Membership, WantedAddresses, address};
 use super::{JOIN_PATIENCE, Owner, failed};
@@ -14,8 +15,8 @@ use super::{JOIN_PATIENCE, Owner, failed};
 /// Time from a change until the addresses are checked: an old address may disappear before the new
 /// one is there, and starting containers change devices all the time.
 const SETTLE: Duration = Duration::from_secs(1);
-const WHAT_TO_DO: &str =
-    "Set its new address: orchctl swarm set-address --advertise-addr IP|INTERFACE";
+const WHAT_TO_DO: &str = "Check that its link is up. If the address has changed, set the new one: \
+                          orchctl swarm set-address --advertise-addr IP|INTERFACE";
 
 /// The kernel's notifications about devices and addresses.
 pub(super) fn changes() -> Option<Changes> {
@@ -97,10 +98,12 @@ impl Owner {
         let found = address::interfaces().and_then(|interfaces| {
             let details = details.map_err(|error| LifecycleError::Failed(error.to_string()))?;
             let (wanted, host) = (&stored.wanted_addresses, (&interfaces, &details));
-            self.address_history
-                .follow(wanted, stored.addresses, host, manager)
+            let history = &mut self.address_history;
+            let found = history.follow(wanted, stored.addresses, host, manager)?;
+            self.links = Links::of(&interfaces, &Vec::from_iter(in_use(found)));
+            Ok(found)
         });
-        let misplaced = match found {
+        self.misplaced = match found {
             Ok(addresses) if addresses == stored.addresses => None,
             Ok(addresses) => {
                 let (from, to) = (stored.addresses.advertise, addresses.advertise);
@@ -109,13 +112,29 @@ impl Owner {
                 self.dir.save(&stored).map_err(failed)?;
                 None
             }
-            Err(error) => Some(format!("{error}. {WHAT_TO_DO}")),
+            Err(error) => Some(self.report_missing_address(&error)),
         };
-        if let Some(reason) = misplaced.as_ref().filter(|_| misplaced != self.misplaced) {
-            tracing::error!(reason, "this host lost its cluster address");
-        }
-        self.misplaced = misplaced;
         Ok(stored)
+    }
+
+    /// Returns why the address is missing and what to do, and logs that once.
+    fn report_missing_address(&mut self, error: &LifecycleError) -> String {
+        let Some(link) = self.links.outage(&without_carrier(), Instant::now()) else {
+            let reason = format!("{error}. {WHAT_TO_DO}");
+            if self.misplaced.as_ref() != Some(&reason) {
+                tracing::error!(reason, "this host lost its cluster address");
+            }
+            return reason;
+        };
+        self.look_soon();
+        let reason = format!(
+            "{link} lost its carrier, and with it this node's address. Check its cable and switch \
+             port; the node reconnects by itself"
+        );
+        if self.misplaced.as_ref() != Some(&reason) {
+            tracing::warn!(reason, "this host's cluster link is down");
+        }
+        reason
     }
 
     /// Stops the member and starts it again. Containers and the data plane stay as they are.

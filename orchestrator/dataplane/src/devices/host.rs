@@ -265,6 +265,18 @@ impl Item {
         })
     }
 
+    /// Whether it is a route whose source address has gone since it was chosen. networkd removes
+    /// addresses just after the carrier, while orchd is reacting to that.
+    async fn has_lost_source(&self, netlink: &Netlink) -> Result<bool, Error> {
+        let (Self::Route(_, source) | Self::Override(_, source) | Self::Announced(_, source)) =
+            self
+        else {
+            return Ok(false);
+        };
+        let mut addresses = netlink.addresses().await?.into_iter();
+        Ok(!addresses.any(|own| own.address == *source && !own.tentative))
+    }
+
     async fn put(&self, netlink: &Netlink, found: &Found) -> Result<(), Error> {
         let link = || found.expect(HOST_LINK);
         match self {
@@ -332,6 +344,8 @@ pub(crate) async fn restore(
         }
         match item.put(netlink, found).await {
             Ok(()) => changed.push(item.clone()),
+            // The kernel reports that change too, and the next look chooses another source.
+            Err(_) if item.has_lost_source(netlink).await? => {}
             // The items that do not depend on this one can still be made.
             Err(error) => {
                 failure.get_or_insert(error);

@@ -304,11 +304,6 @@ pub fn set_link(host: Host, up: bool) -> Result<()> {
     if up {
         links::heal(&host.name())
     } else {
-        if host.kind == Kind::Full {
-            // networkd removes the address together with the carrier.
-            super::expect_error("this host lost its cluster address")?;
-            super::expect_error("cannot route")?;
-        }
         links::cut(&host.name())
     }
 }
