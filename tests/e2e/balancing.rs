@@ -51,7 +51,8 @@ fn connections_avoid_slow_and_refusing_tasks_stay_near_and_survive_a_canary() ->
         web.stays_in_its_zone()?;
         web.avoids_a_slow_task()?;
         web.ejects_a_refusing_task()?;
-        web.loses_no_request_to_canaries()
+        web.loses_no_request_to_canaries()?;
+        web.promotes_an_ejected_canary_only_by_force()
     })
 }
 
@@ -229,6 +230,26 @@ impl<'a> Web<'a> {
         self.eventually("all tasks are updated", 12, |all| count(all, "v3") == 12)?;
         let ended = loads.into_iter().try_for_each(|load| load.end().map(drop));
         stage.holds("no request was lost", ended)
+    }
+
+    fn promotes_an_ejected_canary_only_by_force(&self) -> Result<()> {
+        let stage = self.stage;
+        let update = lab::orchctl(self.n1).words("service update --no-healthcheck --init web");
+        update.args(["--args", "httpd -f -p 81"]).ok()?;
+        wait::until("the canary to be shown as failing", SOON, || {
+            self.requests(60)?;
+            contains(
+                &self.orchctl("service ps web")?,
+                &["failing: port 80 is ejected by n1"],
+            )
+        })?;
+        contains(&self.orchctl("why web")?, &["the canary is failing"])?;
+        for verb in ["promote", "update --label-rm orch.update.canary"] {
+            let error = stage.refused(stage.host(2)?, &format!("service {verb} --detach web"))?;
+            stage.says("it is not promoted", &error, &["is failing", "--force"])?;
+        }
+        self.orchctl("service promote --force --detach web")
+            .map(drop)
     }
 
     fn start_canary(&self, version: &str) -> Result<()> {

@@ -25,6 +25,9 @@ pub struct Reasons {
     /// The status message of an update in its canary phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<String>,
+    /// Why the canary counts as failing although it runs. Only together with `ejections`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary_failure: Option<String>,
     /// Only with `ejections=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ejections: Option<Ejections>,

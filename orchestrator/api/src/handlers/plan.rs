@@ -69,7 +69,9 @@ pub async fn why(
     tasks.retain(|task| only.as_ref().is_none_or(|only| task.id == only.id));
     let mut reasons = reasons(&usage, &service, tasks.clone());
     if params.truth("ejections")? {
-        reasons.ejections = Some(ejections::collect(&manager, &state, &tasks).await);
+        let reports = ejections::collect(&manager, &state, &tasks).await;
+        reasons.ejections = Some(reports.of_tasks(&state, &tasks));
+        reasons.canary_failure = reports.canary_failure(&state, &service);
     }
     Ok(Json(reasons))
 }
@@ -134,6 +136,7 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .as_ref()
             .filter(|status| status.canary.is_some())
             .map(|status| status.message.clone()),
+        canary_failure: None,
         ejections: None,
         memory: Some(next_task(usage, service)),
         is_job: service.runs_once(),

@@ -25,6 +25,7 @@ use crate::convert::{endpoint, history, ignored, mount, network, registry, servi
 use crate::error::ApiError;
 use crate::handlers::images;
 use crate::handlers::images::Posted;
+use crate::handlers::net::ejections::check_canary;
 use crate::server::turns::Turns;
 use crate::wire::encoded::{Encoded, with_field};
 use crate::wire::extract::{JsonBody, Params, Path};
@@ -141,6 +142,9 @@ pub async fn update(
                     json!({ "Warnings": nonempty(warnings), "Unchanged": true }),
                 ));
             }
+            if control::promotes_canary(&state, &found, &spec) {
+                check_canary(&manager, &state, &found).await?;
+            }
             let update = Command::UpdateService {
                 id,
                 version,
@@ -165,7 +169,8 @@ pub async fn update(
 }
 
 /// `POST /orch/services/{id}/promote?version=INDEX`: continues an update that is held at its
-/// canary. With `version`, only if no user has changed the service since.
+/// canary. With `version`, only if no user has changed the service since. With `force=true`, even
+/// if the canary is ejected.
 pub async fn promote(
     State(api): State<Api>,
     caller: Caller,
@@ -178,6 +183,9 @@ pub async fn promote(
         "" => found.meta.version,
         _ => params.version("service")?,
     };
+    if !params.truth("force")? {
+        check_canary(&manager, &manager.state(), &found).await?;
+    }
     let id = found.id.clone();
     caller
         .run(&manager, Command::PromoteService { id, version })

@@ -18,6 +18,7 @@ use crate::access::caller::Caller;
 use crate::access::identity::Limit;
 use crate::context::Api;
 use crate::error::ApiError;
+use crate::handlers::net::ejections::check_canary;
 use crate::wire::extract::{JsonBody, Path};
 
 const OF_SERVICES: [&str; 5] = ["restart", "scale", "promote", "rollback", "run"];
@@ -63,6 +64,10 @@ async fn act(
         true => of_node(&*find_node(&state, &id)?, action, confirmed.revision),
         false => of_service(&*find_service(&state, &id)?, action, &confirmed),
     };
+    if matches!(command, Some(Command::PromoteService { .. })) {
+        let service = find_service(&state, &id)?;
+        check_canary(&manager, &state, &service).await?;
+    }
     let unfit = || ApiError::bad_request(format!("{action} is not possible in the current state"));
     caller.run(&manager, command.ok_or_else(unfit)?).await?;
     Ok(())

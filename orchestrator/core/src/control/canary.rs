@@ -41,6 +41,10 @@ pub(super) fn follow_update(
         return Ok(());
     }
     check_shared_endpoint(stable, &new.spec)?;
+    // What is in force already does no further harm.
+    if check_shared_labels(&old.spec, &new.spec).is_err() {
+        check_shared_labels(stable, &new.spec)?;
+    }
     if has_same_tasks {
         new.update_status.clone_from(&old.update_status);
         return Ok(());
@@ -96,11 +100,57 @@ fn check_shared_endpoint(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), 
     } else {
         return Ok(());
     };
-    Err(ControlError::invalid(format!(
+    Err(shared(what, new))
+}
+
+fn shared(what: &str, new: &ServiceSpec) -> ControlError {
+    ControlError::invalid(format!(
         "a canary update cannot change the {what} of service {}, because the stable tasks share \
          them: make that change in an update without the label {CANARY}",
         new.name
-    )))
+    ))
+}
+
+/// A service's labels also apply to all tasks at once, so they must still suit the stable ones.
+fn check_shared_labels(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), ControlError> {
+    let [before, policy] =
+        [stable, new].map(|spec| spec.options().policy.clone().unwrap_or_default());
+    if policy.is_stricter_than(&before) {
+        return Err(ControlError::invalid(format!(
+            "a canary update cannot restrict the network policy of service {}, because the stable \
+             tasks share it: keep the current rules as they are and only add to them, then \
+             restrict the policy once the update has completed",
+            new.name
+        )));
+    }
+    // A policy implies rules for the DNS servers of the current spec.
+    let [old_servers, servers] = [stable, new].map(|spec| &spec.task.container.dns.nameservers);
+    let keeps_servers = old_servers.iter().all(|server| servers.contains(server));
+    if policy.to.is_some() && !policy.is_audit && !keeps_servers {
+        return Err(shared("DNS servers in the network policy", new));
+    }
+    let address = |spec: &ServiceSpec, port| spec.options().endpoint.of_port(port).address;
+    let mut ports = stable.endpoint.ports.iter();
+    if ports.any(|port| address(stable, port) != address(new, port)) {
+        return Err(shared("published ports", new));
+    }
+    let is_redirected = |(key, old): (&String, &String)| {
+        key.starts_with("traefik.")
+            && key.to_lowercase().contains(".loadbalancer.server.")
+            && new.labels.get(key).is_some_and(|value| value != old)
+    };
+    match stable.labels.iter().any(is_redirected) {
+        true => Err(shared("Traefik port and scheme", new)),
+        false => Ok(()),
+    }
+}
+
+/// The ports on which a canary is failing, given the `ejected` ports of it and of each serving
+/// stable task. A port that all of those refuse too is just closed, and was mistyped or scanned.
+pub fn failing_canary_ports(ejected: &BTreeSet<u16>, stable: &[BTreeSet<u16>]) -> BTreeSet<u16> {
+    let is_open =
+        |port: &u16| stable.is_empty() || stable.iter().any(|ports| !ports.contains(port));
+    ejected.iter().copied().filter(is_open).collect()
 }
 
 /// Continues an update that is held at its canary.

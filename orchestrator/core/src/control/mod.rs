@@ -42,7 +42,7 @@ pub use attachment::{
 };
 pub use backup_schedule::{BackupCommand, Origin, restore_snapshot};
 pub use ban::BanCommand;
-pub use canary::promote_service;
+pub use canary::{failing_canary_ports, promote_service};
 pub use cluster::{InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster};
 pub use command::{Command, run};
 pub use container::{TaskContainer, choose_container, find_container, task_name};
@@ -65,8 +65,8 @@ pub use node::{
 pub use policy::only_warnings;
 pub use preflight::check_service;
 pub use service::{
-    create_service, give_credentials, is_unchanged, rebalance, remove_service, rollback_service,
-    run_service, service_warnings, spec_warnings, start_service, update_service,
+    create_service, give_credentials, is_unchanged, promotes_canary, rebalance, remove_service,
+    rollback_service, run_service, service_warnings, spec_warnings, start_service, update_service,
 };
 pub use task::report_tasks;
 pub use token::{TokenCommand, find_token, is_use_due};

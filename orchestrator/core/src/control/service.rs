@@ -136,6 +136,16 @@ pub fn is_unchanged(state: &State, service: &Service, spec: &ServiceSpec) -> boo
     spec == service.spec
 }
 
+/// Whether an update to `spec` would promote the service's canary, by removing its label.
+pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    if service.canary().is_none() || spec.options().canary_percent.is_some() {
+        return false;
+    }
+    let mut spec = spec.clone();
+    keep_digest(state, service, &mut spec);
+    spec.task.is_equivalent(&service.spec.task)
+}
+
 /// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
 /// wait for their client to attach. A paused update continues.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {

@@ -46,6 +46,9 @@ pub enum ServiceCommand {
     },
     /// Continue an update that is held at its canary
     Promote {
+        /// Promote the canary even if it is ejected after failed connections
+        #[arg(long)]
+        force: bool,
         /// Waiting.
         #[command(flatten)]
         wait: WaitFlags,

@@ -1,4 +1,4 @@
-//! Collects outlier ejections from the nodes, for `why` and the web UI.
+//! Collects outlier ejections from the nodes, for `why`, promotions and the web UI.
 //!
 //! They change within seconds and differ from node to node, so they are not in the Raft log.
 
@@ -12,10 +12,11 @@ use axum::extract::State;
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use orch_api_types::orch::{EjectedTask, Ejections};
-use orch_core::control::task_name;
+use orch_api_types::text::short_list;
+use orch_core::control::{failing_canary_ports, task_name};
 use orch_core::ids::NodeId;
 use orch_core::network::Vni;
-use orch_core::objects::{Level, Task};
+use orch_core::objects::{Level, Service, Task};
 use orch_core::store::State as Store;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::netplane::NetPlane;
@@ -61,10 +62,71 @@ pub async fn report(State(api): State<Api>) -> Result<Json<Vec<Ejection>>, ApiEr
     local(&api.plane()?).await.map(Json)
 }
 
-/// Asks all nodes which of these tasks they have ejected.
-pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Ejections {
+/// The ejections of the nodes that have responded.
+#[derive(Default)]
+pub struct Reports {
+    by_node: BTreeMap<NodeId, Vec<Ejection>>,
+    missing_nodes: usize,
+}
+
+impl Reports {
+    /// Those of `tasks` that are ejected.
+    pub fn of_tasks(&self, state: &Store, tasks: &[&Task]) -> Ejections {
+        let ejected = by_task(state, tasks.iter().copied(), &self.by_node);
+        Ejections {
+            tasks: ejected.into_iter().map(|(_, ejected)| ejected).collect(),
+            missing_nodes: self.missing_nodes,
+        }
+    }
+
+    /// Why the service's canary counts as failing, if it does.
+    pub fn canary_failure(&self, state: &Store, service: &Service) -> Option<String> {
+        let ejected = by_task(state, serving(state, service), &self.by_node);
+        let (_, canary) = ejected.iter().find(|(task, _)| task.is_canary)?;
+        let ports_of = |stable: &Task| {
+            let found = ejected.iter().find(|(task, _)| task.id == stable.id);
+            found
+                .map(|(_, found)| found.ports.clone())
+                .unwrap_or_default()
+        };
+        let stable = serving(state, service).filter(|task| !task.is_canary);
+        let ports = failing_canary_ports(&canary.ports, &Vec::from_iter(stable.map(ports_of)));
+        (!ports.is_empty()).then(|| {
+            let (ports, nodes) = (short_list(&ports), short_list(&canary.nodes));
+            format!("port {ports} is ejected by {nodes}")
+        })
+    }
+}
+
+fn serving<'a>(state: &'a Store, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let tasks = state.tasks_of(Some(&service.id));
+    tasks.filter(|task| task.is_serving()).map(AsRef::as_ref)
+}
+
+/// Refuses to promote an ejected canary. Its clients see hardly any errors, because the stable
+/// tasks serve them.
+pub async fn check_canary(
+    manager: &Control,
+    state: &Store,
+    service: &Service,
+) -> Result<(), ApiError> {
+    let canaries = Vec::from_iter(serving(state, service).filter(|task| task.is_canary));
+    let reports = collect(manager, state, &canaries).await;
+    let Some(failure) = reports.canary_failure(state, service) else {
+        return Ok(());
+    };
+    let name = &service.spec.name;
+    Err(ApiError::bad_request(format!(
+        "the canary of service {name} is failing: {failure} after refused or unanswered \
+         connections. Run \"orchctl service rollback {name}\", or \
+         \"orchctl service promote --force {name}\" to continue anyway"
+    )))
+}
+
+/// Asks all nodes for their ejections, unless none of these tasks can have any.
+pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Reports {
     if !tasks.iter().any(|task| task.is_serving()) {
-        return Ejections::default();
+        return Reports::default();
     }
     let nodes: Vec<NodeId> = state
         .nodes()
@@ -77,11 +139,10 @@ pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Eject
         .buffer_unordered(PARALLEL_REQUESTS)
         .take_until(tokio::time::sleep(TIMEOUT));
     let responses: Vec<_> = responses.collect().await;
-    let reports: BTreeMap<_, _> = responses.into_iter().flatten().collect();
-    let ejected = by_task(state, tasks.iter().copied(), &reports);
-    Ejections {
-        tasks: ejected.into_iter().map(|(_, ejected)| ejected).collect(),
-        missing_nodes: asked - reports.len(),
+    let by_node: BTreeMap<_, _> = responses.into_iter().flatten().collect();
+    Reports {
+        missing_nodes: asked - by_node.len(),
+        by_node,
     }
 }
 

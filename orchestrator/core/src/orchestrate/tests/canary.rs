@@ -1,11 +1,14 @@
 //! Tests of canary updates.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::control::ControlError;
 use crate::fixture::faults::with_volume;
 use crate::fixture::{on_network, with_labels};
 use crate::health::{Condition, Health};
 use crate::network::{self, Protocol};
+use crate::objects::options::policy::{FROM, MODE, TO};
 use crate::objects::options::update::{CANARY, PROGRESS_DEADLINE};
 use crate::objects::service::EndpointMode;
 
@@ -312,4 +315,69 @@ fn clients_that_bypass_the_virtual_ip_cause_a_warning() {
     assert_eq!(warning(&spec), "");
     spec.endpoint.mode = EndpointMode::DnsRoundRobin;
     assert!(warning(&spec).starts_with("DNS round robin bypasses"));
+}
+
+#[test]
+fn canary_is_refused_if_its_labels_would_cut_the_stable_tasks_off() {
+    const PORT: &str = "traefik.http.services.web.loadBalancer.server.port";
+    const ADDRESS: &str = "orch.endpoint.publish.80/tcp.address";
+    let mut stable = with_labels(web(1), &[(TO, "db1 6379"), (PORT, "80")]);
+    stable.task.container.dns.nameservers = vec![[192, 0, 2, 53].into()];
+    let (mut bench, id) = Bench::running(stable.clone());
+    let with = |key, value| with_labels(stable.clone(), &[(key, value)]);
+    let mut other_dns = stable.clone();
+    other_dns.task.container.dns.nameservers.clear();
+    for (mut new, cause) in [
+        (with(TO, "db2 6379"), "restrict the network policy"),
+        (with(FROM, "proxy"), "restrict the network policy"),
+        (with(PORT, "81"), "Traefik port"),
+        (with(ADDRESS, "192.0.2.1"), "published ports"),
+        (other_dns, "DNS servers"),
+    ] {
+        new.task.force_update = 1;
+        let error = bench.update(&id, |spec| *spec = new).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    let mut audited = with_labels(with(TO, "none"), &[(MODE, "audit")]);
+    audited.task.force_update = 1;
+    bench.update(&id, |spec| *spec = audited).unwrap();
+}
+
+#[test]
+fn policy_is_widened_for_the_canary_and_restricted_after_its_promotion() {
+    let allow = |rules: &'static str| {
+        move |spec: &mut ServiceSpec| drop(spec.labels.insert(TO.into(), rules.into()))
+    };
+    let mut web = Rollout::held(with_labels(web(2), &[(TO, "db1")]));
+    web.update(allow("db1, db3"));
+    web.update(allow("db1, db2"));
+    assert!(web.bench.update(&web.id, allow("db2")).is_err());
+    web.promote().unwrap();
+    web.wait();
+    web.update(allow("db2"));
+    assert_eq!(web.versions(), "2 2");
+}
+
+#[test]
+fn removing_the_label_promotes_unless_the_tasks_change_too() {
+    let web = Rollout::held(web(1));
+    let service = web.bench.service(&web.id);
+    let promotes = |spec: &ServiceSpec| control::promotes_canary(&web.bench.state, &service, spec);
+    let mut spec = service.spec.clone();
+    assert!(!promotes(&spec));
+    spec.labels.clear();
+    assert!(promotes(&spec));
+    spec.task.container.image = "image:1".to_owned();
+    assert!(!promotes(&spec));
+}
+
+#[test]
+fn ejected_port_fails_the_canary_unless_all_stable_tasks_refuse_it_too() {
+    let ejected = BTreeSet::from([23, 80]);
+    let stable = [ejected.clone(), [23].into()];
+    assert_eq!(
+        control::failing_canary_ports(&ejected, &stable),
+        [80].into()
+    );
+    assert_eq!(control::failing_canary_ports(&ejected, &[]), ejected);
 }

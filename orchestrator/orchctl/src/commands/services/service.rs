@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::commands::{
     each, fail_with, fields, filters, inspect::inspect, lookup, service_logs, warn,
 };
-use crate::commands::{rebalance, schedule};
+use crate::commands::{rebalance, schedule, why};
 use crate::{
     args::{
         ListFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceScale,
@@ -35,7 +35,11 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Logs(args) => service_logs::run(client, &args.target, &args.flags).await,
         ServiceCommand::Restart { services, wait } => restart(client, &services, &wait).await,
         ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
-        ServiceCommand::Promote { service, wait } => promote(client, &service, &wait).await,
+        ServiceCommand::Promote {
+            force,
+            service,
+            wait,
+        } => promote(client, &service, force, &wait).await,
         ServiceCommand::Run(args) => schedule::run(client, &args).await,
         ServiceCommand::Rebalance(args) => rebalance::run(client, &args).await,
         ServiceCommand::Rm { services } => {
@@ -260,10 +264,11 @@ async fn restart(client: &Client, references: &[String], flags: &WaitFlags) -> R
     Ok(())
 }
 
-async fn promote(client: &Client, reference: &str, flags: &WaitFlags) -> Result<()> {
+async fn promote(client: &Client, reference: &str, force: bool, flags: &WaitFlags) -> Result<()> {
     let service = fetch(client, reference).await?;
     let call = client.post_orch(&format!("/services/{}/promote", segment(&service.id)));
     call.query("version", &service.version.to_string())
+        .query("force", &force.to_string())
         .done()
         .await?;
     output::line(reference)?;
@@ -382,11 +387,12 @@ pub async fn print_tasks(
         filter.value = lookup::node_id(client, &filter.value).await?;
     }
     let filters = filters::encode_with(&typed, query.key, &query.ids);
-    let tasks: Vec<Task> = client
+    let mut tasks: Vec<Task> = client
         .get("/tasks")
         .query("filters", &filters)
         .json()
         .await?;
+    why::mark_failing_canaries(client, &mut tasks).await;
     let mut names = view::TaskNames {
         scheduled: schedule::scheduled(client, &tasks).await?,
         ..view::TaskNames::default()

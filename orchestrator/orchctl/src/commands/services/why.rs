@@ -1,6 +1,7 @@
 //! `why ...`
 
 use anyhow::Result;
+use futures_util::future::join_all;
 use jiff::Timestamp;
 use orch_api_types::orch::Reasons;
 
@@ -8,6 +9,7 @@ use crate::commands::{inspect::print_formatted, schedule};
 use crate::{
     args::Why,
     client::{Client, decode},
+    model::Task,
     output, view,
 };
 
@@ -30,4 +32,20 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
         &schedule::summary(client, &reasons.service).await?,
     );
     Ok(output::report(&shown)?)
+}
+
+/// Gives each running canary that is ejected an error. Only the nodes know that, so it is not in
+/// the task's status. A list of tasks does not fail for lack of it.
+pub async fn mark_failing_canaries(client: &Client, tasks: &mut [Task]) {
+    let mark = async |task: &mut Task| {
+        let call = client.get("/orch/why").query("of", &task.service_id);
+        let reasons: Result<Reasons, _> = call.query("ejections", "true").json().await;
+        if let Some(failure) = reasons.ok().and_then(|reasons| reasons.canary_failure) {
+            task.status.err = format!("failing: {failure}");
+        }
+    };
+    let is_canary = |task: &&mut Task| {
+        task.canary && task.desired_state == "running" && task.status.state == "running"
+    };
+    join_all(tasks.iter_mut().filter(is_canary).map(mark)).await;
 }

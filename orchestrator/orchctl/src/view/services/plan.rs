@@ -26,10 +26,14 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         lost_volumes,
         volume_switches,
         canary,
+        canary_failure,
         ejections,
         memory,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
+    if let Some(failure) = canary_failure {
+        out += &format!("the canary is failing: {failure}\n");
+    }
     for note in canary.iter().chain(volume_switches).chain(lost_volumes) {
         out += &format!("{note}\n");
     }
