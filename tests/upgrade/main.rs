@@ -77,6 +77,9 @@ fn play(stage: &Stage, old: &Release) -> Result<()> {
     lab::form_cluster(&[n1, n2, n3, n4], 3)?;
     let before = services(stage)?;
     both_clients_work(stage, old, n1, n3)?;
+    if old.version == releases::FOURTH.version {
+        owners_of_bans_are_ignored(stage, [n1, n3])?;
+    }
 
     let mut load = Load::begin(stage)?;
     to_new(n1)?;
@@ -175,6 +178,17 @@ fn changes_are_made(stage: &Stage, host: Host) -> Result<()> {
     )?;
     stage.running("more", 5)?;
     stage.orchctl(host, "service rm more").map(drop)
+}
+
+/// Today's fail2ban action names an owner, whichever version the manager has.
+fn owners_of_bans_are_ignored(stage: &Stage, managers: [Host; 2]) -> Result<()> {
+    for host in managers {
+        stage.orchctl(host, "ban add --owner jail 203.0.113.1")?;
+        stage.orchctl(host, "ban rm --owner jail 203.0.113.1")?;
+        let left = stage.orchctl(host, "ban ls --quiet")?;
+        ensure!(left.trim().is_empty(), "{left}");
+    }
+    Ok(())
 }
 
 /// Checks the command line client of both versions. Each client sends its commands to a daemon of

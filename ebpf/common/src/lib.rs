@@ -39,6 +39,7 @@
 //! | `LEARNED` | hash | [`policy::OutsideKey`] → [`policy::Learned`] | loader: before a task gets a DNS response |
 //! | `BANS` | LPM trie | [`Address`] → [`policy::Ban`] | loader: `DesiredNetwork::bans` |
 //! | `CONVERSATIONS` | LRU hash | [`FlowKey`] from the client → `u32` second of its last packet | programs: all protocols but TCP, and TCP handshakes between tasks with the client port 0; loader: denied connections |
+//! | `NODE_ADDRESSES` | hash | [`Address`] → `u32` 1 | loader: `DesiredNetwork::node_addresses` |
 //! | `OBSERVED` | LRU hash | [`policy::ObservedKey`] → [`policy::Observed`] | programs; the loader reads |
 //! | `CLIENT_RATES` | LRU hash | [`SourceKey`] → `u64` nanosecond from which the client has a full burst | programs |
 //! | `FLOWS` | LRU hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |
@@ -76,7 +77,7 @@
 //! | `RULES`, `RANGES` | 1048576 | as for `BACKENDS`; missing rules deny |
 //! | `IDENTITIES`, `LEARNED` | 131072 | as for `RULES` |
 //! | `BACKENDS`, `BANS`, `MEMBERS` | 262144 | the loader's change fails; the loader reports that and tries again |
-//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
+//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `NODE_ADDRESSES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
 //! | `INNER_ADDRESSES` | 8192 | as for `BACKENDS` |

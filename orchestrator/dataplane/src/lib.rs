@@ -44,6 +44,7 @@ pub mod wireguard;
 pub use attachment::Attachment;
 pub use config::{Config, EncryptionConfig, TableSizes};
 pub use devices::host_ranges::host_ranges;
+pub use devices::outside::visible_addresses;
 pub use devices::underlay::packet_bytes;
 pub use diagnose::doctor::{Check, Firewall, Purpose, Severity, docker_user, doctor, verify_ahead};
 pub use diagnose::events::{FlowDecision, FlowEvent, FlowEvents};

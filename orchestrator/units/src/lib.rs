@@ -8,7 +8,9 @@ mod size;
 use std::time::Duration;
 
 pub use digest::{Blob, Digest, InvalidDigest};
-pub use range::{is_bannable, parse_ban_range, parse_range, show_range};
+pub use range::{
+    MAX_BANS, is_bannable, parse_ban_range, parse_listed_range, parse_range, show_range,
+};
 pub use size::{bytes_size, decimal_size};
 
 /// Nanoseconds per unit.

@@ -4,11 +4,19 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
+/// Bans that a cluster can have. The data plane has room for 262,144.
+pub const MAX_BANS: usize = 250_000;
+
 /// Parses an address, or a range without host bits.
 pub fn parse_range(text: &str) -> Option<IpNet> {
     let alone = || text.parse::<IpAddr>().map(|it| it.to_canonical().into());
     let range = text.parse::<IpNet>().or_else(|_| alone()).ok()?;
     (range.trunc() == range).then_some(range)
+}
+
+/// Like [`parse_range`], but clears host bits, as ipset and nftables do.
+pub fn parse_listed_range(text: &str) -> Option<IpNet> {
+    parse_range(text).or_else(|| Some(text.parse::<IpNet>().ok()?.trunc()))
 }
 
 /// Formats a range, without the prefix length if it is a single address.

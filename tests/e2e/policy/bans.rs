@@ -33,6 +33,13 @@ logpath = $PWD/access.log
 maxretry = 2
 bantime = 1h
 action = orchd[options="--context bans", name=web]
+[recidive]
+enabled = true
+filter = web
+backend = polling
+logpath = $PWD/access.log
+bantime = 1w
+action = orchd[options="--context bans"]
 END
 fail2ban-client -c f2b start </dev/null >f2b/start 2>&1 || { cat f2b/start; exit 1; }
 "#;
@@ -77,9 +84,7 @@ fn fail2ban_on_a_worker_bans_a_client_on_all_nodes() -> Result<()> {
         expect_pages(stage, false)?;
         let trace = stage.orchctl(manager, &format!("net trace {client} n2:8080"))?;
         contains(&trace, &["is banned"])?;
-        typed(&format!(
-            "fail2ban-client -c f2b unban {client}; fail2ban-client -c f2b stop"
-        ))?;
+        each_owner_lifts_its_own_ban(stage, typed)?;
         expect_pages(stage, true)?;
         contains(
             &stage.orchctl(manager, "audit --caller bans")?,
@@ -93,7 +98,52 @@ fn fail2ban_on_a_worker_bans_a_client_on_all_nodes() -> Result<()> {
              {{ {list}; echo {client}; }} | {ban} add --for 1d - >/dev/null; {ban} ls -q | wc -l"
         ))?;
         ensure!(counts.split_whitespace().eq(["0", "20001"]), "{counts}");
-        expect_pages(stage, false)
+        expect_pages(stage, false)?;
+        node_is_exempt_at_a_new_address(stage)
+    })
+}
+
+/// The jail `web` has banned the client already.
+fn each_owner_lifts_its_own_ban(
+    stage: &Stage,
+    typed: impl Fn(&str) -> Result<String>,
+) -> Result<()> {
+    let (manager, client) = (stage.host(1)?, lab::client_address());
+    let expect_owners = |owners: &str| {
+        stage.orchctl_until(manager, "ban ls --format {{.Owners}}", owners, |list| {
+            ensure!(list.trim() == owners, "{list}");
+            Ok(())
+        })
+    };
+    stage.orchctl(manager, &format!("ban add {client}"))?;
+    typed(&format!(
+        "fail2ban-client -c f2b set recidive banip {client}"
+    ))?;
+    expect_owners("fail2ban/n2/web, manual, fail2ban/n2/recidive")?;
+    typed(&format!("fail2ban-client -c f2b set web unbanip {client}"))?;
+    expect_owners("manual, fail2ban/n2/recidive")?;
+    contains(
+        &stage.orchctl(manager, "ban ls --owner fail2ban/n2/recidive")?,
+        &["days"],
+    )?;
+    typed("fail2ban-client -c f2b stop")?;
+    expect_owners("manual")?;
+    stage.refused(manager, &format!("ban rm --owner other {client}"))?;
+    stage
+        .orchctl(manager, &format!("ban rm {client}"))
+        .map(drop)
+}
+
+fn node_is_exempt_at_a_new_address(stage: &Stage) -> Result<()> {
+    stage.orchctl(stage.host(1)?, "ban add 198.19.0.0/24")?;
+    for index in [1, 2] {
+        let add = format!("address add 198.19.0.{index}/24 dev eth0");
+        stage.host(index)?.cmd("ip")?.words(&add).ok()?;
+    }
+    wait::until("n2 to reach n1 from a banned range", SOON, || {
+        let page = stage.on("n2", "curl -sS -m 1 http://198.19.0.1:8080/hostname")?;
+        ensure!(page.success(), "{}", page.shown());
+        Ok(())
     })
 }
 

@@ -3,7 +3,7 @@
 
 use aya_ebpf::bindings::BPF_F_NO_PREALLOC;
 use aya_ebpf::macros::map;
-use aya_ebpf::maps::{LpmTrie, LruHashMap, lpm_trie};
+use aya_ebpf::maps::{HashMap, LpmTrie, LruHashMap, lpm_trie};
 use orch_ebpf_common::policy::Ban;
 use orch_ebpf_common::{
     Address, Be32, DropReason, EndpointKey, Flow, Frontend, FrontendKey, SourceKey, Vni,
@@ -18,6 +18,8 @@ use crate::state::shared::Shared;
 
 #[map]
 static BANS: LpmTrie<Address, Ban> = LpmTrie::pinned(4 * MANY, BPF_F_NO_PREALLOC);
+#[map]
+static NODE_ADDRESSES: HashMap<Address, u32> = HashMap::pinned(MANY, BPF_F_NO_PREALLOC);
 #[map]
 static CLIENT_RATES: LruHashMap<SourceKey, u64> = LruHashMap::pinned(MANY / 2, 0);
 
@@ -123,7 +125,9 @@ fn is_node(address: &Address) -> bool {
         vni: Vni::HOST,
         address: *address,
     };
-    maps::peer(address).is_some() || maps::local_address(&own).is_some()
+    maps::peer(address).is_some()
+        || maps::local_address(&own).is_some()
+        || NODE_ADDRESSES.get_ptr(address).is_some()
 }
 
 /// Counts a new connection of `scratch.client`, unless it is one too many. `interval` is in
@@ -134,6 +138,10 @@ extern "C" fn exceeds_rate(burst: u32, interval: u32) -> bool {
     let Ok(scratch) = scratch() else {
         return false;
     };
+    // A node must not use up the limit of the other hosts in its /64.
+    if is_node(&scratch.client) {
+        return false;
+    }
     let mut key = SourceKey {
         frontend: scratch.frontend,
         client: scratch.client,
@@ -150,5 +158,4 @@ extern "C" fn exceeds_rate(burst: u32, interval: u32) -> bool {
         interval: u64::from(interval) * 1000,
     };
     Shared::of_table(&CLIENT_RATES, &key).is_some_and(|used| !limit.takes(used, nanoseconds()))
-        && !is_node(&scratch.client)
 }

@@ -32,7 +32,9 @@ pub use net::{
     ServiceCounters, Tables, Trace,
 };
 pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
-pub use policy::{Ban, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned};
+pub use policy::{
+    Ban, BanOwner, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned,
+};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{

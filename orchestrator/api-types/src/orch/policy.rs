@@ -14,6 +14,18 @@ pub struct Ban {
     pub updated_at: String,
     /// `null` for never.
     pub expires_at: Option<String>,
+    /// The fields above are those of the owner whose ban lasts longest.
+    pub owners: Vec<BanOwner>,
+}
+
+/// One owner's ban of a range.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BanOwner {
+    pub name: String,
+    pub reason: String,
+    /// `null` for never.
+    pub expires_at: Option<String>,
 }
 
 /// The body of `POST /orch/bans`. That of `POST /orch/bans/remove` has only ranges.

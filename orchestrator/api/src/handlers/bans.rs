@@ -9,7 +9,9 @@ use http::StatusCode;
 use ipnet::IpNet;
 use orch_api_types::orch;
 use orch_core::control::{BanCommand, Command};
-use orch_core::objects::ban::Until;
+use orch_core::objects::Level;
+use orch_core::objects::ban::{BanOwner, Until};
+use orch_core::store::State as Store;
 use orch_units::{parse_ban_range, show_range};
 use orchd_cluster::manager::now;
 use serde_json::Value;
@@ -19,7 +21,7 @@ use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
 use crate::server::turns::Turns;
-use crate::wire::extract::JsonBody;
+use crate::wire::extract::{JsonBody, Params};
 
 pub fn routes() -> Router<Api> {
     Router::new()
@@ -35,46 +37,77 @@ async fn list(State(api): State<Api>, turns: Turns) -> Result<Json<Vec<orch::Ban
         range: show_range(ban.range),
         reason: ban.reason.clone(),
         updated_at: rfc3339(ban.meta.updated_at),
-        expires_at: match ban.until {
-            Until::Time(end) => Some(rfc3339(end)),
-            Until::Removed => None,
-        },
+        expires_at: expiry(ban.until),
+        owners: ban.owners_at(now).map(show_owner).collect(),
     });
     Ok(Json(shown.collect()))
+}
+
+fn show_owner(owner: BanOwner) -> orch::BanOwner {
+    orch::BanOwner {
+        name: owner.name,
+        reason: owner.reason,
+        expires_at: expiry(owner.until),
+    }
+}
+
+fn expiry(until: Until) -> Option<String> {
+    match until {
+        Until::Time(end) => Some(rfc3339(end)),
+        Until::Removed => None,
+    }
+}
+
+/// The owner that a request names. fail2ban must keep working during an upgrade, so it is ignored
+/// until the cluster can store it. It is in the query, because 0.4.0 refuses unknown body fields.
+fn owner(state: &Store, params: &Params) -> Option<String> {
+    let name = params.text("owner");
+    (!name.is_empty() && state.level() >= Level::FIFTH).then(|| name.to_owned())
 }
 
 async fn add(
     State(api): State<Api>,
     caller: Caller,
+    params: Params,
     JsonBody(body): JsonBody,
 ) -> Result<StatusCode, ApiError> {
-    let (spec, ranges) = parse(body)?;
+    let ((spec, ranges), manager) = (parse(body)?, api.manager()?);
     let command = BanCommand::Add {
         ranges,
         duration: spec.seconds.map(Duration::from_secs),
         reason: spec.reason,
+        owner: owner(&manager.state(), &params),
     };
-    caller.run(&api.manager()?, Command::Ban(command)).await?;
+    caller.run(&manager, Command::Ban(command)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn remove(
     State(api): State<Api>,
     caller: Caller,
+    params: Params,
     JsonBody(body): JsonBody,
 ) -> Result<Json<orch::Unbanned>, ApiError> {
     let ((_, ranges), manager) = (parse(body)?, api.manager()?);
     let state = manager.state();
-    let is_missing = |range: &&IpNet| state.ban(range).is_none_or(|ban| ban.until.is_over(now()));
+    let owner = owner(&state, &params);
+    let is_meant = |known: BanOwner| owner.as_ref().is_none_or(|name| known.name == *name);
+    let is_missing = |range: &&IpNet| {
+        state
+            .ban(range)
+            .is_none_or(|ban| !ban.owners_at(now()).any(is_meant))
+    };
     let missing = ranges
         .iter()
         .filter(is_missing)
         .copied()
         .map(show_range)
         .collect();
-    caller
-        .run(&manager, Command::Ban(BanCommand::Remove(ranges)))
-        .await?;
+    let command = match owner {
+        Some(owner) => BanCommand::Lift { ranges, owner },
+        None => BanCommand::Remove(ranges),
+    };
+    caller.run(&manager, Command::Ban(command)).await?;
     Ok(Json(orch::Unbanned { missing }))
 }
 

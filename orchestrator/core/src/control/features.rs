@@ -144,6 +144,10 @@ const FEATURES: &[Feature] = &[
             matches!(command, Command::Ban(_)) || ports.any(|port| port.sources.rate.is_some())
         })
     },
+    fifth(
+        "the owner of a ban",
+        |_, command| matches!(command, Command::Ban(ban) if ban.owner().is_some()),
+    ),
     fifth("a backup schedule", |_, command| {
         matches!(command, Command::Backup(_))
     }),

@@ -198,6 +198,10 @@ pub struct DesiredNetwork {
     /// The clients that may not use published ports.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub bans: OrdMap<IpNet, Until>,
+    /// The addresses that nodes have besides those in `peers`, each with its node's underlay
+    /// address. Bans and rate limits do not apply to them.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub node_addresses: OrdMap<IpAddr, IpAddr>,
 }
 
 impl DesiredNetwork {
@@ -289,6 +293,7 @@ differences! {
         policies: OrdMap<Owner, Policy>,
         identities: OrdMap<(Vni, IpAddr), Identity>,
         bans: OrdMap<IpNet, Until>,
+        node_addresses: OrdMap<IpAddr, IpAddr>,
     }
 }
 

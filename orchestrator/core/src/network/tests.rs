@@ -1,5 +1,6 @@
 //! Tests of the desired network.
 
+mod bans;
 mod encryption;
 mod groups;
 mod names;

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use ipnet::IpNet;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::BindToDevice;
+use orch_core::objects::Node;
 
 use crate::attachment;
 use crate::devices::is_made_by_orchd;
@@ -101,6 +102,33 @@ pub(crate) async fn look(netlink: &Netlink, node: IpAddr) -> Result<Outside, Err
     outside.source_v4 = source_v4;
     outside.source_v6 = source_v6;
     Ok(outside)
+}
+
+/// The addresses under which other hosts may see this one, whose underlay address is `node`, and
+/// its tasks. Reads the network namespace of the calling thread.
+///
+/// # Errors
+///
+/// When the kernel does not answer.
+pub async fn visible_addresses(node: IpAddr) -> Result<Vec<IpAddr>, Error> {
+    let netlink = Netlink::open()?;
+    let outside = look(&netlink, node).await?;
+    Ok(visible(&outside, &netlink.addresses().await?))
+}
+
+/// The source addresses of tasks, then the other addresses of uplinks. Those of the engine's
+/// bridges never leave the host, so on the network they belong to someone else.
+fn visible(outside: &Outside, addresses: &[DeviceAddress]) -> Vec<IpAddr> {
+    let sources = outside.sources_by_uplink.values().flatten().flatten();
+    let sources = BTreeSet::from_iter(sources.copied());
+    let of_uplinks = addresses
+        .iter()
+        .filter(|found| outside.uplinks.contains_key(&found.device) && is_reachable(found))
+        .map(|found| found.address)
+        .filter(|address| !address.is_multicast());
+    let others = &BTreeSet::from_iter(of_uplinks) - &sources;
+    let all = sources.into_iter().chain(others);
+    all.take(Node::MAX_ADDRESSES).collect()
 }
 
 /// The source address that the kernel selects for packets to `target`, through `device` if one is
@@ -314,6 +342,28 @@ mod tests {
                 "{other}"
             );
         }
+    }
+
+    #[test]
+    fn visible_addresses_are_those_of_uplinks_and_always_include_the_sources() {
+        let devices = [(2, "eth0"), (3, "docker0"), (4, "orch0")];
+        let devices = devices.map(|(index, name)| device(index, name, VETH));
+        let mut addresses = vec![
+            address(2, "192.0.2.1"),
+            address(2, "2001:db8::1"),
+            address(2, "fe80::1"),
+            address(2, "ff02::1:ff00:1"),
+            address(3, "172.17.0.1"),
+            address(4, "fd00::1"),
+        ];
+        let (v4, v6) = (addresses[0].address, addresses[1].address);
+        let mut outside = find_outside(devices.into(), &addresses);
+        assert_eq!(visible(&outside, &addresses), [v4, v6]);
+
+        outside.sources_by_uplink.insert(2, [Some(v4), Some(v6)]);
+        addresses.extend((1..100).map(|last| address(2, &format!("10.0.0.{last}"))));
+        let found = visible(&outside, &addresses);
+        assert!(found.starts_with(&[v4, v6]) && found.len() == Node::MAX_ADDRESSES);
     }
 
     #[test]

@@ -58,6 +58,7 @@ impl ChangedEntries {
             policies,
             identities,
             bans,
+            node_addresses,
             // The caller follows these by itself.
             encrypting: _,
             // The maps do not have these.
@@ -93,6 +94,8 @@ impl ChangedEntries {
         (old.policies, new.policies) = differing(&before.policies, policies);
         (old.identities, new.identities) = differing(&before.identities, identities);
         (old.bans, new.bans) = differing(&before.bans, bans);
+        (old.node_addresses, new.node_addresses) =
+            differing(&before.node_addresses, node_addresses);
         for vni in old_networks.keys().chain(new_networks.keys()) {
             copy_reverse_names(before, *vni, &mut old);
             copy_reverse_names(now, *vni, &mut new);
@@ -281,6 +284,11 @@ fn copy_entries(held: &Tables, wanted: &Wanted, to: &mut Tables) {
         &mut to.identities,
     );
     copy(&held.bans, tables.bans.keys(), &mut to.bans);
+    copy(
+        &held.node_addresses,
+        tables.node_addresses.keys(),
+        &mut to.node_addresses,
+    );
     copy(&held.frontends, sets.keys(), &mut to.frontends);
     for frontend in sets.keys().copied() {
         let first = BackendKey {

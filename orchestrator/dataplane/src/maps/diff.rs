@@ -61,6 +61,11 @@ pub(crate) fn diff(held: &Tables, wanted: &Wanted) -> Vec<Operation> {
     policy.table(&held.ranges, &tables.ranges, Operation::Range);
     policy.table(&held.policies, &tables.policies, Operation::Policy);
     policy.table(&held.identities, &tables.identities, Operation::Identity);
+    policy.table(
+        &held.node_addresses,
+        &tables.node_addresses,
+        Operation::NodeAddress,
+    );
     policy.table(&held.bans, &tables.bans, Operation::Ban);
     policy.deletes.reverse();
     let puts = [policy.puts, places.puts, services.puts, names.puts];

@@ -54,6 +54,9 @@ pub(crate) fn add_entries(tables: &mut Tables, desired: &DesiredNetwork) {
         };
         add_policy(tables, owner, policy);
     }
+    for address in desired.node_addresses.keys() {
+        tables.node_addresses.insert((*address).into(), 1);
+    }
     for (range, until) in &desired.bans {
         let until = match until {
             Until::Time(end) => Duration::from_nanos(end.as_nanos()).as_secs(),

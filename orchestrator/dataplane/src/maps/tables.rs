@@ -63,6 +63,7 @@ macro_rules! with_maps {
             identities, Identity, "IDENTITIES", HashMap, EndpointKey => Identity;
             policies, Policy, "POLICIES", HashMap, Id => u32;
             bans, Ban, "BANS", RangeTrie, RangePrefix => Ban;
+            node_addresses, NodeAddress, "NODE_ADDRESSES", HashMap, Address => u32;
             floating, Floating, "FLOATING", HashMap, u32 => Floating;
             local_addresses, LocalAddress, "LOCAL_ADDRESSES", HashMap, EndpointKey => u32;
             uplinks, Uplink, "UPLINKS", HashMap, u32 => Uplink;

@@ -351,9 +351,15 @@ async fn describe_host(
         tracing::warn!(%error, "cannot determine this host's MTU");
         None
     });
+    let addresses = orch_dataplane::visible_addresses(node_address).await;
+    let addresses = addresses.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot list this host's addresses");
+        Vec::new()
+    });
     let description = usage::within_limits(description);
     NodeDescription {
         packet_bytes,
+        addresses,
         full_disk: shortage(options, folders).await,
         ..complete_description(describe_orchd(options, node_address), &description)
     }

@@ -1,6 +1,7 @@
 //! `policy ...` and `ban ...`
 
 use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
 
 use crate::flags::Lifetime;
 
@@ -35,7 +36,10 @@ pub enum BanCommand {
         /// A note for 'ban ls'
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Addresses or ranges; '-' reads one per line from stdin
+        /// Whose ban it is, such as a jail or a blocklist [default: manual]
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        owner: Option<String>,
+        /// Addresses or ranges; '-' reads a blocklist from stdin
         #[arg(required = true, value_name = "CIDR")]
         ranges: Vec<String>,
     },
@@ -48,6 +52,9 @@ pub enum BanCommand {
         /// Only display ranges
         #[arg(short, long)]
         quiet: bool,
+        /// Only list this owner's bans, with its expiry and reason
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        owner: Option<String>,
     },
     /// Remove bans
     #[command(visible_alias = "remove")]
@@ -55,7 +62,10 @@ pub enum BanCommand {
         /// Do not error if a ban does not exist
         #[arg(short, long)]
         force: bool,
-        /// Addresses or ranges; '-' reads one per line from stdin
+        /// Only remove this owner's bans; ignored until all nodes run orchd 0.5.0
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        owner: Option<String>,
+        /// Addresses or ranges; '-' reads a blocklist from stdin
         #[arg(required = true, value_name = "CIDR")]
         ranges: Vec<String>,
     },

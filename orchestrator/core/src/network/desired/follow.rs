@@ -184,11 +184,12 @@ fn follow_names(next: &mut DesiredNetwork, before: &State, state: &State) -> BTr
 }
 
 /// Adds the units that have tasks on nodes that look different now. Returns whether there are such
-/// nodes, or nodes with other keys.
+/// nodes, or nodes with other keys or addresses.
 fn add_nodes(units: &mut BTreeSet<Unit>, before: &State, state: &State) -> bool {
     let mut is_any = false;
     for change in state.changed_nodes(before) {
         is_any |= !change.is_alike(hosts::has_same_keys);
+        is_any |= !change.is_alike(hosts::has_same_addresses);
         if change.is_alike(hosts::is_alike_for_tasks) {
             continue;
         }

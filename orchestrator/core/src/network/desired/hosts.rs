@@ -31,6 +31,23 @@ pub(super) fn set(out: &mut DesiredNetwork, state: &State) {
     out.down = &down - &others;
     out.packet_bytes = state.nodes().filter_map(|node| node.packet_bytes()).min();
     out.floating = floating(state, &out.peers);
+    // A lease or a keepalived address of a node that is down may have passed to any other host.
+    let live = state.nodes().filter(|node| !is_down(node));
+    out.node_addresses = live.flat_map(|node| other_addresses(node)).collect();
+}
+
+/// Pairs each further address of a node with its underlay address.
+fn other_addresses(node: &Node) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+    let reported = node.description.iter().flat_map(|host| &host.addresses);
+    reported
+        .take(Node::MAX_ADDRESSES)
+        .filter_map(|address| Some((*address, node.underlay()?)))
+        .filter(|(address, underlay)| address != underlay)
+}
+
+/// Whether two states of a node have the same further addresses.
+pub(super) fn has_same_addresses(a: &Node, b: &Node) -> bool {
+    other_addresses(a).eq(other_addresses(b))
 }
 
 /// Leaves out an address that a node has got since, because the others could not reach that node.

@@ -152,6 +152,7 @@ fn ban_is_never_shortened_and_is_deleted_some_time_after_it_expires() {
             ranges: vec![range],
             duration,
             reason: String::new(),
+            owner: None,
         })
     };
     scene.run(ban(3600)).unwrap();

@@ -93,6 +93,9 @@ pub struct TakenPort {
 }
 
 impl Node {
+    /// The most addresses that count in [`NodeDescription::addresses`].
+    pub const MAX_ADDRESSES: usize = 32;
+
     /// The address of its tunnel packets; `None` before its first session.
     pub fn underlay(&self) -> Option<IpAddr> {
         self.description
@@ -311,6 +314,10 @@ pub struct NodeDescription {
     /// Address ranges that it uses outside of the cluster.
     #[serde(default)]
     pub ranges: HostRanges,
+    /// The addresses under which other hosts may see it and its tasks, the most likely first. Older
+    /// nodes do not report them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
     /// Version of its orchd; empty for the first release, which does not report it.
     #[serde(default)]
     pub orchd: String,

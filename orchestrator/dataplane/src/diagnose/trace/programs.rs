@@ -304,7 +304,9 @@ impl<'a> Decision<'a> {
             let step = format!("it does not allow the client {client}");
             return self.drop(step, DropReason::SourceDenied);
         }
-        let is_node = self.is_local(client) || self.host.desired.peers.contains(&client);
+        let is_node = self.is_local(client)
+            || self.host.desired.peers.contains(&client)
+            || self.host.desired.node_addresses.contains_key(&client);
         let ban = access::ban(&self.host.desired, client, self.cluster.now);
         if let Some(range) = ban.filter(|_| self.entry == Entry::Uplink && !is_node) {
             return self.drop(format!("{range} is banned"), DropReason::Banned);

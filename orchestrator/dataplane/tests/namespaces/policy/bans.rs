@@ -144,3 +144,28 @@ fn rate_limit_counts_new_connections_of_each_client() {
     }
     assert_eq!(drops(&lab.hosts[0], DropReason::RateLimited), 14);
 }
+
+#[test]
+fn further_addresses_of_a_node_are_exempt_for_as_long_as_it_has_them() {
+    let lab = Lab::new(2);
+    let (mut cluster, _task, _server) = published(&lab);
+    let rate = Some(Rate {
+        count: 3,
+        seconds: 60,
+    });
+    cluster.each_pool(|pool| pool.sources.rate = rate).apply();
+    for address in [underlay, underlay_v6] {
+        let (client, server, node) = (address(100), address(1), lab.hosts[1].address);
+        cluster.desired().bans.insert(client.into(), Until::Removed);
+        cluster.desired().node_addresses.insert(client, node);
+        cluster.apply();
+        assert_eq!(dropped(&lab, server, 5, DropReason::Banned), 0);
+        assert_eq!(dropped(&lab, server, 5, DropReason::RateLimited), 0);
+        cluster.desired().node_addresses.clear();
+        cluster.apply();
+        assert_eq!(dropped(&lab, server, 5, DropReason::Banned), 5);
+        cluster.desired().bans.clear();
+        cluster.apply();
+        assert_eq!(dropped(&lab, server, 5, DropReason::RateLimited), 2);
+    }
+}

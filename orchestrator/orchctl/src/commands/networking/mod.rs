@@ -2,6 +2,7 @@
 
 pub(super) mod address;
 pub(super) mod ban;
+mod blocklist;
 pub(super) mod flows;
 pub(super) mod net;
 pub(super) mod network;

@@ -14,17 +14,29 @@ pub const BANS: Listing = Listing {
         Column::new("Banned", "BANNED"),
         Column::new("Expires", "EXPIRES"),
         Column::new("Reason", "REASON"),
+        Column::new("Owners", "OWNERS"),
     ],
-    table: "{{.Range}}\t{{.Banned}}\t{{.Expires}}\t{{.Reason}}",
+    table: "{{.Range}}\t{{.Banned}}\t{{.Expires}}\t{{.Reason}}\t{{.Owners}}",
     quiet: "{{.Range}}",
     raw: "range: {{.Range}}\nexpires: {{.Expires}}\n",
 };
 
-/// One row for each ban.
-pub fn ban_rows(bans: Vec<Ban>, now: Timestamp) -> Vec<Row> {
+/// One row for each range, or for each one that `owner` has banned.
+pub fn ban_rows(bans: Vec<Ban>, owner: Option<&str>, now: Timestamp) -> Vec<Row> {
     let row = |ban: Ban| {
-        let expires = expiry(ban.expires_at.as_deref(), now);
-        vec![ban.range, ago(&ban.updated_at, now), expires, ban.reason]
+        let names = Vec::from_iter(ban.owners.iter().map(|owner| owner.name.as_str())).join(", ");
+        let (expires_at, reason) = match owner {
+            Some(name) => {
+                let own = ban.owners.into_iter().find(|owner| owner.name == name)?;
+                (own.expires_at, own.reason)
+            }
+            None => (ban.expires_at, ban.reason),
+        };
+        let (banned, expires) = (
+            ago(&ban.updated_at, now),
+            expiry(expires_at.as_deref(), now),
+        );
+        Some(vec![ban.range, banned, expires, reason, names])
     };
-    bans.into_iter().map(row).collect()
+    bans.into_iter().filter_map(row).collect()
 }
