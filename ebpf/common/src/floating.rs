@@ -30,6 +30,9 @@ pub struct Floating {
 }
 
 impl Floating {
+    /// Seconds after a move in which the tasks' nodes hand over their connections. They may hear of
+    /// the move later than the holder, if they must first find a new leader.
+    pub const LEARNING_SECONDS: u32 = 5;
     const SHIFT: u32 = 16;
 
     /// The part of a value of `LOCAL_ADDRESSES` that marks the floating IP with this number.
@@ -50,6 +53,16 @@ impl Floating {
         self.leftover_seconds != 0
             && now < self.learning_until
             && opened.saturating_add(self.leftover_seconds as u32) < self.learning_until
+    }
+
+    /// Whether the address has been here for so long that every running daemon has handed over its
+    /// connections.
+    #[inline(always)]
+    pub const fn has_settled(&self, now: u32) -> bool {
+        let arrived = self
+            .learning_until
+            .saturating_sub(self.leftover_seconds as u32);
+        now.saturating_sub(arrived) > Self::LEARNING_SECONDS
     }
 }
 

@@ -225,6 +225,9 @@ impl Flow {
     pub const SAW_SYN: u8 = 32;
     /// The client is outside the cluster, and has addressed a floating IP.
     pub const FLOATING: u8 = 64;
+    /// For replies to an outside client: the first was neither a SYN-ACK nor a reset. That is how a
+    /// socket in `TIME_WAIT` rejects a SYN.
+    pub const PORT_BUSY: u8 = 128;
 
     /// What the client has addressed, with [`Self::FLOATING`]. It has no field of its own, because
     /// the size of a flow decides the memory of the tables.
@@ -237,7 +240,7 @@ impl Flow {
         }
     }
 
-    /// Sets [`Self::tag`], unless it is [`Tag::NONE`]. The origin must be set before.
+    /// Sets [`Self::tag`], if it names a floating IP. The origin must be set before.
     #[inline(always)]
     pub const fn set_tag(&mut self, tag: Tag) {
         if !tag.is_some() {
@@ -254,6 +257,13 @@ impl Flow {
     #[inline(always)]
     pub const fn enters_here(&self) -> bool {
         self.delivery == Delivery::Uplink as u8 && self.flags & Self::DIRECT_RETURN == 0
+    }
+
+    /// Whether the flow is for replies to an outside client, through any ingress node.
+    #[inline(always)]
+    pub const fn is_to_outside(&self) -> bool {
+        self.origin == Origin::Reply as u8
+            && (self.delivery == Delivery::Tunnel as u8 || self.delivery == Delivery::Uplink as u8)
     }
 
     /// Whether one side or both have ended the connection.

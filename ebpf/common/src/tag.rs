@@ -14,8 +14,12 @@ pub struct Tag(pub u32);
 impl Tag {
     /// For all other packets.
     pub const NONE: Self = Self(0);
+    /// Says only that the client has used an address that may move: not the ingress node's own. No
+    /// flow keeps it, and nodes up to 0.4.0 read it as [`Self::NONE`].
+    pub const MOVABLE: Self = Self(1);
     /// The second byte of the MAC address, in which it differs from [`MacAddress::GATEWAY`].
     const MARK: u8 = b'f';
+    const MOVABLE_MARK: u8 = b'm';
 
     /// The tag for a port of the floating IP with this number.
     #[inline(always)]
@@ -23,10 +27,10 @@ impl Tag {
         Self(number << 16 | port.get() as u32)
     }
 
-    /// Whether it is not [`Self::NONE`].
+    /// Whether it names a floating IP.
     #[inline(always)]
     pub const fn is_some(self) -> bool {
-        self.0 != 0
+        self.number() != 0
     }
 
     /// The key in `FLOATING`.
@@ -45,9 +49,10 @@ impl Tag {
     #[inline(always)]
     pub const fn mac(self) -> MacAddress {
         let [a, b, c, d] = self.0.to_be_bytes();
-        match self.is_some() {
-            true => MacAddress([0x02, Self::MARK, a, b, c, d]),
-            false => MacAddress::GATEWAY,
+        match self {
+            Self::NONE => MacAddress::GATEWAY,
+            Self::MOVABLE => MacAddress([0x02, Self::MOVABLE_MARK, a, b, c, d]),
+            _ => MacAddress([0x02, Self::MARK, a, b, c, d]),
         }
     }
 
@@ -56,6 +61,7 @@ impl Tag {
     pub const fn of_mac(MacAddress([_, mark, a, b, c, d]): MacAddress) -> Self {
         match mark {
             Self::MARK => Self(u32::from_be_bytes([a, b, c, d])),
+            Self::MOVABLE_MARK => Self::MOVABLE,
             _ => Self::NONE,
         }
     }
@@ -70,6 +76,7 @@ mod tests {
         let tag = Tag::new(255, Be16::new(443));
         assert_eq!(Tag::of_mac(tag.mac()), tag);
         assert_eq!((tag.number(), tag.port().get()), (255, 443));
+        assert_eq!(Tag::of_mac(Tag::MOVABLE.mac()), Tag::MOVABLE);
         assert_eq!(Tag::NONE.mac(), MacAddress::GATEWAY);
         assert_eq!(Tag::of_mac(MacAddress::GATEWAY), Tag::NONE);
     }

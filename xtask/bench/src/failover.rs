@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::floating::{self, Census, Clients, Disruption, Habit};
+use orch_lab::floating::{self, Census, Clients, Disruption};
 use orch_lab::lab::host::set_link;
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
@@ -13,7 +13,10 @@ use super::machine::Machine;
 use super::results::Results;
 use super::statistics::Summary;
 
-const CONNECTIONS: usize = 1000;
+const CONNECTIONS: u16 = 1000;
+/// The clients' ports, outside of the kernel's own range. Rounds take turns with its parts, because
+/// a task that was cut off keeps its connections open.
+const PORTS: std::ops::Range<u16> = 2000..32_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Case {
@@ -53,18 +56,19 @@ pub fn run(rounds: u32) -> Result<Results> {
     let mut page = format!(
         "# Failover of a floating IP\n\n{}\nThe pause is the longest time without a new \
          connection, in seconds: the median and the range. The other figures are sums over \
-         {rounds} rounds with {CONNECTIONS} connections each. The rounds reuse client ports \
-         within a minute, which [costs keepalived \
-         connections](../guide/floating-ips.md#which-connections-survive).\n\n\
+         {rounds} rounds with {CONNECTIONS} connections each. Each client port has just been used \
+         for a connection to a node's own address.\n\n\
          | | pause | aim | connections kept to surviving tasks | retransmitted segments |\n\
          |---|---|---|---|---|\n",
         machine.markdown()
     );
     let mut pauses = Vec::new();
+    let mut ports = PORTS.step_by(CONNECTIONS.into()).cycle();
     for (case, name, aim) in CASES {
         println!("bench: {name}");
         let played = (0..rounds)
-            .map(|_| play(lab.hosts(), case))
+            .zip(&mut ports)
+            .map(|(_, first_port)| play(lab.hosts(), case, first_port))
             .collect::<Result<Vec<_>>>()?;
         let pause = Summary::of(played.iter().map(|(seen, _)| seen.pause.as_secs_f64()));
         let Summary { median, min, max } = pause.context("there are rounds")?;
@@ -121,7 +125,7 @@ fn by_role(hosts: &[Host]) -> Result<[Host; 3]> {
     })
 }
 
-fn play(hosts: &[Host], case: Case) -> Result<(Disruption, Census)> {
+fn play(hosts: &[Host], case: Case, first_port: u16) -> Result<(Disruption, Census)> {
     let [leader, follower, other] = by_role(hosts)?;
     let holder = if case == Case::LostLeader {
         leader
@@ -143,7 +147,8 @@ fn play(hosts: &[Host], case: Case) -> Result<(Disruption, Census)> {
     } else {
         wait::until("the holder", secs(30), || move_to(holder))?;
     }
-    let clients = Clients::connect(address, CONNECTIONS, &Habit::ALL)?;
+    let ports = first_port..first_port + CONNECTIONS;
+    let clients = Clients::reuse_ports(address, &other.address(), ports)?;
     let lost = (!matches!(case, Case::Planned | Case::KeepalivedPlanned)).then_some(holder);
     let disruption = clients.during(|| {
         // Lets the handover of the last move, and the standby's start, end.

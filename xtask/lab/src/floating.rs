@@ -4,11 +4,17 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use nix::sys::socket::{
+    self, AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage, sockopt,
+};
+use nix::sys::time::TimeVal;
 use xtask_base::wait::{self, secs};
 
 use crate::lab::place::Place;
@@ -77,9 +83,20 @@ fn as_client<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     Place::Namespace(CLIENT.to_owned()).within(work)
 }
 
+/// Connects to an IPv4 address from a port that an earlier connection may have had.
+fn connect_from(port: u16, server: SocketAddr) -> io::Result<TcpStream> {
+    let (family, flags) = (AddressFamily::Inet, SockFlag::SOCK_CLOEXEC);
+    let client = socket::socket(family, SockType::Stream, flags, None)?;
+    socket::setsockopt(&client, sockopt::ReuseAddr, &true)?;
+    socket::setsockopt(&client, sockopt::SendTimeout, &TimeVal::new(5, 0))?;
+    socket::bind(client.as_raw_fd(), &SockaddrIn::new(0, 0, 0, 0, port))?;
+    socket::connect(client.as_raw_fd(), &SockaddrStorage::from(server))?;
+    Ok(client.into())
+}
+
 impl Connection {
-    fn open(server: SocketAddr, habit: Habit) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&server, secs(5))?;
+    fn open(stream: TcpStream, habit: Habit) -> Result<Self> {
+        let server = stream.peer_addr()?;
         stream.set_nodelay(true)?;
         let (stream, task) = (BufReader::new(stream), server.ip());
         let (mut connection, deadline) = (
@@ -127,12 +144,40 @@ impl Connection {
 impl Clients {
     /// Opens `count` connections, which take these habits in turns.
     pub fn connect(address: &str, count: usize, habits: &[Habit]) -> Result<Self> {
+        Self::open(address, count, habits, |_, server| {
+            TcpStream::connect_timeout(&server, secs(5))
+        })
+    }
+
+    /// Opens a connection from each of these ports, right after one to the address `earlier`. Redis
+    /// closes that one, so its socket stays in `TIME_WAIT`.
+    pub fn reuse_ports(address: &str, earlier: &str, ports: Range<u16>) -> Result<Self> {
+        let (earlier, ports) = (
+            SocketAddr::new(earlier.parse()?, PORT),
+            Vec::from_iter(ports),
+        );
+        Self::open(address, ports.len(), &Habit::ALL, |index, server| {
+            let mut first = connect_from(ports[index], earlier)?;
+            first.set_read_timeout(Some(secs(5)))?;
+            first.write_all(b"QUIT\r\n")?;
+            io::copy(&mut first, &mut io::sink())?;
+            drop(first);
+            connect_from(ports[index], server)
+        })
+    }
+
+    fn open(
+        address: &str,
+        count: usize,
+        habits: &[Habit],
+        connect: impl Fn(usize, SocketAddr) -> io::Result<TcpStream> + Sync,
+    ) -> Result<Self> {
         let server = SocketAddr::new(address.parse()?, PORT);
         // In blocks, so that round robin does not give each habit to one task.
         let habit = |index: usize| habits[index * habits.len() / count];
         let open = || {
             (0..count)
-                .map(|index| Connection::open(server, habit(index)))
+                .map(|index| Connection::open(connect(index, server)?, habit(index)))
                 .collect()
         };
         let connections = as_client(open).with_context(|| format!("cannot connect to {server}"))?;

@@ -2,7 +2,10 @@
 //! in the flow.
 
 use aya_ebpf::bindings::{__sk_buff, BPF_ANY, TC_ACT_SHOT};
-use orch_ebpf_common::{Address, Config, Delivery, DropReason, EndpointKey, Flow, Origin, Phase};
+use orch_ebpf_common::headers::TCP;
+use orch_ebpf_common::{
+    Address, Config, Delivery, DropReason, EndpointKey, Flow, Origin, Phase, Tag,
+};
 
 use crate::conntrack::flow::{self, REPLY, count, set_other_key};
 use crate::conntrack::recent::Way;
@@ -31,7 +34,7 @@ const UPLINK: u8 = Delivery::Uplink as u8;
 /// packet of the same connection, if [`crate::conntrack::recent`] remembers one.
 #[inline(always)]
 pub fn follow(packet: &Packet, scratch: &mut Scratch, way: Option<&Way>) -> Option<Outcome> {
-    follow_from(packet, scratch, &Address::UNSPECIFIED, way)
+    follow_from(packet, scratch, &Address::UNSPECIFIED, Tag::NONE, way)
 }
 
 /// Delivers a packet that the host `node` sent through the tunnel, by the flow with the key
@@ -42,6 +45,7 @@ pub fn follow_from(
     packet: &Packet,
     scratch: &mut Scratch,
     node: &Address,
+    tag: Tag,
     way: Option<&Way>,
 ) -> Option<Outcome> {
     if way.is_none() && packet.kind == Kind::IcmpError {
@@ -52,11 +56,16 @@ pub fn follow_from(
     }
     let (mut entry, mut proven) = flow::look_up(scratch)?;
     if !flow::came_through(&scratch.forward, node) {
-        ingress::take_over(packet, scratch, entry, node);
+        if !ingress::take_over(packet, scratch, entry, node) {
+            return None;
+        }
         (entry, proven) = flow::look_up(scratch)?;
         if !flow::came_through(&scratch.forward, node) {
             return Some(Err(DropReason::IngressCollision));
         }
+    }
+    if tag.is_some() && floating::must_learn(packet, &scratch.forward, tag) {
+        return None;
     }
     if !goes_on(packet, scratch, entry, proven, way) {
         return None;
@@ -160,20 +169,21 @@ extern "C" fn update_flows(
 /// is. Once a second is enough if the conversation is `proven`: both sides are known to take part,
 /// and its flows are in the table `FLOWS`.
 ///
-/// `false` if the packet needs a new decision. There are four reasons: the packet must not leave
+/// `false` if the packet needs a new decision. There are five reasons: the packet must not leave
 /// by the old way any more, see [`egress::keeps_way`]; the client's address has another owner; a
-/// published port has shut the client out; or the packet is the client's, and the flow for its
-/// replies is gone or belongs to another conversation.
+/// published port has shut the client out; the packet is the client's, and the flow for its replies
+/// is gone or belongs to another conversation; or an outside client's flow was closed a while ago.
 ///
 /// Both flows expire together, so a conversation without replies keeps its source port.
 ///
 /// Other CPUs may write the same fields at the same time. At worst, a phase is wrong and the flows
 /// expire too early or too late, or replies leave by the previous device until the next second. No
-/// flag is lost, because [`Flow::ENDED`] is the only flag that ever changes.
+/// flag is lost, because only [`Flow::ENDED`] changes after the first reply.
 #[inline(always)]
 fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: bool) -> bool {
     if has_other_client(packet, &scratch.forward)
         || (scratch.forward.origin == PUBLISHED && clients::is_in_doubt(scratch))
+        || floating::is_outdated(&scratch.forward)
     {
         return false;
     }
@@ -199,6 +209,12 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
     if !is_other(scratch, other) {
         return is_reply;
     }
+    if scratch.forward.origin == INGRESS
+        && scratch.forward.is_over(TCP, now)
+        && field!(other.flags).get() & Flow::ENDED != 0
+    {
+        return false;
+    }
     field!(entry.last_seen).set(now);
     // The flow of the other direction is marked as last used in the previous second, not in the
     // current one. A flow's route is checked only once a second, so the current second would make
@@ -217,18 +233,27 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
             false => targets::follow(packet, &scratch.reply_key, other, false),
         }
     }
-    if packet.closes() {
-        field!(entry.flags).set(scratch.forward.flags | Flow::ENDED);
-        let phase = flow::phase_after_end(packet, &scratch.forward, field!(other.flags).get());
-        field!(entry.phase).set(phase as u8);
-        field!(other.phase).set(phase as u8);
-    } else if scratch.forward.phase == Phase::Opening as u8 {
-        field!(entry.phase).set(Phase::Established as u8);
-    }
+    advance_phase(packet, &scratch.forward, entry, other);
     if !proven && proves(packet, &scratch.forward, other) {
         promote(scratch, entry, other);
     }
     true
+}
+
+/// Records what a packet of `flow`, a copy of `entry`, means for the phase of its conversation.
+#[inline(always)]
+fn advance_phase(packet: &Packet, flow: &Flow, entry: Shared<Flow>, other: Shared<Flow>) {
+    if packet.closes() {
+        field!(entry.flags).set(flow.flags | Flow::ENDED);
+        let phase = flow::phase_after_end(packet, flow, field!(other.flags).get());
+        field!(entry.phase).set(phase as u8);
+        field!(other.phase).set(phase as u8);
+    } else if flow.phase == Phase::Opening as u8 {
+        field!(entry.phase).set(Phase::Established as u8);
+        if packet.kind == Kind::Tcp && !packet.synchronizes() && flow.is_to_outside() {
+            field!(entry.flags).set(flow.flags | Flow::PORT_BUSY);
+        }
+    }
 }
 
 /// Whether the address of the flow's client belongs to another client by now. There are two cases:
@@ -292,4 +317,8 @@ fn is_other(scratch: &Scratch, other: Shared<Flow>) -> bool {
     field!(other.vni).get() == key.vni
         && field!(other.destination).get().is(&key.source)
         && field!(other.destination_port).get() == key.source_port
+        // A connection to another address or published port may have taken the replies over.
+        && (scratch.forward.origin != PUBLISHED
+            || field!(other.source).get().is(&key.destination)
+                && field!(other.source_port).get() == key.destination_port)
 }

@@ -11,8 +11,10 @@
 //! of the second conversation. The same holds for a process of the task's own host that uses one
 //! port for the task's address and for a published port of another host.
 
-use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Tag, Vni};
+use orch_ebpf_common::headers::TCP;
+use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Phase, Tag, Vni};
 
+use crate::conntrack::floating::{self, arrived_tag};
 use crate::conntrack::flow;
 use crate::kernel::clock;
 use crate::parse::packet::{Kind, Packet};
@@ -44,6 +46,9 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
     if key.branch == Be16::ZERO {
         scratch.forward.set_tag(arrived_tag());
     }
+    if opens_movable(packet) {
+        floating::note_movable();
+    }
     scratch.reply_path = ReplyPath {
         node: *node,
         ifindex,
@@ -58,9 +63,10 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
     OPEN
 }
 
+/// Whether a packet from the tunnel opens a connection to an address that may move.
 #[inline(always)]
-fn arrived_tag() -> Tag {
-    room().map_or(Tag::NONE, |room| room.arrival.tag)
+fn opens_movable(packet: &Packet) -> bool {
+    packet.opens() && arrived_tag() != Tag::NONE
 }
 
 /// For direct return: the published port that the client addressed, and the device that leads to
@@ -86,7 +92,7 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
         return NONE;
     }
     way.source = match arrived_tag() {
-        Tag::NONE => *node,
+        Tag::NONE | Tag::MOVABLE => *node,
         tag => match maps::floating(&tag.number()) {
             Some(floating) => floating.address,
             None => return NONE,
@@ -97,7 +103,8 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
 
 /// Handles a packet that came through the ingress host `node`, although `held`, the flow with the
 /// packet's key, belongs to another ingress host. An unspecified address stands for this host. The
-/// caller looks up the flow again after this call.
+/// caller looks up the flow again after this call, unless the result is `false`. Then `held` is no
+/// longer in use, and the packet needs a new decision, whose flow replaces it.
 ///
 /// If the packet belongs to a conversation of its own, `scratch.key` gets the branch of `node`,
 /// which distinguishes the two conversations.
@@ -109,28 +116,37 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
 /// connection that has a flow with that branch. `held` keeps its host if that host or `node` is
 /// this one, because replies to a client of this host do not take the tunnel.
 ///
-/// If the packet and `held` both have a tag, that alone says whether they are one conversation.
+/// If `held` has a tag, that alone says whether they are one conversation.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]
-pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, node: &Address) {
+pub fn take_over(
+    packet: &Packet,
+    scratch: &mut Scratch,
+    held: Shared<Flow>,
+    node: &Address,
+) -> bool {
     scratch.key.branch = flow::branch(node);
     if scratch.forward.origin != Origin::Ingress as u8 || node.is(&Address::UNSPECIFIED) {
-        return;
+        return true;
     }
     let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
-    let (flow, tag) = (&scratch.forward, arrived_tag());
-    let is_same = tag.is_some() && tag == flow.tag();
-    if !is_same && within && flow::find(&scratch.key).is_some() {
-        return;
+    let tag = scratch.forward.tag();
+    let is_same = tag.is_some() && tag == arrived_tag();
+    if !is_same && within && has_branch(scratch) {
+        return true;
     }
-    let is_other = tag.is_some() && flow.tag().is_some();
-    let moves = is_same || (within && !flow.is_closing() && !is_other);
+    flow::set_other_key(scratch);
+    if (within || opens_movable(packet)) && !is_in_use(scratch) {
+        scratch.key.branch = Be16::ZERO;
+        return false;
+    }
+    let flow = &scratch.forward;
+    let moves = is_same || (within && !flow.is_closing() && !tag.is_some());
     if !(moves || flow.is_stale(scratch.key.protocol, clock::now())) {
-        return;
+        return true;
     }
     scratch.key.branch = Be16::ZERO;
-    flow::set_other_key(scratch);
     if let Some(reply) = flow::find(&scratch.reply_key) {
         field!(reply.node).set(*node);
         if field!(reply.flags).get() & (Flow::DIRECT_RETURN | Flow::FLOATING) == Flow::DIRECT_RETURN
@@ -139,4 +155,25 @@ pub fn take_over(packet: &Packet, scratch: &mut Scratch, held: Shared<Flow>, nod
         }
     }
     field!(held.node).set(*node);
+    true
+}
+
+/// Whether a connection that is not over has the key `scratch.key`. Overwrites `scratch.held`.
+#[inline(never)]
+fn has_branch(scratch: &mut Scratch) -> bool {
+    flow::find(&scratch.key).is_some_and(|branch| {
+        branch.copy_without_counters(&mut scratch.held);
+        !scratch.held.is_over(TCP, clock::now())
+    })
+}
+
+/// Whether the connection of `scratch.forward` is open, and still enters at another node. Only its
+/// replies, which have the key `scratch.reply_key`, show the latter. Overwrites `scratch.held`.
+#[inline(never)]
+fn is_in_use(scratch: &mut Scratch) -> bool {
+    scratch.forward.phase != Phase::Closed as u8
+        && flow::find(&scratch.reply_key).is_some_and(|reply| {
+            reply.copy_without_counters(&mut scratch.held);
+            !scratch.held.enters_here()
+        })
 }

@@ -11,9 +11,9 @@ use crate::route::egress;
 use crate::state::maps::{self, FLOWS};
 use crate::state::scratch::{Scratch, room, scratch};
 
-/// Opens both flows for a packet from the tunnel that has none, if it is a task's reply to a client
-/// of a floating IP. Returns whether it did; `scratch.forward` is then the packet's flow. A reset
-/// opens nothing, because it may be the answer to a wrong guess.
+/// Opens both flows for a packet from the tunnel without a valid one, if it is a task's reply to a
+/// client of a floating IP. Returns whether it did; `scratch.forward` is then the packet's flow. A
+/// reset opens nothing, because it may be the answer to a wrong guess.
 #[inline(always)]
 pub fn learn(packet: &Packet, scratch: &mut Scratch) -> bool {
     let (skb, config, headers) = packet.raw();

@@ -5,11 +5,11 @@ use aya_ebpf::bindings::{__sk_buff, BPF_ANY, BPF_NOEXIST};
 use orch_ebpf_common::headers::{Part, TCP};
 use orch_ebpf_common::share::port_of_client;
 use orch_ebpf_common::{
-    Be16, Config, Decision, Delivery, DropReason, Flow, FlowKey, Origin, Phase,
+    Be16, Config, Decision, Delivery, DropReason, EndpointKey, Flow, FlowKey, Origin, Phase,
 };
 
 use crate::conntrack::flow;
-use crate::conntrack::{find_socket, recent, share};
+use crate::conntrack::{find_socket, floating, recent, share};
 use crate::kernel::clock::now;
 use crate::kernel::numbers;
 use crate::kernel::skb::Skb;
@@ -87,7 +87,7 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     claim_source_port(packet, scratch)?;
     if scratch.forward.source_port != scratch.key.source_port {
         // Another node could not translate the port back.
-        scratch.forward.flags &= !Flow::FLOATING;
+        scratch.forward.flags &= !(Flow::FLOATING | Flow::DIRECT_RETURN);
     }
     scratch.forward.packets = 1;
     scratch.forward.bytes = packet.frame_len().into();
@@ -208,6 +208,10 @@ fn claim_source_port(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropR
                 maps::note_lent_port();
             }
             return Ok(());
+        }
+        if scratch.is_mid_stream && scratch.forward.origin == Origin::Ingress as u8 {
+            // The missing tag tells the holder that its guess has met another connection.
+            scratch.reply.flags &= !Flow::FLOATING;
         }
     }
     Err(DropReason::NoPortLeft)
@@ -355,6 +359,9 @@ fn write_reply(scratch: &Scratch, flags: u32) -> bool {
 /// are scarce (`are_short`), it also may if `held` belongs to a closed connection or an answered
 /// DNS query, and has been idle for more than [`Flow::OVER_IDLE_SECONDS`]. Overwrites
 /// `scratch.held` with a copy of `held`. A connection that has moved keeps its phase.
+///
+/// A translated connection cannot move. So a closed connection of an outside client gives way at
+/// once to one whose address may move.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn gives_way(
@@ -372,13 +379,37 @@ extern "C" fn gives_way(
     // `Flow` in a map, which consists of integers.
     unsafe { Shared::new(held) }.copy_to(&mut scratch.held);
     let (held, reply) = (&scratch.held, &scratch.reply);
+    let (now, is_closed) = (reply.last_seen, held.phase == Phase::Closed as u8);
+    if held.is_to_outside() && reply.is_to_outside() {
+        // The task may have a socket in `TIME_WAIT` for this port, which neither accepts nor resets
+        // what it gets. At another port, the task does one or the other.
+        let is_busy = match scratch.is_mid_stream {
+            true => {
+                protocol == TCP
+                    && is_closed
+                    && held.flags & Flow::ENDED != 0
+                    && is_local(&scratch.forward)
+            }
+            false => {
+                protocol == 0
+                    && !is_closed
+                    && held.flags & Flow::PORT_BUSY != 0
+                    && !held.is_stale(protocol, now)
+            }
+        };
+        if is_busy {
+            return false;
+        }
+        if is_closed && floating::is_movable() {
+            return true;
+        }
+    }
     let is_same = held.source == reply.source
         && held.destination == reply.destination
         && held.source_port == reply.source_port
         && held.destination_port == reply.destination_port
         && held.vni == reply.vni
         && held.node == reply.node;
-    let now = reply.last_seen;
     if is_same || held.is_stale(protocol, now) || (are_short && held.is_over(protocol, now)) {
         return true;
     }
@@ -392,18 +423,19 @@ extern "C" fn gives_way(
     true
 }
 
+/// Whether a flow leads to a task of this node.
+#[inline(always)]
+fn is_local(flow: &Flow) -> bool {
+    let (vni, address) = (flow.vni, flow.destination);
+    maps::endpoint(&EndpointKey { vni, address }).is_some_and(|task| task.ifindex != 0)
+}
+
 /// Whether two flows for replies are of one conversation with an outside client, which now enters
 /// the cluster at another node. Without a tag, only a packet from the middle of an open connection
 /// shows that. Any other begins a second conversation.
 #[inline(always)]
 fn has_moved(held: &Flow, reply: &Flow, is_mid_stream: bool) -> bool {
-    const TUNNEL: u8 = Delivery::Tunnel as u8;
-    const UPLINK: u8 = Delivery::Uplink as u8;
-    let is_to_outside = |flow: &Flow| {
-        flow.origin == flow::REPLY
-            && matches!(flow.delivery, TUNNEL | UPLINK)
-            && flow.flags & Flow::BRANCH == 0
-    };
+    let is_to_outside = |flow: &Flow| flow.is_to_outside() && flow.flags & Flow::BRANCH == 0;
     is_to_outside(held)
         && is_to_outside(reply)
         && !(held.enters_here() && reply.enters_here())

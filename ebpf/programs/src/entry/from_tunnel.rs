@@ -70,7 +70,7 @@ extern "C" fn note_arrival(skb: *mut __sk_buff, over_v4: bool) -> bool {
 /// and their content is in `room().arrival`.
 #[inline(always)]
 pub fn receive(packet: &mut Packet) -> Outcome {
-    let Arrival { vni, node, .. } = room()?.arrival;
+    let Arrival { vni, node, tag, .. } = room()?.arrival;
     let node = &node;
     if vni == Vni::HOST {
         return probe::receive(packet, node);
@@ -78,7 +78,7 @@ pub fn receive(packet: &mut Packet) -> Outcome {
     let scratch = scratch()?;
     fragment::follow_first(packet, vni);
     packet.note_key(&mut scratch.key, vni);
-    let outcome = match follow::follow_from(packet, scratch, node, None) {
+    let outcome = match follow::follow_from(packet, scratch, node, tag, None) {
         Some(outcome) => outcome,
         None if learn::learn(packet, scratch) => Ok(FORWARD),
         None => Ok(decide(packet, scratch, node)),

@@ -9,7 +9,7 @@ use orch_ebpf_common::headers::{ETHERTYPE_ARP, ETHERTYPE_IPV4, Ipv4Header, Ipv6H
 use orch_ebpf_common::{Address, DropReason, EndpointKey, Floating, FrontendKey, Vni};
 
 use crate::conntrack::recent::Way;
-use crate::conntrack::{find_socket, flow, follow, fragment, recent};
+use crate::conntrack::{find_socket, floating, flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
 use crate::lb::{frontend, refusal};
 use crate::parse::packet::{Headers, Kind, Packet};
@@ -126,6 +126,9 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
         let key = &mut scratch.frontend;
         frontend::at_address(key, &ip.destination, local, ip.protocol, port).is_some()
     };
+    if is_published && packet.kind == Kind::Tcp && !packet.ip.destination.is(&packet.config.node) {
+        floating::note_movable();
+    }
     let may_have_flow = is_published
         || scratch.floating != 0
         || packet.kind == Kind::IcmpError

@@ -13,7 +13,7 @@ use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, verdict};
 use crate::route::{deliver, egress};
 use crate::state::maps;
 use crate::state::scratch::Scratch;
-use crate::state::shared::{Shared, field};
+use crate::state::shared::Shared;
 
 /// The first port of Linux's default ephemeral range. A socket that does not ask for a particular
 /// port gets one from this range.
@@ -157,17 +157,26 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 
 /// Sets `scratch.backend` and `scratch.held.phase` from the packet's established flow, if it has
 /// one. Such a packet needs a new decision when its replies have gone through another ingress node
-/// meanwhile, but it must reach the same task.
+/// meanwhile, but it must reach the same task. A flow of an earlier connection does not count.
 #[inline(never)]
 fn keep_backend(scratch: &mut Scratch) -> bool {
     let Some(flow) = Shared::of_table(&maps::FLOWS, &scratch.key) else {
         return false;
     };
-    scratch.backend.vni = field!(flow.vni).get();
-    scratch.backend.address = field!(flow.destination).get();
-    scratch.backend.port = field!(flow.destination_port).get();
-    scratch.held.phase = field!(flow.phase).get();
-    field!(flow.origin).get() == Origin::Published as u8
+    flow.copy_without_counters(&mut scratch.held);
+    let held = &scratch.held;
+    // A leftover stays until the connection is learned, which another CPU may be doing.
+    if floating::is_leftover(held) {
+        return false;
+    }
+    if floating::is_outdated(held) {
+        _ = maps::FLOWS.remove(&scratch.key);
+        return false;
+    }
+    scratch.backend.vni = held.vni;
+    scratch.backend.address = held.destination;
+    scratch.backend.port = held.destination_port;
+    held.origin == Origin::Published as u8
 }
 
 /// Sets `scratch.forward` to the flow that leads to the backend `scratch.backend`. This flow

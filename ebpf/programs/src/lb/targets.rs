@@ -71,7 +71,8 @@ pub fn fail_if_unanswered(key: &FlowKey, reply: Shared<Flow>) -> bool {
 }
 
 /// For a SYN that has the flow `scratch.forward` already: whether it needs another backend, because
-/// the first has not responded. Clients retransmit after a second (RFC 6298).
+/// the first has not responded. Clients retransmit after a second (RFC 6298). It also needs a new
+/// decision if the task has rejected its port, and no reset of the client has freed that.
 #[inline(never)]
 pub fn gives_up(scratch: &mut Scratch) -> bool {
     set_other_key(scratch);
@@ -79,6 +80,9 @@ pub fn gives_up(scratch: &mut Scratch) -> bool {
     let Some(reply) = Shared::of_table(&OPENING, key) else {
         return false;
     };
+    if field!(reply.flags).get() & Flow::PORT_BUSY != 0 {
+        return true;
+    }
     // After an ICMP error, only the flow for replies is closed.
     let has_failed = field!(reply.phase).get() == Phase::Closed as u8
         || scratch.forward.opened < now() && fail_if_unanswered(key, reply);

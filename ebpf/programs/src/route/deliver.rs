@@ -76,7 +76,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     if lost::has_client_of(flow) {
         return Ok(REFUSED);
     }
-    if packet.aborts() && floating::answers_guess(flow) {
+    if packet.aborts() && floating::answers_guess(packet, flow) {
         return Ok(TC_ACT_SHOT);
     }
     let endpoint = match known {

@@ -13,9 +13,8 @@ use super::role::{Event, Role};
 use crate::devices::outside::Outside;
 use crate::netlink::Device;
 
-/// Seconds after a move in which the tasks' nodes hand over their connections. They may hear of the
-/// move later than the holder, if they must first find a new leader.
-pub(super) const LEARNING_SECONDS: u32 = 5;
+/// Seconds after a move in which the tasks' nodes hand over their connections.
+pub(super) const LEARNING_SECONDS: u32 = MapEntry::LEARNING_SECONDS;
 /// The same after a planned move. No client awaits the reset for a lost task then, so there is time
 /// for a daemon that is restarting.
 const PLANNED_SECONDS: u32 = 30;

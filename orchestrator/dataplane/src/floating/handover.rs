@@ -236,10 +236,14 @@ impl Connections {
     fn replace(&mut self, old: &Flow, flows: [(FlowKey, Flow); 2]) -> Result<(), Error> {
         for (key, new) in flows {
             let known = self.flows.get(&key, 0).unwrap_or_default();
+            // `known` may be left from an earlier connection with this client port.
+            let has_ended = old.is_closing() && known.phase == old.phase;
+            let ended = if has_ended { Flow::ENDED } else { 0 };
             let flow = Flow {
                 phase: old.phase,
-                opened: old.opened,
-                flags: new.flags | (known.flags & Flow::ENDED),
+                // An adopted flow must not look like a leftover, whose resets are hidden.
+                opened: old.opened.max(new.opened),
+                flags: new.flags | (known.flags & ended),
                 packets: known.packets,
                 bytes: known.bytes,
                 ..new

@@ -1,6 +1,7 @@
 //! Floating IPs, and addresses that another program moves.
 
 mod returning;
+mod reuse;
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -63,8 +64,8 @@ struct Pair {
     task: usize,
 }
 
-/// Opens connections from the client to the published port.
-fn pairs(lab: &Lab, tasks: &[&Container], address: IpAddr, count: usize) -> Vec<Pair> {
+/// The connections that the tasks accept, each with the index of its task.
+fn listen(tasks: &[&Container]) -> mpsc::Receiver<(usize, TcpStream)> {
     let (accepted, arrivals) = mpsc::channel();
     for (index, task) in tasks.iter().enumerate() {
         let listener = task
@@ -77,6 +78,12 @@ fn pairs(lab: &Lab, tasks: &[&Container], address: IpAddr, count: usize) -> Vec<
                 .try_for_each(|s| accepted.send((index, s.unwrap())))
         });
     }
+    arrivals
+}
+
+/// Opens connections from the client to the published port.
+fn pairs(lab: &Lab, tasks: &[&Container], address: IpAddr, count: usize) -> Vec<Pair> {
+    let arrivals = listen(tasks);
     let open = |_| {
         let client = connect(&lab.client, address, PUBLISHED).unwrap();
         let (task, server) = arrivals.recv_timeout(PATIENCE).unwrap();
@@ -355,6 +362,25 @@ fn floating_ip_answers_everywhere_without_a_daemon_and_exposes_nothing_of_the_ho
             .ip("route show table local")
             .contains("10.231.0.50")
     );
+}
+
+#[test]
+fn floating_ipv6_address_outlasts_an_uplink_that_goes_down_and_up() {
+    let (lab, address) = (Lab::new(1), underlay_v6(50));
+    let host = &lab.hosts[0];
+    announce(
+        Cluster::new(&lab).float(address, host, None),
+        &[host],
+        address,
+    );
+    host.namespace.ip("link set eth0 down");
+    host.namespace.ip("link set eth0 up");
+    host.namespace.add_address(underlay_v6(1), "eth0");
+    host.refresh();
+    let restored = host.run(|runtime, plane| runtime.block_on(plane.as_mut().unwrap().refresh()));
+    assert_eq!(restored.unwrap(), [""; 0]);
+    let groups = host.namespace.ip("maddr show dev eth0");
+    assert!(groups.contains("ff02::1:ff00:32"), "{groups}");
 }
 
 #[test]

@@ -14,12 +14,12 @@ use crate::lab::{Host, Lab, underlay};
 use crate::sockets::{Server, connect_from, greeting, talk};
 use crate::upkeep::upgrade::layout_dir;
 
-/// Makes a host's connections ten seconds older.
-fn age_flows(host: &Host) {
+/// Makes a host's connections older.
+pub(super) fn age_flows(host: &Host, seconds: u32) {
     let map = MapData::from_pin(layout_dir(host).join("maps/FLOWS")).unwrap();
     let mut flows = HashMap::<_, FlowKey, Flow>::try_from(Map::LruHashMap(map)).unwrap();
     for (key, mut flow) in Vec::from_iter(flows.iter().flatten()) {
-        (flow.opened, flow.last_seen) = (flow.opened - 10, flow.last_seen - 10);
+        (flow.opened, flow.last_seen) = (flow.opened - seconds, flow.last_seen - seconds);
         flows.insert(key, flow, 0).unwrap();
     }
 }
@@ -65,7 +65,7 @@ fn returning_holder_resets_no_connection_from_the_port_of_one_that_it_once_had()
         }
         cluster.apply();
         let mut stream = open();
-        age_flows(one);
+        age_flows(one, 10);
 
         // The client sends before the task's node knows of the move.
         announce(cluster.float(address, one, Some(two)), &[one], address);
