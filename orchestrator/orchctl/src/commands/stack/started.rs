@@ -31,6 +31,8 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Before {
     /// Its tasks that had ended.
     ended: BTreeSet<String>,
+    /// Those of them whose restart policy applies only when their restart delay is over.
+    delayed: BTreeSet<String>,
     /// When its last update began.
     update: Option<String>,
 }
@@ -42,7 +44,11 @@ impl Before {
             return Ok(Self::default());
         };
         let tasks = tasks(client, json!({"service": {text(&service["ID"]): true}})).await?;
+        let delayed = tasks
+            .iter()
+            .filter(|task| task.is_over() && task.desired_state == "ready");
         Ok(Self {
+            delayed: delayed.map(|task| task.id.clone()).collect(),
             ended: tasks
                 .into_iter()
                 .filter(Task::is_over)
@@ -112,6 +118,12 @@ pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Res
                 state
             }
         };
+        if observed.has_missed_start() {
+            client
+                .post_orch(&format!("/services/{}/start", segment(id)))
+                .done()
+                .await?;
+        }
         display.lines(&[format!("{name}: {state}")])?;
         tokio::time::sleep(POLL).await;
     };

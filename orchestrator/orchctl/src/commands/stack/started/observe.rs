@@ -86,6 +86,22 @@ impl Observed<'_> {
         self.delay(&waiting, format!("{count} of {wanted} {}", goal.word()))
     }
 
+    /// Whether the cluster gave up on a replica just after the command had started the ended ones.
+    pub fn has_missed_start(&self) -> bool {
+        let (mode, attempts) = (&self.service.spec.mode, self.replicas().concat());
+        let has_successor = |old: &Task| {
+            attempts.iter().any(|new| {
+                new.slot == old.slot && (mode.global.is_none() || new.node_id == old.node_id)
+            })
+        };
+        let mut delayed = self
+            .tasks
+            .iter()
+            .filter(|task| self.before.delayed.contains(&task.id));
+        !mode.is_job()
+            && delayed.any(|task| task.desired_state == "shutdown" && !has_successor(task))
+    }
+
     /// The tasks of each replica since the deployment, the oldest first.
     fn replicas(&self) -> Vec<Vec<&Task>> {
         let mode = &self.service.spec.mode;
