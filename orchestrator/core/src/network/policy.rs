@@ -229,7 +229,7 @@ impl DesiredNetwork {
             IpAddr::V4(v4) => v4.is_link_local(),
             IpAddr::V6(v6) => v6.is_unicast_link_local(),
         };
-        is_link_local || self.peers.contains(&address)
+        is_link_local || self.peers.contains(&address) || self.node_addresses.contains_key(&address)
     }
 
     /// Whether the client may connect to an outside address to which `name` has resolved, and why.

@@ -59,7 +59,8 @@ impl<'a> World<'a> {
         };
         for (host, last) in lab.hosts.iter().zip([51, 52]) {
             host.namespace.add_address(underlay(last), "eth0");
-            //NODE
+            let known = &mut world.cluster.desired().node_addresses;
+            known.insert(underlay(last), host.address);
         }
         for (index, service) in (0..).zip(SERVICES) {
             world.add_task(index, service);
