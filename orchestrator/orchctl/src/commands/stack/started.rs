@@ -31,6 +31,8 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Before {
     /// Its tasks that had ended.
     ended: BTreeSet<String>,
+    /// Those of them whose restart policy applies only when their restart delay is over.
+    delayed: BTreeSet<String>,
     /// When its last update began.
     update: Option<String>,
 }
@@ -42,7 +44,11 @@ impl Before {
             return Ok(Self::default());
         };
         let tasks = tasks(client, json!({"service": {text(&service["ID"]): true}})).await?;
+        let delayed = tasks
+            .iter()
+            .filter(|task| task.is_over() && task.desired_state == "ready");
         Ok(Self {
+            delayed: delayed.map(|task| task.id.clone()).collect(),
             ended: tasks
                 .into_iter()
                 .filter(Task::is_over)
@@ -77,15 +83,17 @@ pub async fn lost_nodes(client: &Client) -> Result<BTreeSet<String>> {
 /// Waits for the service with this ID. Fails if a replica will not reach the goal.
 pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Result<()> {
     let (mut display, mut stalled_since) = (Display::new(false), None);
+    let mut seen = Vec::new();
     let (cause, task) = loop {
         let service = with_status(client, id).await?;
         if schedule::is_asked(&service.spec.labels) {
             return Ok(());
         }
         let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}});
+        seen = observe::with_attempts(tasks(client, filters).await?, seen);
         let observed = Observed {
             service: &service,
-            tasks: &tasks(client, filters).await?,
+            tasks: &seen,
             lost_nodes: &lost_nodes(client).await?,
             before,
         };
@@ -110,6 +118,12 @@ pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Res
                 state
             }
         };
+        if observed.has_missed_start() {
+            client
+                .post_orch(&format!("/services/{}/start", segment(id)))
+                .done()
+                .await?;
+        }
         display.lines(&[format!("{name}: {state}")])?;
         tokio::time::sleep(POLL).await;
     };

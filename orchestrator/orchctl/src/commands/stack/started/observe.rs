@@ -86,6 +86,22 @@ impl Observed<'_> {
         self.delay(&waiting, format!("{count} of {wanted} {}", goal.word()))
     }
 
+    /// Whether the cluster gave up on a replica just after the command had started the ended ones.
+    pub fn has_missed_start(&self) -> bool {
+        let (mode, attempts) = (&self.service.spec.mode, self.replicas().concat());
+        let has_successor = |old: &Task| {
+            attempts.iter().any(|new| {
+                new.slot == old.slot && (mode.global.is_none() || new.node_id == old.node_id)
+            })
+        };
+        let mut delayed = self
+            .tasks
+            .iter()
+            .filter(|task| self.before.delayed.contains(&task.id));
+        !mode.is_job()
+            && delayed.any(|task| task.desired_state == "shutdown" && !has_successor(task))
+    }
+
     /// The tasks of each replica since the deployment, the oldest first.
     fn replicas(&self) -> Vec<Vec<&Task>> {
         let mode = &self.service.spec.mode;
@@ -142,7 +158,10 @@ impl Observed<'_> {
         let is_refused = |task: &Task| {
             task.status.state == "rejected" || (!is_job && was_kept_from_starting(task))
         };
-        let mut rejected = tasks.iter().filter(|task| is_refused(task));
+        // A job is retried after any failure, perhaps for ever.
+        let mut rejected = tasks
+            .iter()
+            .filter(|task| is_refused(task) || task.status.cause() == Some(Cause::NotStarted));
         let has_failed = |task: &&&Task| {
             task.status.state == "failed"
                 && !is_refused(task)
@@ -217,11 +236,22 @@ fn failed(cause: String, task: &Task) -> Observation {
     }
 }
 
+/// The `current` tasks, and the `earlier` ones that could not start. Those count as attempts even
+/// after the limit of the task history has deleted them.
+pub(super) fn with_attempts(mut current: Vec<Task>, mut earlier: Vec<Task>) -> Vec<Task> {
+    earlier.retain(|task| {
+        (task.status.state == "rejected" || task.status.cause() == Some(Cause::NotStarted))
+            && current.iter().all(|other| other.id != task.id)
+    });
+    current.append(&mut earlier);
+    current
+}
+
 /// Whether the newest task of a replica could not be started, and gets no successor.
 fn is_given_up(task: &Task) -> bool {
-    task.status.state == "failed"
-        && task.desired_state == "shutdown"
-        && was_kept_from_starting(task)
+    let state = &task.status.state;
+    task.desired_state == "shutdown"
+        && (state == "rejected" || (state == "failed" && was_kept_from_starting(task)))
 }
 
 /// Whether the cluster may try to start it again.
