@@ -102,6 +102,7 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         // Becomes a mount.
         engine_socket: _,
         api_role: _,
+        http_proxy: _,
         gpus,
         // In `new_container`.
         attached: _,
