@@ -12,7 +12,12 @@ use xtask_base::workspace;
 
 /// The folder in which the package installs the files for Prometheus and Grafana.
 pub const INSTALLED: &str = "/usr/share/orchd/monitoring";
-const RULE_TESTS: [&str; 3] = ["cluster_alerts.yml", "host_alerts.yml", "memory_alerts.yml"];
+const RULE_TESTS: [&str; 4] = [
+    "cluster_alerts.yml",
+    "host_alerts.yml",
+    "http_alerts.yml",
+    "memory_alerts.yml",
+];
 
 /// The folder of the files for Prometheus and Grafana in the workspace.
 pub fn folder() -> PathBuf {

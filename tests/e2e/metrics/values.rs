@@ -168,10 +168,13 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
         "orchctl swarm backup-schedule set --repository-file {file} --schedule @yearly"
     ))?;
     operator.run("orchctl address create --announce route 203.0.113.50")?;
+    operator.run("orchctl certificate create db.test --issuer cluster")?;
+    operator.run("orchctl service update -d --label-add orch.http.80.hosts=db.test db")?;
     let tracked = [
         "orchd_volume_info node=n2 policy=wait",
         "orchd_volume_available",
         "orchd_volume_services",
+        "orchd_http_route_problems service=db",
     ];
     reached(stage, access, manager, &tracked.map(|series| (series, 1.0))).map(drop)
 }
