@@ -68,9 +68,12 @@ pub async fn run(
         match found.max_by_key(|scope| *scope == "swarm") {
             Some("swarm") => existing.extend([name]),
             Some(_) => problems.push(format!(
-                "{key} is external, but exists only on one node: run \"docker network rm {name}\" there, then \"{create}\""
+                "{key} is external, but exists only on one node: run \"docker network rm {name}\" \
+                 there, then \"{create}\""
             )),
-            None => problems.push(format!("{key} is external, but does not exist: run \"{create}\"")),
+            None => problems.push(format!(
+                "{key} is external, but does not exist: run \"{create}\""
+            )),
         }
     }
     problems.extend(lacking(cluster, project, stack).await?);
