@@ -170,6 +170,7 @@ impl Owner {
             }
             Command::Leave { force, reply } => reply.send(self.leave(force).await).is_ok(),
         };
+        self.remember_links();
         if !answered {
             tracing::debug!("the caller did not wait for the answer");
         }

@@ -42,6 +42,17 @@ impl Owner {
         self.look_at.get_or_insert(Instant::now() + SETTLE);
     }
 
+    /// Notes the links of a member that a command has just started: once an address is gone, its
+    /// link cannot be found.
+    pub(super) fn remember_links(&mut self) {
+        if self.misplaced.is_none()
+            && let Some((_, stored)) = &self.running
+            && let Ok(interfaces) = address::interfaces()
+        {
+            self.links = Links::of(&interfaces, &Vec::from_iter(in_use(stored.addresses)));
+        }
+    }
+
     /// Restarts the member if its addresses have changed.
     pub(super) async fn look_around(&mut self) {
         self.look_at = None;
