@@ -37,6 +37,7 @@ struct Scene<'a> {
     mover: Mover,
     holder: Option<usize>,
     ports: Range<u16>,
+    round: u16,
 }
 
 impl<'a> Scene<'a> {
@@ -57,6 +58,7 @@ impl<'a> Scene<'a> {
             mover,
             holder: None,
             ports: PORTS,
+            round: 0,
         };
         scene.serve(3, None);
         scene.move_to(0);
@@ -122,10 +124,15 @@ impl<'a> Scene<'a> {
         }
     }
 
-    fn open(&self, address: IpAddr) -> Vec<Pair> {
-        self.ports
-            .clone()
-            .map(|port| self.connect(port, address))
+    /// Each round has another order, so that tasks that take turns get other ports.
+    fn open(&mut self, address: IpAddr) -> Vec<Pair> {
+        const PRIME: u16 = 61;
+        self.round += 1;
+        let mut ports = Vec::from_iter(self.ports.clone());
+        ports.sort_by_key(|port| port % PRIME * self.round % PRIME);
+        ports
+            .iter()
+            .map(|port| self.connect(*port, address))
             .collect()
     }
 
@@ -176,10 +183,8 @@ fn connections_survive_the_return_to_a_holder_that_has_sent_their_ports_to_every
     let lab = Lab::new(3);
     let mut scene = Scene::new(&lab, Mover::Orchd);
     scene.serve(3, Some(Algorithm::LeastConnections));
-    for round in 0..4 {
+    for _ in 0..4 {
         close(scene.open(scene.address));
-        // Shifts the turns.
-        close(vec![scene.connect(PORTS.end + round, scene.address)]);
     }
     scene.move_to(1);
     scene.pass(70);
@@ -196,8 +201,7 @@ fn connections_from_the_same_ports_survive_move_after_move() {
         let lab = Lab::new(3);
         let mut scene = Scene::new(&lab, mover);
         scene.serve(3, algorithm);
-        for (port, holder) in (PORTS.end..).zip([1, 0, 2, 1, 0]) {
-            close(vec![scene.connect(port, scene.address)]);
+        for holder in [1, 0, 1, 2, 0] {
             scene.assert_survive_move_to(holder);
         }
     }
