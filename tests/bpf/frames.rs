@@ -21,6 +21,8 @@ pub const FROM_CLIENT: Link = Link(GATEWAY_MAC, CLIENT_MAC);
 pub const TO_CLIENT: Link = Link(CLIENT_MAC, GATEWAY_MAC);
 /// Link-layer addresses of the inner frame that a program sends to another host through the tunnel.
 pub const TUNNEL: Link = Link(GATEWAY_MAC, GATEWAY_MAC);
+/// The same for TCP to a published port at another address than the node's advertised one.
+pub const MOVABLE: Link = Link(GATEWAY_MAC, [2, b'm', 0, 0, 0, 1]);
 
 /// Link-layer addresses of frames from the other host's network card to the one of this host.
 pub const FROM_OTHER_NODE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);

@@ -8,7 +8,7 @@ use orch_ebpf_common::{Address, Be16, DropReason, Flow, Frontend, FrontendKey};
 
 use crate::datagram::{Carries, Datagram};
 use crate::frames::{
-    FROM_CLIENT, Link, TUNNEL, fin, icmp_error, segment, syn, syn_ack, udp, udp_without_checksum,
+    FROM_CLIENT, Link, MOVABLE, fin, icmp_error, segment, syn, syn_ack, udp, udp_without_checksum,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, CLIENT_V6, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, NODE, NODE_V6,
@@ -107,7 +107,7 @@ fn ipv4_task_of_another_host_sees_an_ipv6_client_with_the_ingress_hosts_address(
     let mut world = world(REMOTE);
     let asked = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
     let (stand_in, met) = ask(&mut world, "uplink_ingress", &asked);
-    assert_eq!(met, syn(TUNNEL, stand_in, (REMOTE, 80)));
+    assert_eq!(met, syn(MOVABLE, stand_in, (REMOTE, 80)));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use orch_ebpf_common::{
 
 use crate::datagram::{Addresses, Carries, Datagram};
 use crate::frames::{
-    FROM_CLIENT, Link, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment, syn, udp,
+    FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment, syn, udp,
     udp_without_checksum, wrapped,
 };
 use crate::mss;
@@ -274,7 +274,8 @@ fn segment_size_of_an_outside_client_is_lowered_to_fit_the_tunnel_of_the_tasks_n
 
         let client = (at.outside, 50_000);
         let asked = mss::syn(FROM_OUTSIDE, client, node, false, &usual);
-        let expected = mss::syn(TUNNEL, client, task, false, &encrypted);
+        let link = if at.is_v4() { TUNNEL } else { MOVABLE };
+        let expected = mss::syn(link, client, task, false, &encrypted);
         assert_encrypted(world.run("uplink_ingress", &asked), &expected);
 
         // The frames of test runs arrive on the loopback device, so it stands in for the splitter.
@@ -287,7 +288,7 @@ fn segment_size_of_an_outside_client_is_lowered_to_fit_the_tunnel_of_the_tasks_n
         world.set("NETWORKS", VNI, Network::default());
         let client = (at.outside, 50_001);
         let asked = mss::syn(FROM_OUTSIDE, client, node, false, &usual);
-        let expected = mss::syn(TUNNEL, client, task, false, &plain);
+        let expected = mss::syn(link, client, task, false, &plain);
         assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
     }
 }
