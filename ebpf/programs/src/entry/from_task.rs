@@ -14,7 +14,9 @@ use crate::lb::{frontend, refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::policy;
 use crate::respond::{arp, dns as names, ndp};
-use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, PUBLISHED, REFUSED, verdict};
+use crate::route::decision::{
+    ECHOED, HOST_UNREACHABLE, OPEN, Outcome, PUBLISHED, REFUSED, verdict,
+};
 use crate::route::exit::ReplyPath;
 use crate::route::{deliver, egress, settle};
 use crate::state::maps;
@@ -170,7 +172,9 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     {
         return to_name_server(packet, scratch);
     }
-    if packet.kind == Kind::Tcp && frontend::at_gateway(&mut scratch.frontend, &scratch.key).is_some() {
+    if packet.kind == Kind::Tcp
+        && frontend::at_gateway(&mut scratch.frontend, &scratch.key).is_some()
+    {
         scratch.reply_path = ReplyPath::TASK;
         return Ok(PUBLISHED);
     }

@@ -1,6 +1,8 @@
 //! Finds the frontend of a published port by an address of this host and the port's number.
 
-use orch_ebpf_common::{Address, Backend, Be16, Be32, Config, Flow, FlowKey, Frontend, FrontendKey, Origin};
+use orch_ebpf_common::{
+    Address, Backend, Be16, Be32, Config, Flow, FlowKey, Frontend, FrontendKey, Origin,
+};
 
 use crate::lb::backend;
 use crate::state::maps;

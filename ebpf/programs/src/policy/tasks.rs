@@ -141,8 +141,7 @@ fn reverse(reversed: &mut FlowKey, key: &FlowKey) {
     copy(reversed, key);
     copy(&mut reversed.source, &key.destination);
     copy(&mut reversed.destination, &key.source);
-    (reversed.source_port, reversed.destination_port) =
-        (key.destination_port, key.source_port);
+    (reversed.source_port, reversed.destination_port) = (key.destination_port, key.source_port);
 }
 
 #[inline(always)]
