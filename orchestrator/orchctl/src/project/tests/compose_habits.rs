@@ -262,7 +262,8 @@ fn extension_states_the_kind_of_a_directory_or_is_refused() {
         json!({"data": "./up", "files": "./up"}),
         json!({"moved": []}),
     ] {
-        assert!(with(invalid.clone()).is_err(), "{invalid}");
+        let checked = with(invalid.clone()).and_then(|project| project.check(&BTreeSet::new()));
+        assert!(checked.is_err(), "{invalid}");
     }
     let unstated = with(json!({}))
         .unwrap()
