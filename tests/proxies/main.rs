@@ -5,6 +5,7 @@
 
 mod addresses;
 mod changes;
+mod http;
 mod https;
 mod load;
 

@@ -161,8 +161,11 @@ const BENCH: &[Need] = &[
     program("wg", &["wireguard-tools"]),
 ];
 
-/// Needed by `cargo xtask test proxies`.
+/// Needed by `cargo xtask test proxies` and `cargo xtask bench http`.
 const PROXIES: &[Need] = &[
+    program("pebble", &["pebble"]),
+    program("node", &["nodejs"]),
+    program("wrk", &["wrk"]),
     program("haproxy", &["haproxy"]),
     program("strip", &["binutils"]),
 ];
@@ -267,7 +270,7 @@ pub fn bench() -> Result<()> {
     bring(BENCH)
 }
 
-/// Installs the programs from which the images of proxies are made, except for Traefik.
+/// Installs the programs that scenarios with proxies need, except for Traefik.
 pub fn proxies() -> Result<()> {
     bring(PROXIES)
 }

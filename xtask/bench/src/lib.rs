@@ -12,6 +12,7 @@ mod curves;
 mod failover;
 mod fixed_tunnel;
 mod growth;
+mod http;
 mod in_process;
 mod kernel;
 mod machine;
@@ -84,6 +85,8 @@ pub enum Subject {
     Failover,
     /// Delay and cost of a change to network policy or bans
     Policy,
+    /// Delay of a new host name, and requests per second compared with plain Traefik
+    Http,
 }
 
 /// Options of `cargo xtask bench`.
@@ -161,6 +164,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Policy => {
             prepare(workspace::build_released)?;
             policy::run(options.pairs)
+        }
+        Subject::Http => {
+            prepare(workspace::build_released)?;
+            http::run(options.pairs)
         }
         Subject::Volumes => {
             prepare(workspace::build_released)?;

@@ -13,6 +13,7 @@ mod first_process;
 mod full;
 pub mod host;
 pub mod http;
+pub mod https;
 mod images;
 mod layout;
 pub mod links;

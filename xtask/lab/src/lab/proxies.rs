@@ -28,11 +28,33 @@ pub const HAPROXY: Image = Image {
     fill: haproxy,
 };
 
-/// Makes the tar files of both images, unless they exist.
+/// A Node.js application that speaks HTTP, WebSocket and gRPC: see `https/app.js`.
+pub const APP: Image = Image {
+    name: "app:1",
+    file: "app-1-v1.tar",
+    command: r#"CMD ["node", "/app.js"]"#,
+    fill: app,
+};
+
+/// Makes the tar files of these images, unless they exist.
 pub fn prepare() -> Result<()> {
     setup::proxies()?;
     TRAEFIK.prepare()?;
+    APP.prepare()?;
     HAPROXY.prepare()
+}
+
+fn app(tree: &Path) -> Result<()> {
+    busybox(tree)?;
+    fs::write(tree.join("app.js"), include_str!("https/app.js"))?;
+    // Debian's build loads some of its built-in modules from here.
+    let modules = Path::new("/usr/share/nodejs");
+    if modules.exists() {
+        let share = tree.join("usr/share");
+        fs::create_dir_all(&share)?;
+        Cmd::new("cp").arg("-a").args([modules, &share]).ok()?;
+    }
+    add_programs(tree, &[("node", "node")])
 }
 
 fn traefik(tree: &Path) -> Result<()> {
