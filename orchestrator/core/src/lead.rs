@@ -139,6 +139,14 @@ impl Lead {
     pub fn committed(&mut self, state: State) {
         self.sessions.set_patience(patience(&state, self.tick));
         self.dirty |= !self.overlooks(&state);
+        // On a stalled disk, a session can expire before its opening has made the node ready.
+        for change in state.changed_nodes(&self.state) {
+            if let (Some(old), Some(new)) = (change.old, change.new)
+                && (old.status.state, new.status.state) == (NodeState::Down, NodeState::Ready)
+            {
+                self.sessions.keep_watching(&new.id);
+            }
+        }
         self.state = state;
     }
 

@@ -163,6 +163,13 @@ impl Sessions {
         self.insert(node, contact);
     }
 
+    /// Expects a node that counts as alive, unless it has a deadline already.
+    pub fn keep_watching(&mut self, node: &NodeId) {
+        if !self.nodes.contains_key(node) {
+            self.expect(node.clone(), self.looked);
+        }
+    }
+
     /// A node opened a session.
     pub fn opened(&mut self, node: NodeId, now: Timestamp) {
         let contact = Contact {

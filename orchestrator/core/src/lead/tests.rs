@@ -280,3 +280,20 @@ fn pause_after_a_write_refused_by_a_full_disk_does_not_depend_on_the_wall_clock(
     assert_eq!(next(PAUSE / 2), None);
     assert!(matches!(next(PAUSE), Some(Act::Commit(_))));
 }
+
+#[test]
+fn node_goes_down_again_if_its_session_has_expired_before_the_opening_was_committed() {
+    let (mut led, _) = with_silent_host();
+    led.pass(Duration::from_secs(3));
+    assert_eq!(led.state(1), NodeState::Down);
+    let mut node = Node::clone(led.bench.state.node(&led.bench.node(1)).unwrap());
+    node.status.state = NodeState::Ready;
+    let version = led.bench.state.version() + 1;
+    led.bench
+        .state
+        .apply(version, [Change::Put(node.into())])
+        .unwrap();
+    led.lead.committed(led.bench.state.clone());
+    led.pass(Duration::from_secs(31));
+    assert_eq!(led.state(1), NodeState::Down);
+}
