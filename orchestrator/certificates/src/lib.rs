@@ -76,8 +76,9 @@ async fn lead(shared: &Arc<Shared>) {
             orch_core::http::has_changed(&before, state)
                 || state.changed_files(&before).next().is_some()
         };
+        let changed = async { states.wait_for(is_relevant).await.is_ok() };
         tokio::select! {
-            is_running = async { states.wait_for(is_relevant).await.is_ok() } => if !is_running { return },
+            is_running = changed => if !is_running { return },
             () = jobs.next_end() => {}
             () = sleep(pause) => {}
         }

@@ -1,4 +1,4 @@
-//! Answers the ACME challenges that this node's HTTP proxy passes on, and its other requests with 404.
+//! Answers the ACME challenges that this node's HTTP proxy passes on. Other requests get a 404.
 
 use std::convert::Infallible;
 use std::future::ready;

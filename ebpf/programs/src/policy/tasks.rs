@@ -197,8 +197,8 @@ extern "C" fn note_conversation(begins: bool) -> bool {
 }
 
 /// Records which task is the server, if the packet with the key `scratch.key` is part of a TCP
-/// handshake. Such connections have no flow, and a socket does not say which end has opened it. This
-/// is done without any policy too, because the first one applies to the open connections.
+/// handshake. Such connections have no flow, and a socket does not say which end has opened it.
+/// This is done without any policy too, because the first one applies to the open connections.
 #[inline(always)]
 pub fn note_handshake(packet: &Packet, scratch: &mut Scratch) {
     if packet.synchronizes() && packet.kind == Kind::Tcp {

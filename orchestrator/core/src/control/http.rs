@@ -40,7 +40,7 @@ pub enum HttpCommand {
     },
     /// Removes a middleware that no route uses.
     RemoveMiddleware(String),
-    /// Creates a certificate, or changes its issuer. The current one is served until it is replaced.
+    /// Creates a certificate, or changes its issuer. The current one is served meanwhile.
     SetCertificate {
         /// Its name.
         name: HostName,

@@ -64,7 +64,7 @@ pub fn only_warnings(state: &State, network: &Network) -> Vec<String> {
     warnings
 }
 
-/// The stacks with a service that would find another one on the network, were it not closed to both.
+/// The stacks with a service that would find another one on the network, if that were open.
 fn separated_stacks<'a>(state: &'a State, network: &Network) -> BTreeSet<&'a str> {
     let desired = common(state);
     let policy = desired.policies.get(&Owner::Network(network.vni));

@@ -75,7 +75,7 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// A certificate outlasts its route until it expires, because CAs limit how often a name gets one.
+    /// A certificate outlasts its route until it expires, because CAs limit new ones.
     pub fn of(state: &State, now: Timestamp) -> Self {
         let can_order = state.proxy_network().is_some() && source(state, &Issuer::Http).is_ok();
         let mut hosts = by_host(state);

@@ -203,10 +203,14 @@ impl State {
         })
     }
 
-    /// Whether the HTTP proxy follows `traefik.*` labels.
+    /// Whether the HTTP proxy follows `traefik.*` labels, or can after a rollback gave it a socket.
     pub fn follows_traefik_labels(&self) -> bool {
-        self.http()
-            .is_some_and(|http| http.traefik_labels && http.network.is_some())
+        let (Some(http), Some(network)) = (self.http(), self.proxy_network()) else {
+            return false;
+        };
+        let mut proxies = self.services_in(Some(&network.id));
+        http.traefik_labels
+            || proxies.any(|proxy| proxy.spec.task.container.options().api_role.is_some())
     }
 
     /// The services with HTTP routes, in id order.

@@ -123,7 +123,7 @@ impl DataPlane {
         if self.desired.is_none() {
             operations.retain(|step| !needs_desired_state(step, held));
         }
-        let changed: Result<(), Error> = carry_out(operations.into_iter(), |operation| {
+        let changed: Result<(), Error> = carry_out(operations, |operation| {
             self.maps.change(operation)?;
             self.held.record(operation);
             Ok(())

@@ -1,5 +1,5 @@
-//! A file of JSON lines that outlives the daemon. It is not synced, because it describes containers,
-//! which end with the boot. A failed write is only logged: DNS must work with a full file system.
+//! A file of JSON lines that outlives the daemon. It is not synced, because its containers end with
+//! the boot. A failed write is only logged: DNS must work with a full file system.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

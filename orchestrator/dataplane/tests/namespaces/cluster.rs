@@ -234,7 +234,9 @@ impl<'a> Cluster<'a> {
         backends: &[&Container],
         port: Option<u16>,
     ) -> &mut Self {
-        let (Frontend::Vip { address, .. } | Frontend::Published { address, .. }) = frontend;
+        let (Frontend::Vip { address, .. }
+        | Frontend::Route { address, .. }
+        | Frontend::Published { address, .. }) = frontend;
         let backend = |container: &&Container| Backend {
             vni: VNI,
             address: match Family::of(address) {

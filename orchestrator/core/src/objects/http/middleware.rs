@@ -223,9 +223,10 @@ impl Type {
             Self::Ranges => {
                 list(|item| item.parse::<IpNet>().is_ok() || item.parse::<IpAddr>().is_ok())
             }
-            Self::Users => list(
-                |item| matches!(Vec::from_iter(item.split(':'))[..], [_, hash] if hash.starts_with(['$', '{'])),
-            ),
+            Self::Users => list(|item| {
+                let (_, hash) = item.split_once(':').unwrap_or_default();
+                hash.starts_with(['$', '{']) && !hash.contains(':')
+            }),
         }
     }
 

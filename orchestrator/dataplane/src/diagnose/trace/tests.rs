@@ -68,6 +68,7 @@ fn cluster() -> Cluster {
         ejections: None,
     };
     Cluster {
+        resolved: None,
         now: Default::default(),
         hosts: [1, 2].map(|last| (node(last), host(last))).into(),
         host_names: BTreeMap::from([(node(2), "n2".to_owned())]),

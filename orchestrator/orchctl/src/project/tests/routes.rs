@@ -19,7 +19,10 @@ fn route_becomes_a_service_label_and_leaves_the_tasks_alone() {
     keys["deploy"]["labels"][HOSTS] = json!("b.test");
     assert_eq!(web(&keys).labels[HOSTS], "b.test");
     let proxy = web(&json!({"labels": {"orch.http.proxy": "true"}}));
-    assert_eq!(container(&proxy).labels["orch.http.proxy"], "true");
+    assert_eq!(
+        proxy.task_template.container_spec.labels["orch.http.proxy"],
+        "true"
+    );
 }
 
 #[test]
