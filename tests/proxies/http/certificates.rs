@@ -157,12 +157,12 @@ fn lose_each_node(stage: &Stage, pebble: &Pebble) -> Result<()> {
         client.end(stage)?;
         host::set_link(lost, true)?;
         shows(
-            stage,
+            &rest,
             "node ls --format {{.Status}}",
             &["Ready\nReady\nReady"],
         )?;
-        stage.running(PROXY, 3)?;
-        stage.running("web", 3)?;
+        rest.running(PROXY, 3)?;
+        rest.running("web", 3)?;
     }
     // The name whose route was removed for a while has kept its certificate.
     has_issued(stage, pebble, before + 3)

@@ -14,7 +14,7 @@ use super::{
 
 /// `IFS` keeps the command in one word.
 const HEALTHY: &str = "--health-cmd wget${IFS}-qO-${IFS}127.0.0.1:3000 --health-interval 3s \
-     --health-start-period 1m --update-order start-first";
+     --health-start-period 1m --health-start-interval 1s --update-order start-first";
 
 #[test]
 fn updates_scaling_canaries_and_renewals_fail_no_request() -> Result<()> {
@@ -31,7 +31,10 @@ fn updates_scaling_canaries_and_renewals_fail_no_request() -> Result<()> {
 
         orchctl(stage, "service update -d --env-add APP=updated files")?;
         serves(stage, "files.lab.test", "updated")?;
+        let old = stage.running("calls", 1)?;
+        orchctl(stage, "service update -d --force calls")?;
         change_tasks(stage, &pooled)?;
+        replaced(stage, "calls", &old)?;
         pebble.point("added.test", &address)?;
         route(stage, "shop", "shop.test,added.test")?;
         serves(stage, "added.test", "canary")?;
@@ -52,7 +55,9 @@ fn deploy(stage: &Stage) -> Result<()> {
     certify(stage, "*.lab.test")?;
     let grpc = "-l orch.http.3001.hosts=grpc.lab.test -l orch.http.3001.protocol=h2c";
     for (service, name, flags) in [
-        ("shop", "shop.test", grpc),
+        // Its updates would take too long if the proxy kept a connection to a stopping task.
+        ("shop", "shop.test", "-l orch.endpoint.drain=10m"),
+        ("calls", "calls.lab.test", grpc),
         ("chat", "chat.lab.test", ""),
         ("files", "files.lab.test", "--stop-grace-period 30m"),
     ] {

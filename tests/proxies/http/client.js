@@ -24,7 +24,8 @@ process.stdin.resume().on('end', () => {
 
 async function repeat(milliseconds, exchange) {
   while (isRunning) {
-    await Promise.all([exchange().then(() => log('ok'), fail), pause(milliseconds)]);
+    await exchange().then(() => log('ok'), fail);
+    await pause(milliseconds - (Date.now() % milliseconds));
   }
 }
 

@@ -14,6 +14,7 @@ use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, CLIENT, Daemon, Host, Lab, Options, https, proxies};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains, ensure};
+use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 
 const PROXY: &str = "orch-http";
@@ -127,11 +128,11 @@ fn proxy_on(host: Host) -> Result<String> {
 /// Waits until the proxy on this very host serves a name. A published port may lead to any proxy.
 fn proxy_serves(stage: &Stage, host: Host, name: &str) -> Result<()> {
     let served = wait::until("it", SOON, || {
-        let curl = Place::container(host, &proxy_on(host)?)?.cmd("curl")?;
-        curl.words("-fsS --noproxy * -m 5 --connect-to ::127.0.0.1: --cacert")
+        let curl = Cmd::new("curl")
+            .words("-fsS --noproxy * -m 5 --connect-to ::127.0.0.1: --cacert")
             .arg(https::trusted())
-            .arg(format!("https://{name}"))
-            .ok()
+            .arg(format!("https://{name}"));
+        Place::container(host, &proxy_on(host)?)?.within(|| curl.ok())
     });
     let claim = format!("the proxy on {} serves {name}", host.name());
     stage.holds(&claim, served).map(drop)

@@ -160,7 +160,10 @@ fn as_deployer(stage: &Stage, token: &str, words: &str, refusal: Option<&str>) -
         .words(words);
     let output = Place::Namespace(lab::CLIENT.to_owned()).within(|| output.output())?;
     ensure(output.success() == refusal.is_none(), output.shown())?;
-    let claim = format!("{token}: `{words}` is refused with {refusal:?}");
+    let claim = match refusal {
+        Some(_) => format!("{token} may not run `{words}`"),
+        None => format!("{token} may run `{words}`"),
+    };
     stage.says(&claim, &output.shown(), refusal.as_slice())
 }
 
