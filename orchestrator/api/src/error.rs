@@ -23,13 +23,13 @@ use serde_json::json;
 pub struct ApiError {
     status: StatusCode,
     message: String,
-    field: Option<RefusedField>,
+    field: Option<RefusedFields>,
 }
 
-/// The field that the caller's role does not allow. It is among the extensions of the response, for
-/// the audit log, which has no messages because they may quote values.
+/// The fields that the caller's role does not allow. They are among the extensions of the response,
+/// for the audit log, which has no messages because they may quote values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusedField(pub String);
+pub struct RefusedFields(pub Vec<String>);
 
 impl ApiError {
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
@@ -76,7 +76,7 @@ impl ApiError {
     /// The client may not set this field.
     pub fn field(field: &str, reason: impl std::fmt::Display) -> Self {
         Self {
-            field: Some(RefusedField(field.to_owned())),
+            field: Some(RefusedFields(vec![field.to_owned()])),
             ..Self::forbidden(format!("{field}: {reason}"))
         }
     }
@@ -158,7 +158,15 @@ impl From<ControlError> for ApiError {
                 StatusCode::CONFLICT
             }
             ControlError::PermissionDenied(_) => StatusCode::FORBIDDEN,
-            ControlError::Forbidden { field, reason } => return Self::field(field, reason),
+            ControlError::Forbidden { field, others, .. } => {
+                let fields = [field]
+                    .into_iter()
+                    .chain(others.iter().map(|other| &other.field));
+                return Self {
+                    field: Some(RefusedFields(fields.cloned().collect())),
+                    ..Self::forbidden(error.to_string())
+                };
+            }
             ControlError::ResourceExhausted(_) => StatusCode::INTERNAL_SERVER_ERROR,
             ControlError::Unimplemented(_) => StatusCode::NOT_IMPLEMENTED,
         };

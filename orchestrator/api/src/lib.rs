@@ -77,6 +77,8 @@ async fn answer(
     let listening = Listening::open(&api, socket, roles).await?;
     let following = events::follow(api.events.clone(), daemon);
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
+    let copying = peers::audit_copies::follow(api.clone());
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(copying));
     let recording = tokio::spawn(page::record(api.clone(), shutdown.clone()));
     tokio::spawn(remote::answer_managers(
         api.clone(),

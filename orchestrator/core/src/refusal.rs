@@ -1,6 +1,7 @@
 //! Why an operation was refused, with Docker's message where Docker has one.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -46,12 +47,18 @@ pub enum ControlError {
     #[error("{0}")]
     PermissionDenied(String),
     /// The caller's role does not allow a field of the request. Level 4.
-    #[error("{field}: {reason}")]
+    #[error("{field}: {reason}{}", further_lines(grant.as_ref(), others))]
     Forbidden {
         /// The field, by its name in the Engine API.
         field: String,
         /// What it asks for, and the right that is missing.
         reason: String,
+        /// See [`MissingRight::grant`].
+        #[serde(default)]
+        grant: Option<String>,
+        /// What else the request lacks. Releases before 0.5 show only the first field.
+        #[serde(default)]
+        others: Vec<MissingRight>,
     },
     /// Addresses, ports or identifiers have run out.
     #[error("{0}")]
@@ -61,7 +68,52 @@ pub enum ControlError {
     Unimplemented(String),
 }
 
+/// One thing in a request that its caller may not use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingRight {
+    /// The field, by its name in the Engine API.
+    pub field: String,
+    /// What it asks for, and what to do.
+    pub reason: String,
+    /// The flag of `token update` that would allow it, if there is one.
+    pub grant: Option<String>,
+}
+
+fn further_lines(grant: Option<&String>, others: &[MissingRight]) -> String {
+    let lines = others
+        .iter()
+        .map(|other| format!("\n{}: {}", other.field, other.reason));
+    let grants = others.iter().flat_map(|other| &other.grant).chain(grant);
+    let grants = Vec::from_iter(BTreeSet::from_iter(grants.map(String::as_str))).join(" ");
+    let advice = format!("\nAn admin can add the grants: orchctl token update TOKEN {grants}");
+    lines
+        .chain((!grants.is_empty()).then_some(advice))
+        .collect()
+}
+
 impl ControlError {
+    /// All that a [`Forbidden`](Self::Forbidden) lists. Any other error stays one.
+    pub fn into_missing_rights(self) -> Result<Vec<MissingRight>, Self> {
+        let Self::Forbidden {
+            field,
+            reason,
+            grant,
+            mut others,
+        } = self
+        else {
+            return Err(self);
+        };
+        others.insert(
+            0,
+            MissingRight {
+                field,
+                reason,
+                grant,
+            },
+        );
+        Ok(others)
+    }
+
     /// An [`InvalidArgument`](Self::InvalidArgument) with this message.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::InvalidArgument(message.into())

@@ -7,6 +7,7 @@
 //! | [`artifacts`] | pushed images and project files |
 //! | [`volumes`] | tracked volumes: their checks, moves, backups and restores |
 //! | [`restic`] | runs restic, for backups of volumes and of the cluster |
+//! | [`failed_logs`] | the last lines of failed tasks |
 //! | `usage` | measures CPU and memory of the node and its tasks |
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
@@ -24,6 +25,7 @@ mod challenge;
 pub mod dns;
 pub mod doctor;
 pub mod engine;
+pub mod failed_logs;
 #[cfg(test)]
 mod fixture;
 pub mod hook;

@@ -25,6 +25,59 @@ pub struct Rights {
     /// Whether it may set `traefik.*` labels while the HTTP proxy follows them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub traefik_labels: bool,
+    /// Whether a viewer may read logs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
+}
+
+/// The body of `POST /orch/tokens/{name}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct TokenUpdate {
+    /// Stacks and grants, without a role.
+    pub add: Rights,
+    pub remove: Rights,
+    /// Seconds from now until it expires; `null` for no change.
+    pub lifetime: Option<u64>,
+    pub never_expires: bool,
+}
+
+/// The body of `POST /orch/stacks/check`: what a deployment is going to create and use.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct StackDraft {
+    pub name: String,
+    /// Specs, in which networks are given by name.
+    pub services: Vec<crate::ServiceSpec>,
+    /// The requests that create networks.
+    pub networks: Vec<serde_json::Value>,
+    pub secrets: Vec<FileDraft>,
+    pub configs: Vec<FileDraft>,
+    /// The names of the images to push.
+    pub images: Vec<String>,
+}
+
+/// A secret or config of a [`StackDraft`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct FileDraft {
+    pub name: String,
+    pub external: bool,
+}
+
+/// An element of the response to a [`StackDraft`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct MissingRight {
+    /// `stack`, `services`, `networks`, `secrets`, `configs` or `images`.
+    pub section: String,
+    /// The object's name in the cluster.
+    pub name: String,
+    /// Its field, as the Engine API names it.
+    pub field: String,
+    pub reason: String,
+    /// The flag of `orchctl token update` that would allow it.
+    pub grant: Option<String>,
 }
 
 /// The body of `POST /orch/tokens`.
@@ -123,7 +176,7 @@ pub struct ApiListener {
 }
 
 /// A line of the audit log.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuditRecord {
     /// RFC 3339 in UTC with nine decimals, so that the texts sort by time.

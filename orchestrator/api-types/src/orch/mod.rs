@@ -8,6 +8,7 @@ mod address;
 mod artifact;
 mod backup_schedule;
 mod cluster;
+mod failed_logs;
 mod http;
 mod net;
 mod plan;
@@ -19,8 +20,8 @@ mod usage;
 mod volume;
 
 pub use access::{
-    ApiListener, Audit, AuditRecord, Caller, NewToken, RemoteApi, RemoteApiSpec, Rights, Token,
-    TokenContext, TokenSpec,
+    ApiListener, Audit, AuditRecord, Caller, FileDraft, MissingRight, NewToken, RemoteApi,
+    RemoteApiSpec, Rights, StackDraft, Token, TokenContext, TokenSpec, TokenUpdate,
 };
 pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
@@ -28,6 +29,7 @@ pub use backup_schedule::{BackupSchedule, BackupScheduleSpec, RestoredSwarm, Swa
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
 };
+pub use failed_logs::{FailedLine, FailedLogs, FailedTask};
 pub use http::{
     Acme, AcmeSpec, Certificate, CertificateSpec, Http, HttpCa, HttpRoute, HttpSpec, Middleware,
     MiddlewareSpec,

@@ -6,13 +6,13 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use orch_core::control::{Actor, Command};
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::token::{Role, Scope, stack_of};
+use orch_core::objects::token::{Role, Scope, owner_of_file, stack_of};
 use orch_core::objects::{FileKind, Labels, Network, StoredFile, Task};
 use orch_core::store::State;
-use orchd_cluster::rpc::control::Control;
+use orchd_cluster::rpc::control::{Control, Freshness};
 
 use crate::access::identity::Identity;
-use crate::audit::Change;
+use crate::audit::{Change, is_without_effect};
 use crate::error::ApiError;
 
 /// Clones belong to the same request.
@@ -81,8 +81,7 @@ impl Caller {
     pub fn outside(&self, what: &str) -> ApiError {
         let name = &self.identity().name;
         ApiError::forbidden(format!(
-            "{what} is not in a stack of {name}: it needs a token with --stack for that stack, or \
-             the role operator"
+            "{what} is not in a stack of {name}: it needs a token with --stack for that stack"
         ))
     }
 
@@ -100,7 +99,8 @@ impl Caller {
             FileKind::Secret => &self.actor().rights.grants.secrets,
             FileKind::Config => &self.actor().rights.grants.configs,
         };
-        self.0.scope.has(&file.spec.labels) || granted.contains(&file.spec.name)
+        self.0.scope.has_stack(owner_of_file(&file.spec.labels))
+            || granted.contains(&file.spec.name)
     }
 
     /// Has the leader authorize and run a command; see [`Control::run`].
@@ -109,9 +109,13 @@ impl Caller {
         manager: &Control,
         command: Command,
     ) -> Result<Option<String>, ApiError> {
-        let change = Change::of(&manager.state(), &command);
-        self.change().merge(change);
-        Ok(manager.run(self.actor().clone(), command).await?)
+        let before = manager.state();
+        self.change().merge(Change::of(&before, &command));
+        let created = manager.run(self.actor().clone(), command.clone()).await?;
+        let is_same = || is_without_effect(&command, &before, &manager.state());
+        let is_confirmed = is_same() && manager.catch_up().await == Freshness::Current && is_same();
+        self.change().is_without_effect = is_confirmed;
+        Ok(created)
     }
 
     /// The object and the fields for the audit log.

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
 use http::{Method, Request, StatusCode};
 use orch_api_types::orch::AuditRecord;
-use orch_core::control::{find_container, task_name};
+use orch_core::control::{find_container, find_service, task_name};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt as _;
 
@@ -21,7 +21,7 @@ use crate::access::table::{self, Effect, Match, Target};
 use crate::access::{fields, target};
 use crate::audit::{AuditLog, Outcome};
 use crate::context::Api;
-use crate::error::{ApiError, RefusedField};
+use crate::error::{ApiError, RefusedFields};
 use crate::server::client::Client;
 use crate::server::connections::UnderWay;
 
@@ -104,7 +104,7 @@ impl Gate {
         ([(WWW_AUTHENTICATE, "Bearer")], error).into_response()
     }
 
-    /// Records a login, and ends the request's connection when its token ends.
+    /// Records a login, and ends the request's connection when its token ends or loses a right.
     fn admit(&self, caller: &Caller, under_way: &UnderWay) {
         let (identity, client) = (caller.identity(), Some(under_way.peer()));
         if matches!(self.entrance, Entrance::Host(_) | Entrance::Remote)
@@ -162,7 +162,7 @@ struct Entry<'a> {
     found: Option<&'a Match>,
     request: (Method, http::Uri),
     client: Option<Client>,
-    response: Option<(StatusCode, Option<RefusedField>)>,
+    response: Option<(StatusCode, Option<RefusedFields>)>,
 }
 
 impl Entry<'_> {
@@ -176,7 +176,7 @@ impl Entry<'_> {
 
     fn outcome(&self) -> Outcome {
         match &self.response {
-            Some((StatusCode::FORBIDDEN, _)) => Outcome::Refused,
+            Some((StatusCode::FORBIDDEN, _) | (_, Some(_))) => Outcome::Refused,
             Some((status, _)) if status.as_u16() >= 400 => Outcome::Failed,
             Some(_) => Outcome::Ok,
             // A shell without an upgrade takes the connection over, and never returns.
@@ -185,7 +185,7 @@ impl Entry<'_> {
         }
     }
 
-    /// The object in the path. A task's container gets the task's name.
+    /// The object in the path. A task's container gets the task's name, and a service its own.
     fn object(&self) -> String {
         let Some(found) = self.found else {
             return self.request.1.path().to_owned();
@@ -203,7 +203,10 @@ impl Entry<'_> {
             .and_then(|(state, container)| {
                 Some(task_name(state, find_container(state, container)?.task))
             });
-        task.unwrap_or_else(|| name.into_owned())
+        let service = state
+            .filter(|_| found.route.target == Some(Target::Service))
+            .and_then(|state| Some(find_service(&state, &name).ok()?.spec.name.clone()));
+        task.or(service).unwrap_or_else(|| name.into_owned())
     }
 }
 
@@ -217,6 +220,9 @@ impl Drop for Entry<'_> {
             self.caller.identity(),
             std::mem::take(&mut *self.caller.change()),
         );
+        if change.is_without_effect && outcome == Outcome::Ok {
+            return;
+        }
         let (status, refused) = self.response.take().unzip();
         let action = self.found.map(|found| found.route.action);
         let record = AuditRecord {
@@ -229,9 +235,7 @@ impl Drop for Entry<'_> {
                 true => self.object(),
                 false => change.objects.join(","),
             },
-            fields: refused
-                .flatten()
-                .map_or(change.fields, |field| vec![field.0]),
+            fields: refused.flatten().map_or(change.fields, |fields| fields.0),
             status: status.map(|status| status.as_u16()),
             ..AuditLog::record_of(Some((&identity.name, identity.role())), self.client)
         };

@@ -1,13 +1,12 @@
 //! Checks the credentials of a request, and notices when they stop being valid.
 
-use std::future;
+use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use orch_core::control::{Actor, Command, TokenCommand, is_use_due};
 use orch_core::ids::TokenId;
 use orch_core::objects::Token;
 use orch_core::objects::token::Role;
-use orch_core::store::State;
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
@@ -143,8 +142,8 @@ async fn of_browser(api: &Api, client: Option<Client>, secret: &str) -> Result<I
     })
 }
 
-/// A future that ends when a token is revoked or expires, or its listener is turned off. `None` for
-/// a caller without a token.
+/// A future that ends when a token is revoked, expires or loses a right, or its listener is turned
+/// off. `None` for a caller without a token.
 pub fn revocation(
     api: &Api,
     entrance: &Entrance,
@@ -152,22 +151,31 @@ pub fn revocation(
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let id = identity.actor.token.clone()?;
     let states = api.manager().ok().map(|manager| manager.manager().watch());
-    let (is_remote, end) = (matches!(entrance, Entrance::Remote), identity.expires_at);
-    let is_revoked = move |state: &State| {
-        state.token(&id).is_none() || (is_remote && state.remote_api().is_none())
-    };
+    let (is_remote, rights) = (
+        matches!(entrance, Entrance::Remote),
+        identity.actor.rights.clone(),
+    );
     Some(async move {
         // A node that is no longer a manager would not learn of a revocation.
         let Some(mut states) = states else { return };
-        let expiry = async {
-            match end {
-                Some(end) => tokio::time::sleep(end.since(now())).await,
-                None => future::pending().await,
+        loop {
+            let end = {
+                let state = states.borrow_and_update();
+                let is_served = !is_remote || state.remote_api().is_some();
+                match state.token(&id) {
+                    Some(token) if is_served && token.rights.includes(&rights) => token.expires_at,
+                    Some(_) | None => return,
+                }
+            };
+            let left = end.map_or(Duration::MAX, |end| end.since(now()));
+            if left.is_zero()
+                || !matches!(
+                    tokio::time::timeout(left, states.changed()).await,
+                    Ok(Ok(()))
+                )
+            {
+                return;
             }
-        };
-        tokio::select! {
-            _ = states.wait_for(is_revoked) => {}
-            () = expiry => {}
         }
     })
 }

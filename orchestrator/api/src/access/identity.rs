@@ -67,6 +67,12 @@ impl Identity {
             }
             // Clients of every role begin with a ping.
             Limit::None if route.is_some_and(|route| route.action == "ping") => None,
+            Limit::None | Limit::ReadOnly
+                if self.role() == Role::Viewer && route.is_some_and(|route| route.is_for_logs) =>
+            {
+                (!self.actor.rights.may_read_logs())
+                    .then(|| "needs a token with --logs: see \"orchctl token update\"".to_owned())
+            }
             Limit::None | Limit::ReadToken | Limit::ReadOnly => (!self.role().includes(needed))
                 .then(|| format!("needs the role {needed}; {} is {}", self.name, self.role())),
         }

@@ -5,7 +5,9 @@
 
 use axum::body::Body;
 use http::{Request, StatusCode};
-use orch_core::control::{find_container, find_file, find_network, find_service, find_task};
+use orch_core::control::{
+    StackPart, find_container, find_file, find_network, find_service, find_task,
+};
 use orch_core::store::State;
 use serde_json::{Map, Value};
 
@@ -44,7 +46,11 @@ pub async fn confine(
     found: &Match,
     mut request: Request<Body>,
 ) -> Result<Request<Body>, ApiError> {
-    let Some(target) = found.route.target.filter(|_| !caller.sees_all()) else {
+    // A viewer of the whole cluster may read the logs of tasks, but not of other containers.
+    let is_confined = |target: &Target| {
+        !caller.sees_all() || (*target == Target::Container && !caller.may_use_engine())
+    };
+    let Some(target) = found.route.target.filter(is_confined) else {
         return Ok(request);
     };
     let (manager, is_shell) = (api.manager()?, found.route.effect == Effect::Shell);
@@ -106,10 +112,7 @@ fn check(
             if !caller.sees_network(&network) {
                 return Err(ApiError::field(
                     "TaskTemplate.Networks",
-                    format!(
-                        "the shared network {name} needs a token with --network {name}, or the \
-                         role operator"
-                    ),
+                    format!("the shared network {name} needs a token with --network {name}"),
                 ));
             }
             ("network", true, Some(network.id.to_string()))
@@ -122,7 +125,12 @@ fn check(
                 Some(file.id.to_string()),
             )
         }
-        Target::Stack => ("stack", caller.scope().has_stack(Some(name)), None),
+        Target::Stack => {
+            caller
+                .actor()
+                .authorize_part(state, name, StackPart::Name)?;
+            ("stack", caller.scope().has_stack(Some(name)), None)
+        }
         Target::Container | Target::Exec => {
             let missing = || not_found(format!("No such container: {name}"));
             let found = find_container(state, name).ok_or_else(missing)?;

@@ -2,14 +2,15 @@
 
 use orch_api_types::text::short_list;
 use orch_core::control::{AddressCommand, Command, HttpCommand, TokenCommand, VolumeCommand};
+use orch_core::control::{Expiry, TokenUpdate};
 use orch_core::ids::{FileId, NetworkId, NodeId, ServiceId};
-use orch_core::objects::ServiceSpec;
 use orch_core::objects::http::settings::AcmeSettings;
+use orch_core::objects::{ServiceSpec, Token};
 use orch_core::store::State;
 use orch_units::show_range;
 use serde_json::{Value, json};
 
-use crate::convert::{acme, cluster, node, service};
+use crate::convert::{acme, cluster, node, service, token};
 
 /// Maps whose keys are the user's. A key could be as private as a value.
 const MAPS: [&str; 3] = ["Labels", "Options", "Sysctls"];
@@ -21,6 +22,8 @@ pub struct Change {
     pub action: Option<&'static str>,
     pub objects: Vec<String>,
     pub fields: Vec<String>,
+    /// Whether it is known to have left everything as it was. Such a request is not recorded.
+    pub is_without_effect: bool,
 }
 
 impl Change {
@@ -32,6 +35,7 @@ impl Change {
                 .then_some("service.rollback"),
             objects: objects(state, command),
             fields: fields(state, command).unwrap_or_default(),
+            is_without_effect: false,
         }
     }
 
@@ -41,6 +45,25 @@ impl Change {
         self.objects.extend(other.objects);
         self.objects.dedup();
         self.fields.extend(other.fields);
+    }
+}
+
+/// For the commands that deployments repeat just in case, and that are the only one of their
+/// request: whether their object is the same in both states.
+pub fn is_without_effect(command: &Command, before: &State, after: &State) -> bool {
+    if let Command::StartService(id) = command {
+        let tasks = |state: &State| {
+            Vec::from_iter(
+                state
+                    .tasks_of(Some(id))
+                    .map(|task| (task.id.clone(), task.not_before)),
+            )
+        };
+        before.service(id) == after.service(id) && tasks(before) == tasks(after)
+    } else if let Command::ReplaceFile { id, .. } = command {
+        before.file(id) == after.file(id)
+    } else {
+        false
     }
 }
 
@@ -82,6 +105,9 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         Command::UpdateNode { id, .. } | Command::RemoveNode { id, .. } => node(id),
         Command::Address(AddressCommand::Create { address, .. }) => Some(address.to_string()),
         Command::Token(TokenCommand::Create(token)) => Some(token.name.clone()),
+        Command::Token(TokenCommand::Update(update)) => {
+            state.token(&update.id).map(|token| token.name.clone())
+        }
         Command::Token(TokenCommand::Remove(id)) => state.token(id).map(|it| it.name.clone()),
         Command::Volume(_)
         | Command::Address(_)
@@ -126,6 +152,8 @@ fn fields(state: &State, command: &Command) -> Option<Vec<String>> {
             json!(api.map(|it| json!({"Enabled": it.is_enabled, "Port": it.port, "Names": it.names, "CA": it.ca.certificate_pem})))
         });
         (old, new)
+    } else if let Command::Token(TokenCommand::Update(update)) = command {
+        token_fields(state.token(&update.id)?, update)
     } else if let Command::Http(HttpCommand::Enable {
         acme,
         traefik_labels,
@@ -142,6 +170,15 @@ fn fields(state: &State, command: &Command) -> Option<Vec<String>> {
     let mut names = Vec::new();
     differences("", &old, &new, &mut names);
     Some(names)
+}
+
+fn token_fields(old: &Token, update: &TokenUpdate) -> (Value, Value) {
+    let mut new = old.rights.clone();
+    new.stacks = &(&new.stacks - &update.removed_stacks) | &update.added_stacks;
+    new.grants = new.grants.changed(&update.removed, &update.added);
+    let mut new = json!(token::render_rights(&new));
+    new["ExpiresAt"] = json!((update.expiry != Expiry::Unchanged).then_some(true));
+    (json!(token::render_rights(&old.rights)), new)
 }
 
 fn http_settings(server: Option<&AcmeSettings>, traefik_labels: bool) -> Value {

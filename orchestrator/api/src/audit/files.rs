@@ -1,12 +1,15 @@
 //! The files of the audit log: `NAME.log`, and the older `NAME.log.1`, `NAME.log.2` and so on.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use orch_api_types::orch::AuditRecord;
 use orchd_trust::durable;
+
+/// Bytes at the end of a file that hold several records of any size.
+const TAIL: u64 = 64 << 10;
 
 /// Files that take turns.
 #[derive(Debug, Clone, Copy)]
@@ -117,6 +120,8 @@ pub struct Filter {
     /// The beginning of an object's name.
     pub object: String,
     pub result: String,
+    /// The whole name of the node that got the request.
+    pub node: String,
     pub limit: usize,
 }
 
@@ -127,6 +132,7 @@ impl Filter {
         };
         has(&record.caller, ':', &self.caller)
             && has(&record.action, '.', &self.action)
+            && has(&record.node, ' ', &self.node)
             && has(&record.result, ' ', &self.result)
             && record
                 .object
@@ -136,9 +142,92 @@ impl Filter {
 
     /// Looks only at the time, with which each line begins, because parsing takes much longer.
     fn covers(&self, line: &str) -> bool {
-        let time = line.split('"').nth(3).unwrap_or_default();
+        let time = time_of(line);
         *time >= *self.since && (self.until.is_empty() || *time <= *self.until)
     }
+}
+
+fn time_of(line: &str) -> &str {
+    line.split('"').nth(3).unwrap_or_default()
+}
+
+/// The newest first. With all of them open, a rotation neither hides nor repeats one.
+fn open_all(directory: &Path, series: Series) -> io::Result<Vec<File>> {
+    let open = |age| missing_as_default(File::open(series.path(directory, age)).map(Some));
+    (0..series.files)
+        .filter_map(|age| open(age).transpose())
+        .collect()
+}
+
+/// At most the last `size` bytes of a file.
+fn tail(mut file: &File, size: u64) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(size)))?;
+    file.read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The time of the record that was written last; empty if there is none.
+pub(super) fn last_time(directory: &Path, series: Series) -> io::Result<String> {
+    for file in open_all(directory, series)? {
+        let text = tail(&file, TAIL)?;
+        if let Some(record) = text
+            .lines()
+            .rev()
+            .find_map(|line| serde_json::from_str::<AuditRecord>(line).ok())
+        {
+            return Ok(record.time);
+        }
+    }
+    Ok(String::new())
+}
+
+/// The next records after the one with the time `last`, in the order of the files, which also
+/// holds if the clock was set back. If that record is not here, those with a later time.
+pub(super) fn read_after(
+    directory: &Path,
+    series: Series,
+    last: &str,
+    limit: usize,
+) -> io::Result<Vec<AuditRecord>> {
+    let mut files = open_all(directory, series)?;
+    // A reader that keeps up needs only the end of the newest file.
+    let places = files.iter().take(1).map(|file| (0, file, TAIL));
+    let places = places.chain(
+        files
+            .iter()
+            .enumerate()
+            .map(|(age, file)| (age, file, u64::MAX)),
+    );
+    let mut start = None;
+    for (age, file, size) in places.filter(|_| !last.is_empty()) {
+        if let Some((_, rest)) = tail(file, size)?.rsplit_once(&format!("{{\"Time\":\"{last}\"")) {
+            start = Some((age, rest.to_owned()));
+            break;
+        }
+    }
+    let (age, rest) = start.unzip();
+    files.truncate(age.unwrap_or(usize::MAX));
+    let mut found = Vec::new();
+    for text in rest
+        .map(Ok)
+        .into_iter()
+        .chain(files.iter().rev().map(|file| tail(file, u64::MAX)))
+    {
+        let (text, missing) = (text?, limit - found.len());
+        let lines = text
+            .lines()
+            .filter(|line| age.is_some() || time_of(line) > last);
+        found.extend(
+            lines
+                .filter_map(|line| serde_json::from_str::<AuditRecord>(line).ok())
+                .take(missing),
+        );
+        if found.len() == limit {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 /// The newest records of a series that fit, the newest first.
@@ -147,16 +236,9 @@ pub(super) fn read(
     series: Series,
     filter: &Filter,
 ) -> io::Result<Vec<AuditRecord>> {
-    // All are opened first, so that a rotation meanwhile neither hides nor repeats one.
-    let open = |age| missing_as_default(File::open(series.path(directory, age)).map(Some));
-    let files = (0..series.files)
-        .map(open)
-        .collect::<io::Result<Vec<_>>>()?;
     let mut found = Vec::new();
-    for mut file in files.into_iter().flatten() {
-        let mut bytes = Vec::new();
-        io::Read::read_to_end(&mut file, &mut bytes)?;
-        let text = String::from_utf8_lossy(&bytes);
+    for file in open_all(directory, series)? {
+        let text = tail(&file, u64::MAX)?;
         let lines = text.lines().rev().filter(|line| filter.covers(line));
         let records = lines.filter_map(|line| serde_json::from_str(line).ok());
         let missing = filter.limit - found.len();
@@ -210,6 +292,26 @@ mod tests {
             ..all
         };
         assert_eq!(times(directory.path(), some), [980, 978, 976]);
+    }
+
+    #[test]
+    fn copier_continues_across_files_and_after_the_clock_was_set_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::new(directory.path(), SMALL);
+        let written = Vec::from_iter((100..120).chain(0..20).map(record));
+        for record in &written {
+            writer.append(record).unwrap();
+        }
+        let after = |last: &str| read_after(directory.path(), SMALL, last, 7).unwrap();
+        assert_eq!(after(""), written[..7]);
+        for (index, record) in written.iter().enumerate() {
+            assert_eq!(
+                after(&record.time),
+                written[index + 1..written.len().min(index + 8)]
+            );
+        }
+        assert_eq!(after("00117.5"), written[18..20]);
+        assert_eq!(last_time(directory.path(), SMALL).unwrap(), "00019");
     }
 
     #[test]

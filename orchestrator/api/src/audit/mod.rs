@@ -4,21 +4,25 @@
 //! A thread of its own writes it, so that a stalled disk holds up no request.
 
 mod change;
+pub mod copies;
 mod files;
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 use std::{io, thread};
 
 use orch_api_types::orch::AuditRecord;
+use orch_core::ids::ClusterId;
 use orch_core::objects::token::Role;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
-pub use change::Change;
+pub use change::{Change, is_without_effect};
+use copies::Copies;
 pub use files::Filter;
 use files::{CHANGES, REFUSALS, Series, Writer};
 
@@ -51,12 +55,14 @@ pub struct AuditLog {
     directory: PathBuf,
     messages: mpsc::Sender<Message>,
     queues: Arc<[Queue; 2]>,
+    copying: Arc<Mutex<()>>,
 }
 
 #[derive(Default)]
 struct Queue {
     waiting: AtomicUsize,
     lost: AtomicUsize,
+    written: watch::Sender<()>,
 }
 
 enum Message {
@@ -81,7 +87,18 @@ impl AuditLog {
             directory,
             messages,
             queues,
+            copying: Arc::default(),
         }
+    }
+
+    /// The copies of the other managers' logs.
+    pub fn copies(&self, cluster: &ClusterId) -> Copies {
+        Copies::new(&self.directory, cluster, Arc::clone(&self.copying))
+    }
+
+    /// Changes whenever the record of a change was written.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.queues[0].written.subscribe()
     }
 
     /// A record with only its caller, who is unknown after a failed login.
@@ -143,8 +160,16 @@ impl AuditLog {
     }
 }
 
-/// The last `limit` of these records, the oldest first.
+/// The last `limit` of these records, each once, the oldest first.
 pub fn newest(mut records: Vec<AuditRecord>, limit: usize) -> Vec<AuditRecord> {
+    // A node may have been renamed since its records were copied.
+    let mut seen = HashSet::new();
+    records.retain(|record| {
+        seen.insert(AuditRecord {
+            node: String::new(),
+            ..record.clone()
+        })
+    });
     records.sort_by(|one, other| one.time.cmp(&other.time));
     records.split_off(records.len().saturating_sub(limit))
 }
@@ -182,6 +207,7 @@ fn write(mut writers: [Writer; 2], queues: &[Queue; 2], messages: mpsc::Receiver
             }
             continue;
         }
+        queue.written.send_replace(());
         let lost = queue.lost.swap(0, Ordering::Relaxed);
         if lost > 0 && append(series, gap(lost)).is_err() {
             queue.lost.fetch_add(lost, Ordering::Relaxed);

@@ -9,6 +9,7 @@ use axum::{Extension, Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_core::control::{Command, ControlError, find_file};
+use orch_core::objects::token::Role;
 use orch_core::objects::{FileKind, StoredFile};
 use serde_json::{Value, json};
 
@@ -46,6 +47,20 @@ async fn all(
 ) -> Result<Response, ApiError> {
     let state = api.manager()?.state();
     let filters = Filters::parse(params.text("filters"), &["id", "label", "name", "names"])?;
+    // Clients look up the files of a spec this way, and would report them as missing.
+    let names = filters.values("name").iter().chain(filters.values("names"));
+    let hidden = names.filter(|name| {
+        state
+            .file_by_name(kind, name)
+            .is_some_and(|file| !caller.sees_file(file))
+    });
+    let flags = Vec::from_iter(hidden.map(|name| format!("--{} {name}", kind.as_str()))).join(" ");
+    if !flags.is_empty() && caller.identity().role() == Role::Deployer {
+        return Err(ApiError::forbidden(format!(
+            "a {} from outside the stack needs a token with {flags}",
+            kind.as_str()
+        )));
+    }
     let fits = move |found: &StoredFile| {
         found.kind == kind
             && caller.sees_file(found)

@@ -11,6 +11,7 @@ use http::header::CONTENT_TYPE;
 use orch_core::control::{find_service, find_task};
 use orch_proto::{LogOptions, LogText, ReadLogsRequest};
 use orchd_cluster::rpc::log_reader::TaskLines;
+use orchd_link::log_block::nanoseconds;
 
 use crate::context::Api;
 use crate::error::ApiError;
@@ -38,7 +39,7 @@ pub async fn of_service(
         options: Some(options(&params)?),
         ..ReadLogsRequest::default()
     };
-    let form = Form::of(service.spec.task.container.tty, client);
+    let form = Form::of(service.spec.task.container.tty, client, &params);
     answer(&api, wanted, form, &params).await
 }
 
@@ -58,7 +59,7 @@ pub async fn of_task(
     answer(
         &api,
         wanted,
-        Form::of(task.spec.container.tty, client),
+        Form::of(task.spec.container.tty, client, &params),
         &params,
     )
     .await
@@ -73,7 +74,9 @@ struct Form {
 
 impl Form {
     /// A terminal has only one stream. Before API 1.42 both forms had the same content type.
-    fn of(tty: bool, client: ClientVersion) -> Self {
+    /// With `framed=1`, a terminal's lines get headers too, so that a client can sort them.
+    fn of(tty: bool, client: ClientVersion, params: &Params) -> Self {
+        let tty = tty && !params.flag("framed");
         Self {
             multiplexed: !tty,
             content_type: match tty || client.is_before(42) {
@@ -122,9 +125,15 @@ async fn answer(
         details: params.flag("details"),
         multiplexed: form.multiplexed,
     };
+    let until = params.moment("until")?.filter(|until| *until > 0);
     let lines = api.manager()?.logs(wanted).await?;
     let body = lines.flat_map(move |lines| match lines {
-        Ok(lines) => stream::iter([Ok(shown.render(&lines).into())]).left_stream(),
+        Ok(mut lines) => {
+            if until.is_some() && !lines.is_notice {
+                lines.lines.retain(|line| nanoseconds(&line.time) <= until);
+            }
+            stream::iter([Ok(shown.render(&lines).into())]).left_stream()
+        }
         Err(status) => {
             let message = shown.framed(ERROR, &[status.message().as_bytes()]);
             truncated::after(message.into()).right_stream()
@@ -217,6 +226,7 @@ mod tests {
             node: "n".to_owned(),
             service: "s".to_owned(),
             lines: vec![line],
+            is_notice: false,
         };
         let text = |timestamps, details| {
             let shown = Shown {

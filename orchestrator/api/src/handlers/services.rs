@@ -138,6 +138,7 @@ pub async fn update(
                 && !found.runs_once()
                 && control::is_unchanged(&state, &found, &spec)
             {
+                caller.change().is_without_effect = true;
                 return Ok(Json(
                     json!({ "Warnings": nonempty(warnings), "Unchanged": true }),
                 ));
@@ -202,7 +203,12 @@ pub async fn check(
 ) -> Result<(), ApiError> {
     let state = api.manager()?.state();
     let (spec, _) = decode(&state, client, body)?;
-    caller.actor().authorize_draft(&state, &spec)?;
+    caller.change().objects.push(spec.name.clone());
+    let mut draft = spec.clone();
+    // Clients leave out the numbers of ports that another service is about to give up.
+    draft.endpoint.ports.retain(|port| port.published.is_some());
+    control::drop_short_aliases((&state, &caller.actor().rights), None, &mut draft);
+    caller.actor().authorize_draft(&state, &draft)?;
     Ok(control::check_service(&state, &spec)?)
 }
 

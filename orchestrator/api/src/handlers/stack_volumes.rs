@@ -34,15 +34,26 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// `GET`: the stack's volumes, and any others in `names=A,B`. With `prefixed=1`, a node that does
 /// not respond contributes all that are named like the stack's: its reports have no labels.
 /// With `report=1`, the nodes that have written volumes also send their next report at once.
+/// With `permitted=1`, names that the caller may not use are left out instead of refused.
 pub async fn list(
     State(api): State<Api>,
     caller: Caller,
     Path(stack): Path,
-    params: Params,
+    mut params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
     let manager = api.manager()?;
-    authorize(&manager, &caller, &stack, &params)?;
     let state = manager.state();
+    if params.flag("permitted") {
+        let mut own = Vec::from_iter(names(&params));
+        own.retain(|name| {
+            caller
+                .actor()
+                .authorize_volume(&state, &stack, name)
+                .is_ok()
+        });
+        params.set("names", &own.join(","));
+    }
+    authorize(&manager, &caller, &stack, &params)?;
     let mut found = ask_all(manager, Method::GET, &stack, &params).await;
     found.volumes.retain(|copy| {
         !copy.labels.is_empty()

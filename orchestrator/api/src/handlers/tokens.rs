@@ -25,7 +25,7 @@ use crate::wire::extract::{JsonBody, Path};
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/orch/tokens", get(list).post(create))
-        .route("/orch/tokens/{name}", delete(remove))
+        .route("/orch/tokens/{name}", delete(remove).post(update))
 }
 
 /// `GET /orch/caller`.
@@ -96,6 +96,26 @@ async fn create(
         context,
     };
     Ok((StatusCode::CREATED, Json(created)))
+}
+
+/// Certificates have no expiry of their own, so a renewed token's context keeps working.
+async fn update(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(name): Path,
+    JsonBody(body): JsonBody,
+) -> Result<StatusCode, ApiError> {
+    let manager = api.manager()?;
+    let invalid = |error| ApiError::bad_request(format!("invalid token update: {error}"));
+    let id = find_token(&manager.state(), &name)?.id.clone();
+    let update = convert::decode_update(id, serde_json::from_value(body).map_err(invalid)?, now())?;
+    caller
+        .run(
+            &manager,
+            Command::Token(TokenCommand::Update(Box::new(update))),
+        )
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn remove(

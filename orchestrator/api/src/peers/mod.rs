@@ -1,5 +1,6 @@
 //! HTTP between nodes.
 
+pub mod audit_copies;
 pub mod bulk;
 pub mod call;
 pub mod remote;

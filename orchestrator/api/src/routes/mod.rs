@@ -23,6 +23,7 @@ use crate::handlers::{
     tokens, usage, volumes,
 };
 use crate::handlers::{backup_schedule, bans, certificates, containers, https, prune};
+use crate::handlers::{failed_logs, stack_rights};
 use crate::page;
 use crate::peers::remote;
 
@@ -177,6 +178,8 @@ fn of_projects() -> Router<Api> {
         )
         .route("/orch/files/{digest}", post(artifacts::push_files))
         .route("/orch/services/check", post(services::check))
+        .route("/orch/stacks/check", post(stack_rights::check))
+        .route("/orch/services/{id}/failed-logs", get(failed_logs::read))
         .route("/orch/services/{id}/start", post(services::start))
         .route(
             "/orch/stacks/{name}/volumes",

@@ -2,12 +2,12 @@
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
-use axum::routing::get;
+use axum::routing::{get, post};
 
 use crate::context::Api;
 use crate::engine::execs;
-use crate::handlers::{audit as audit_log, net, remote_api, stack_volumes, volumes};
-use crate::peers::{bulk, remote};
+use crate::handlers::{audit as audit_log, failed_logs, net, remote_api, stack_volumes, volumes};
+use crate::peers::{audit_copies, bulk, remote};
 
 pub fn router(api: Api) -> Router {
     let router = Router::new()
@@ -15,6 +15,9 @@ pub fn router(api: Api) -> Router {
         .route(net::ejections::PATH, get(net::ejections::report))
         .route(net::policy::NODE_PATH, get(net::policy::observed))
         .route(audit_log::NODE_PATH, get(audit_log::read_here))
+        .route(audit_log::COPIES_PATH, get(audit_log::read_copies_here))
+        .route(audit_copies::NODE_PATH, post(audit_copies::serve))
+        .route(failed_logs::NODE_PATH, post(failed_logs::read_here))
         .route(remote_api::NODE_PATH, get(remote_api::check_listener))
         .route(
             stack_volumes::NODE_PATH,

@@ -11,7 +11,8 @@ use tower::ServiceExt as _;
 
 use super::nonsense::Host;
 use crate::access::gate::guard;
-use crate::access::identify::Entrance;
+use crate::access::identify::{Entrance, revocation};
+use crate::access::identity::Identity;
 use crate::access::table::{self, Route};
 use crate::context::Api;
 use crate::page;
@@ -140,6 +141,7 @@ fn lowest_role(route: &Route) -> Role {
     } else if is(concat!(
         r".* (/orch)?/(services|tasks|secrets|configs|exec|distribution)/.*|POST /networks/create|DELETE /networks/.*|.*/only",
         r"|.* /orch/(artifacts|images|(blobs|files|stacks|containers)/.*)",
+        r"|GET /orch/volumes(/\{name\})?|POST /orch/volumes/.*/backup",
         r"|.* /containers/\{id\}/(json|logs|top|stats|resize|wait|archive|exec|attach|attach/ws|kill)",
     )) {
         Role::Deployer
@@ -271,7 +273,7 @@ async fn refusal_names_the_field_and_is_audited_without_its_value() {
     let (status, body) = client.ask("POST /services/create", spec).await;
     assert_eq!(status, StatusCode::FORBIDDEN);
     assert!(
-        body.contains("TaskTemplate.ContainerSpec.Mounts: a bind mount needs the role operator"),
+        body.contains("TaskTemplate.ContainerSpec.Mounts: a bind mount of /swordfish"),
         "{body}"
     );
     let (status, _) = client
@@ -320,4 +322,46 @@ async fn wrong_secrets_are_throttled_while_the_right_one_keeps_working() {
             .status()
             .is_client_error()
     );
+}
+
+#[tokio::test]
+async fn grant_for_logs_opens_only_the_routes_for_logs_and_only_for_tasks() {
+    let (host, api) = enabled().await;
+    let client = Client::with(&host, &api, "dev", json!({"Role": "viewer"})).await;
+    host.want("POST", "/orch/tokens/dev", json!({"Add": {"Logs": true}}))
+        .await;
+    let parameter = Regex::new(r"\{[^}]*\}").unwrap();
+    for route in table::api().filter(|route| route.role != Role::Viewer) {
+        let request = parameter.replace_all(route.pattern, "none");
+        let is_open = request.ends_with("logs")
+            || ["GET /containers/none/json", "GET /orch/containers/none"].contains(&&*request);
+        // There is no engine here, so a request that is passed on to it would not get a 404.
+        let status = client.send(&request, "{").await.status();
+        assert_eq!(status, if is_open { 404 } else { 403 }, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn streams_follow_the_updated_expiry_and_end_when_a_grant_is_removed() {
+    use futures_util::FutureExt as _;
+
+    let (host, api) = enabled().await;
+    let spec = json!({"Name": "dev", "Rights": {"Role": "viewer"}, "Lifetime": 3600});
+    host.want("POST", "/orch/tokens", spec).await;
+    let open = || {
+        let identity = Identity::of_token(host.state().tokens().next().unwrap());
+        Box::pin(revocation(&api, &Entrance::Remote, &identity).unwrap())
+    };
+    let update = |body| host.want("POST", "/orch/tokens/dev", body);
+    let mut first = open();
+    update(json!({"Add": {"Logs": true}, "NeverExpires": true})).await;
+    let mut second = open();
+    assert!((&mut second).now_or_never().is_none());
+    update(json!({"Remove": {"Logs": true}})).await;
+    assert!(second.now_or_never().is_some());
+    assert!((&mut first).now_or_never().is_none());
+    update(json!({"Lifetime": 1})).await;
+    tokio::time::timeout(std::time::Duration::from_secs(20), first)
+        .await
+        .unwrap();
 }

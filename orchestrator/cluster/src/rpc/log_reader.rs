@@ -20,6 +20,8 @@ pub struct TaskLines {
     pub service: String,
     /// At least one line, or a part of a long one.
     pub lines: Vec<LogText>,
+    /// Whether this is a message about the log, with the time at which it was read.
+    pub is_notice: bool,
 }
 
 /// Logs, as they come. An error is the last item, and says what is missing.
@@ -89,6 +91,7 @@ async fn pass_on(
             node: message.node_id,
             service: message.service_id,
             lines,
+            is_notice: message.notice,
         };
         if out.send(Ok(lines)).await.is_err() {
             break;

@@ -2,6 +2,7 @@
 //! restart of the daemon, the container is found again by its label.
 
 pub mod deletion;
+pub mod failed_logs;
 pub mod holdings;
 #[cfg(test)]
 mod tests;

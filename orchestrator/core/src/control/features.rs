@@ -165,6 +165,10 @@ const FEATURES: &[Feature] = &[
         concerns_all_nodes: true,
         ..fifth("HTTPS by host name", |_, command| asks_for_http(command))
     },
+    fifth("updating a token", |_, command| {
+        matches!(command, Command::Token(TokenCommand::Update(_)))
+    }),
+    fifth("the grant --logs", |_, command| grants_logs(command)),
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),
@@ -257,6 +261,10 @@ fn asks_for_policy(command: &Command) -> bool {
     }
     matches!(command, Command::RestrictNetwork { .. })
         || policy::LABELS.iter().any(|it| has_label(command, it))
+}
+
+fn grants_logs(command: &Command) -> bool {
+    matches!(command, Command::Token(TokenCommand::Create(token)) if token.rights.grants.logs)
 }
 
 fn asks_for_http(command: &Command) -> bool {

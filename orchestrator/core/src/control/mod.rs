@@ -35,7 +35,7 @@ mod token;
 mod volume;
 mod volume_lifecycle;
 
-pub use access::{Actor, drop_short_aliases};
+pub use access::{Actor, StackPart, drop_short_aliases};
 pub use add_on::{login_warning, schedule_fault, schedule_warning};
 pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};
 pub use attachment::{
@@ -71,8 +71,8 @@ pub use service::{
     rollback_service, run_service, service_warnings, spec_warnings, start_service, update_service,
 };
 pub use task::report_tasks;
-pub use token::{TokenCommand, find_token, is_use_due};
+pub use token::{Expiry, TokenCommand, TokenUpdate, find_token, is_use_due};
 pub use volume::{accept_volumes, revert_volumes};
 pub use volume_lifecycle::VolumeCommand;
 
-pub use crate::refusal::ControlError;
+pub use crate::refusal::{ControlError, MissingRight};

@@ -1,5 +1,6 @@
 //! API tokens, and the switch of the API over TLS.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ const USE_PRECISION: Duration = Duration::from_secs(300);
 pub enum TokenCommand {
     /// Stores a token. The manager that was asked has made its secret, and keeps no copy.
     Create(Box<Token>),
+    /// Changes a token, which keeps its secret and its certificate. Level 5.
+    Update(Box<TokenUpdate>),
     /// Revokes a token.
     Remove(TokenId),
     /// Records that a token is in use.
@@ -40,9 +43,38 @@ pub enum TokenCommand {
     },
 }
 
+/// The differences of a token, so that concurrent updates do not undo each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenUpdate {
+    /// The token.
+    pub id: TokenId,
+    /// Stacks that it gets.
+    pub added_stacks: BTreeSet<String>,
+    /// Stacks that it loses.
+    pub removed_stacks: BTreeSet<String>,
+    /// Grants that it gets.
+    pub added: Grants,
+    /// Grants that it loses.
+    pub removed: Grants,
+    /// When it expires afterwards.
+    pub expiry: Expiry,
+}
+
+/// When an updated token expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expiry {
+    /// As before.
+    Unchanged,
+    /// Not at all.
+    Never,
+    /// At this time.
+    At(Timestamp),
+}
+
 pub(super) fn run(tx: &mut Tx<'_>, command: TokenCommand) -> Result<(), ControlError> {
     match command {
         TokenCommand::Create(token) => create(tx, *token)?,
+        TokenCommand::Update(change) => update(tx, &change)?,
         TokenCommand::Remove(id) => {
             let missing = || ControlError::not_found("token", &id);
             tx.token(&id).ok_or_else(missing)?;
@@ -92,6 +124,42 @@ fn create(tx: &mut Tx<'_>, token: Token) -> Result<(), ControlError> {
     Ok(())
 }
 
+fn update(tx: &mut Tx<'_>, change: &TokenUpdate) -> Result<(), ControlError> {
+    let missing = || ControlError::not_found("token", &change.id);
+    let mut token = Token::clone(tx.token(&change.id).ok_or_else(missing)?);
+    let (name, rights) = (&token.name, &mut token.rights);
+    // A mistyped removal must not look as if it had taken a right away.
+    let mut unknown = &change.removed.flags() - &rights.grants.flags();
+    let unknown_stacks = change.removed_stacks.difference(&rights.stacks);
+    unknown.extend(unknown_stacks.map(|stack| format!("--stack {stack}")));
+    if !unknown.is_empty() {
+        return Err(ControlError::FailedPrecondition(format!(
+            "token {name} does not have {}: see \"orchctl token ls\"",
+            Vec::from_iter(unknown).join(", ")
+        )));
+    }
+    let stacks = &(&rights.stacks - &change.removed_stacks) | &change.added_stacks;
+    if stacks.is_empty() != rights.stacks.is_empty() {
+        let reason = match stacks.is_empty() {
+            true => "would get all stacks by losing its last one: add another, or remove the token",
+            false => "has all stacks already: to limit it, create another token with --stack",
+        };
+        return Err(ControlError::FailedPrecondition(format!(
+            "token {name} {reason}"
+        )));
+    }
+    rights.stacks = stacks;
+    rights.grants = rights.grants.changed(&change.removed, &change.added);
+    check_rights(rights)?;
+    token.expires_at = match change.expiry {
+        Expiry::Unchanged => token.expires_at,
+        Expiry::Never => None,
+        Expiry::At(end) => Some(end),
+    };
+    tx.put(token);
+    Ok(())
+}
+
 fn check_name(kind: &str, name: &str) -> Result<(), ControlError> {
     let is_valid = name.len() <= MAX_NAME_LEN
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -113,9 +181,18 @@ fn check_rights(rights: &Rights) -> Result<(), ControlError> {
             "the role {role} cannot be limited to stacks: use viewer or deployer"
         )));
     }
-    if *grants != Grants::default() && role != Role::Deployer {
+    if grants.logs && role != Role::Viewer {
         return Err(ControlError::invalid(format!(
-            "the role {role} cannot have grants: they are for deployers"
+            "the role {role} cannot have --logs: it is for viewers; higher roles include it"
+        )));
+    }
+    let only_logs = Grants {
+        logs: grants.logs,
+        ..Grants::default()
+    };
+    if *grants != only_logs && role != Role::Deployer {
+        return Err(ControlError::invalid(format!(
+            "the role {role} cannot have these grants: they are for deployers"
         )));
     }
     let named = [

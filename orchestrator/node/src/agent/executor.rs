@@ -21,6 +21,7 @@ use super::files::Files;
 use super::networks::Networks;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError, NewContainer, SpecError, new_container};
+use crate::failed_logs::FailedLogs;
 use crate::listeners;
 use crate::templates::{self, Context};
 use crate::volumes::Volumes;
@@ -43,6 +44,8 @@ pub struct Executor {
     pub(crate) artifacts: Artifacts,
     /// Checks tracked volumes.
     pub volumes: Volumes,
+    /// Keeps the last lines of failed tasks.
+    pub failed_logs: FailedLogs,
     /// Makes the engine's networks.
     pub networks: Networks,
     /// Keeps the secrets and configs of the tasks.

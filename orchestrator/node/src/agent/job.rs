@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::agent::{self, Action, Container, Refusal, Step, container_name};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use orch_core::agent::{self, Action, Container, ContainerState, Refusal, Step, container_name};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskStatus;
@@ -12,7 +14,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::ending::Ending;
-use super::executor::Subject;
+use super::executor::{Executor, Subject};
 
 /// What this node has to do with one task.
 pub(super) struct Job {
@@ -26,7 +28,11 @@ pub(super) struct Job {
     pub work: Work,
     /// Whether this agent has not decided about the container yet.
     is_first_sight: bool,
+    /// Ends when the log of the failed task is saved. `None` until that begins.
+    saving: Option<Saving>,
 }
+
+type Saving = Shared<BoxFuture<'static, ()>>;
 
 /// What a job waits for.
 pub(super) enum Work {
@@ -50,6 +56,7 @@ impl Job {
             ending: None,
             work: Work::Idle,
             is_first_sight: true,
+            saving: None,
         }
     }
 
@@ -61,6 +68,20 @@ impl Job {
             return Step::Act(Action::Start);
         }
         agent::next(self.task.as_ref(), &self.status, self.container.as_ref())
+    }
+
+    /// Begins to save the log once the task has failed. The container must stay until that ends.
+    pub fn save_log(&mut self, executor: &Executor) -> Option<Saving> {
+        if self.saving.is_none()
+            && self.status.state == TaskState::Failed
+            && let (Some(task), Some(container)) = (&self.task, &self.container)
+            && let ContainerState::Ended(exit) = &container.state
+        {
+            let (files, engine) = (executor.failed_logs.clone(), executor.engine.clone());
+            let saving = files.save(engine, task.clone(), container.id.clone(), exit.code);
+            self.saving = Some(tokio::spawn(saving).map(drop).boxed().shared());
+        }
+        self.saving.clone()
     }
 
     pub fn is_wanted(&self) -> bool {

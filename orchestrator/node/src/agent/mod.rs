@@ -62,6 +62,7 @@ use self::fitness::{EngineInfo, Status};
 use self::saved::SavedAssignment;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError};
+use crate::failed_logs::FailedLogs;
 use crate::loops::{self, Loops};
 use crate::netplane::NetPlane;
 use crate::options::Options;
@@ -118,7 +119,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let mut loops = Loops::new(context.loops.clone());
     let plane = open_data_plane(&context, &mut loops).await?;
     serve_managers(&context, &plane, &mut loops);
-    let (node_id, node_address) = (context.node_id, context.node_address);
+    let (node_id, address) = (context.node_id, context.node_address);
     let (link, client, options) = (context.link, context.client, context.options);
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
     let last = last_assignment(&mut kept);
@@ -138,13 +139,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     context.driver.plug(Arc::clone(&node));
     let intake = intake::take_in(link.assignments, kept, desired, assignment);
     loops.essential("assignments", intake);
-    let host = report_host(
-        &mut loops,
-        (&options, node_address),
-        &plane,
-        &client,
-        &assigned,
-    );
+    let host = report_host(&mut loops, (&options, address), &plane, &client, &assigned);
     node.watch_engine(&mut loops);
     let files = Files::below(&options.run_dir);
     serve_containers(&mut loops, &plane, &ledger, &assigned, &files);
@@ -164,11 +159,13 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         volumes,
         node: node_id,
         networks,
+        failed_logs: FailedLogs::of(&options),
         files,
         socket: DockerSocket::of(&options),
         allows_privileges: options.allow_privileges,
         progress,
     };
+    loops.repeat("logs of failed tasks", executor.failed_logs.clone());
     let connector = swarm::Connector::new(&executor, node, assigned.clone());
     loops.start("Swarm containers", connector);
     let tasks = tasks::Tasks::new(executor, observer, progressed, assigned, link.reports, host);

@@ -388,6 +388,7 @@ impl Tasks {
             return;
         }
         while matches!(job.work, Work::Idle) {
+            let saving = job.save_log(&self.executor);
             let Ok(step) = panics::contain_now(|| job.next_step()) else {
                 job.work = Work::Paused(Instant::now() + PAUSE_AFTER_PANIC);
                 return;
@@ -405,6 +406,9 @@ impl Tasks {
                     let executor = self.executor.clone();
                     let (task, assignment) = (id.clone(), Arc::clone(&assignment));
                     let worker = self.workers.spawn(async move {
+                        if let Some(saving) = saving {
+                            saving.await;
+                        }
                         let acting = executor.carry_out(action, &subject, &assignment);
                         let result = panics::contain(acting).await;
                         let result = result.unwrap_or_else(|panicked| Err(panicked.into()));

@@ -1,7 +1,9 @@
 //! `token ...`, `api ...` and `audit`.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Args, Subcommand};
 
 use crate::flags::Lifetime;
@@ -11,6 +13,8 @@ use crate::flags::Lifetime;
 pub enum TokenCommand {
     /// Create a token for the API over TLS, and print its secret once
     Create(Box<TokenCreate>),
+    /// Change a token's stacks, grants or expiry. Its secret and its context stay valid
+    Update(Box<TokenUpdate>),
     /// List tokens and their last use
     #[command(visible_alias = "list")]
     Ls {
@@ -35,7 +39,7 @@ pub enum TokenCommand {
 pub struct TokenCreate {
     /// What the token may do
     #[arg(long, value_name = "ROLE", ignore_case = true,
-        value_parser = ["viewer", "deployer", "operator", "admin", "bouncer"])]
+        value_parser = OneOf(&["viewer", "deployer", "operator", "admin", "bouncer"]))]
     pub role: String,
     /// Limit a viewer or deployer to this stack [default: all stacks]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
@@ -61,14 +65,144 @@ pub struct TokenCreate {
     /// Let a deployer set traefik.* labels while the HTTP proxy follows them
     #[arg(long)]
     pub traefik_labels: bool,
+    /// Let a viewer read logs
+    #[arg(long)]
+    pub logs: bool,
     /// Lifetime, such as 12h or 90d [default: never expires]
     #[arg(long, value_name = "DURATION")]
     pub expires: Option<Lifetime>,
     /// Also write a file for "docker context import", with a client certificate for this token
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "context-file", alias = "context", value_name = "FILE")]
     pub context: Option<PathBuf>,
     /// The token's name
     pub name: String,
+}
+
+/// `token update`
+#[derive(Debug, Args)]
+pub struct TokenUpdate {
+    /// Add a stack
+    #[arg(
+        long,
+        visible_alias = "stack",
+        value_name = "STACK",
+        value_delimiter = ','
+    )]
+    pub stack_add: Vec<String>,
+    /// Remove a stack
+    #[arg(long, value_name = "STACK", value_delimiter = ',')]
+    pub stack_rm: Vec<String>,
+    /// Add a shared network
+    #[arg(
+        long,
+        visible_alias = "network",
+        value_name = "NETWORK",
+        value_delimiter = ','
+    )]
+    pub network_add: Vec<String>,
+    /// Remove a shared network
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    pub network_rm: Vec<String>,
+    /// Add ports to publish
+    #[arg(
+        long,
+        visible_alias = "port",
+        value_name = "PORT[-PORT][/PROTOCOL]",
+        value_delimiter = ','
+    )]
+    pub port_add: Vec<String>,
+    /// Remove ports to publish
+    #[arg(long, value_name = "PORT[-PORT][/PROTOCOL]", value_delimiter = ',')]
+    pub port_rm: Vec<String>,
+    /// Add a secret from outside its stacks
+    #[arg(
+        long,
+        visible_alias = "secret",
+        value_name = "SECRET",
+        value_delimiter = ','
+    )]
+    pub secret_add: Vec<String>,
+    /// Remove a secret from outside its stacks
+    #[arg(long, value_name = "SECRET", value_delimiter = ',')]
+    pub secret_rm: Vec<String>,
+    /// Add a config from outside its stacks
+    #[arg(
+        long,
+        visible_alias = "config",
+        value_name = "CONFIG",
+        value_delimiter = ','
+    )]
+    pub config_add: Vec<String>,
+    /// Remove a config from outside its stacks
+    #[arg(long, value_name = "CONFIG", value_delimiter = ',')]
+    pub config_rm: Vec<String>,
+    /// Add a repository of pushed images
+    #[arg(
+        long,
+        visible_alias = "image",
+        value_name = "REPOSITORY",
+        value_delimiter = ','
+    )]
+    pub image_add: Vec<String>,
+    /// Remove a repository of pushed images
+    #[arg(long, value_name = "REPOSITORY", value_delimiter = ',')]
+    pub image_rm: Vec<String>,
+    /// Add a host name to route
+    #[arg(
+        long,
+        visible_alias = "hostname",
+        value_name = "NAME",
+        value_delimiter = ','
+    )]
+    pub hostname_add: Vec<String>,
+    /// Remove a host name to route
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub hostname_rm: Vec<String>,
+    /// Let a deployer set traefik.* labels, or not
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    pub traefik_labels: Option<bool>,
+    /// Let a viewer read logs, or not
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    pub logs: Option<bool>,
+    /// New lifetime from now on, such as 12h or 90d. This also renews an expired token
+    #[arg(long, value_name = "DURATION")]
+    pub expires: Option<Lifetime>,
+    /// Remove the expiry
+    #[arg(long, conflicts_with = "expires")]
+    pub no_expiry: bool,
+    /// The token
+    #[arg(value_name = "TOKEN")]
+    pub name: String,
+}
+
+/// One of these words. Any other is a usage error, whereas a plain list fails with 1, as the flags
+/// that Docker checks later do.
+#[derive(Clone)]
+struct OneOf(&'static [&'static str]);
+
+impl TypedValueParser for OneOf {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        flag: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        let words = self.0;
+        let parse = move |text: &str| {
+            Some(text.to_ascii_lowercase())
+                .filter(|word| words.contains(&word.as_str()))
+                .ok_or_else(|| format!("expected one of {}", words.join(", ")))
+        };
+        parse.parse_ref(command, flag, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.0.iter().copied().map(PossibleValue::new)))
+    }
 }
 
 /// The verbs of `api`.
@@ -113,9 +247,10 @@ pub struct Audit {
     #[arg(long, value_name = "PREFIX")]
     pub object: Option<String>,
     /// Only this result
-    #[arg(long, value_name = "RESULT", value_parser = ["ok", "refused", "failed", "interrupted"])]
+    #[arg(long, value_name = "RESULT",
+        value_parser = OneOf(&["ok", "refused", "failed", "interrupted"]))]
     pub result: Option<String>,
-    /// Read the log of this node, which may be a worker [default: all managers]
+    /// Read the log of this node, also a worker or a removed manager [default: all managers]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
     /// Number of records to show from the end, or "all"

@@ -186,6 +186,9 @@ pub struct ComposeLogs {
     /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
+    /// Show logs before a timestamp, or a relative time such as 1d
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    pub until: Option<String>,
     /// Number of lines to show from the end of each task's log [default: all]
     #[arg(short = 'n', long, value_name = "LINES")]
     pub tail: Option<String>,

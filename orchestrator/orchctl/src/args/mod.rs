@@ -40,7 +40,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate};
+pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
 pub use address::AddressCommand;
 pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeDown, ComposePull, ComposeRun,

@@ -84,6 +84,12 @@ pub enum Error {
     /// The connection to a process broke.
     #[error("the connection to the daemon failed: {0}")]
     Broken(#[source] io::Error),
+    /// The daemon closed the connection in the middle of a stream.
+    #[error(
+        "the daemon has closed the connection: orchd or a node has stopped, or your token was \
+         revoked, has expired or has lost a grant"
+    )]
+    Closed,
     /// The daemon answered something this client does not understand.
     #[error("cannot parse the daemon's response to {what}: {source}")]
     Decode {
@@ -104,6 +110,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Replaces the libraries' messages for a stream that was cut off.
+    pub(super) fn in_stream(self) -> Self {
+        let causes = std::iter::successors(error::Error::source(&self), |cause| cause.source());
+        let is_closed = causes
+            .filter_map(|cause| cause.downcast_ref::<io::Error>())
+            .any(|cause| cause.kind() == io::ErrorKind::UnexpectedEof);
+        if is_closed { Self::Closed } else { self }
+    }
+
     /// Whether the daemon said that the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Daemon { status, .. } if *status == StatusCode::NOT_FOUND)

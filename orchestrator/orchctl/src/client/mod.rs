@@ -210,6 +210,15 @@ impl Call<'_> {
         self.response().await.map(Response::into_body)
     }
 
+    /// Like [`Self::stream`], for a log. `None` if its lines have no frames.
+    pub async fn framed_log(self) -> Result<Option<LogStream>, Error> {
+        let (head, body) = self.query("framed", "1").response().await?.into_parts();
+        let kind = head.headers.get(header::CONTENT_TYPE);
+        let is_framed =
+            kind.is_some_and(|kind| kind == "application/vnd.docker.multiplexed-stream");
+        Ok(is_framed.then(|| LogStream::new(body, false)))
+    }
+
     /// Sends, and takes the connection over for the input and the output of a process.
     pub async fn upgrade(mut self) -> Result<Connection, Error> {
         self.upgrades = true;

@@ -46,7 +46,10 @@ fn emit<E>(line: &[u8], each: &mut impl FnMut(&str) -> Result<(), E>) -> Result<
 /// The next piece of a body, or `None` at its end.
 pub async fn next_data(body: &mut Incoming) -> Result<Option<Bytes>, Error> {
     while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.map_err(Error::Http)?.into_data() {
+        if let Ok(data) = frame
+            .map_err(|error| Error::Http(error).in_stream())?
+            .into_data()
+        {
             return Ok(Some(data));
         }
     }
@@ -107,7 +110,7 @@ impl Source {
                     Ok(count) => Ok(count > 0),
                     // The process has ended before it has read all of its input.
                     Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(false),
-                    Err(error) => Err(Error::Broken(error)),
+                    Err(error) => Err(Error::Broken(error).in_stream()),
                 }
             }
         }

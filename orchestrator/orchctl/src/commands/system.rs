@@ -153,14 +153,16 @@ fn event_line(event: &Data) -> Result<String> {
 }
 
 /// A point in time for `since` and `until`: seconds, RFC 3339, a local date with or without a
-/// time, or an age such as `10m`.
+/// time, or an age such as `10m` or `1d`.
 pub fn unix_time(text: &str, now: Timestamp) -> Result<String> {
     if text.chars().all(|c| c.is_ascii_digit() || c == '.') && !text.is_empty() {
         return Ok(text.to_owned());
     }
-    let nanos = match text.parse::<GoDuration>() {
-        Ok(age) => now.as_nanosecond() - i128::from(age.0),
-        Err(_) => text
+    let long = || i128::try_from(orch_units::parse_long_duration(text)?.as_nanos()).ok();
+    let age = text.parse::<GoDuration>().ok().map(|age| i128::from(age.0));
+    let nanos = match age.or_else(long) {
+        Some(age) => (now.as_nanosecond() - age).max(0),
+        None => text
             .parse::<Timestamp>()
             .or_else(|_| TimeZone::system().to_timestamp(text.parse()?))
             .map(Timestamp::as_nanosecond)
@@ -184,6 +186,10 @@ mod tests {
         assert_eq!(
             unix_time("1m", now).unwrap(),
             format!("{}.000000000", base - 60)
+        );
+        assert_eq!(
+            unix_time("1d2h", now).unwrap(),
+            unix_time("26h", now).unwrap()
         );
         assert_eq!(unix_time("12.5", now).unwrap(), "12.5");
         assert_eq!(

@@ -21,8 +21,12 @@ const fn enter(pattern: &'static str, action: &'static str, remote: Action) -> R
 
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
-    watch("GET /containers/{id}/json", "container.inspect", Action::Inspect),
-    watch("GET /containers/{id}/logs", "container.logs", Action::Logs),
+    // Clients ask whether a container has a terminal before they read its log.
+    Route {
+        fields: Some(("Container", Deployer)),
+        ..watch("GET /containers/{id}/json", "container.inspect", Action::Inspect).for_logs()
+    },
+    watch("GET /containers/{id}/logs", "container.logs", Action::Logs).for_logs(),
     watch("GET /containers/{id}/top", "container.top", Action::Top),
     watch("GET /containers/{id}/stats", "container.stats", Action::Stats),
     watch("POST /containers/{id}/resize", "container.resize", Action::Accompany),

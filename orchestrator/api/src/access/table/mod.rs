@@ -30,6 +30,8 @@ pub struct Route {
     pub fields: Option<(&'static str, Role)>,
     /// Whether the token of `--read-token-file` may call it.
     pub is_for_read_token: bool,
+    /// Whether a viewer with the grant for logs may call it.
+    pub is_for_logs: bool,
     /// What it does, if a manager carries it to a container on another node.
     pub remote: Option<Action>,
 }
@@ -87,6 +89,7 @@ const fn route(pattern: &'static str, role: Role, action: &'static str, effect: 
         target: None,
         fields: None,
         is_for_read_token: false,
+        is_for_logs: false,
         remote: None,
     }
 }
@@ -122,6 +125,13 @@ impl Route {
     const fn with_read_token(self) -> Self {
         Self {
             is_for_read_token: true,
+            ..self
+        }
+    }
+
+    const fn for_logs(self) -> Self {
+        Self {
+            is_for_logs: true,
             ..self
         }
     }

@@ -9,7 +9,9 @@ pub(super) const ROUTES: &[Route] = &[
     read("GET /view", Viewer, "ui.view"),
     read("GET /details/node/{id}", Viewer, "node.inspect"),
     read("GET /details/service/{id}", Viewer, "service.inspect").of(Service),
-    read("GET /logs/{id}", Deployer, "service.logs").of(Service),
+    read("GET /logs/{id}", Deployer, "service.logs")
+        .of(Service)
+        .for_logs(),
     change("POST /services/{id}/restart", Deployer, "service.restart").of(Service),
     change("POST /services/{id}/scale", Deployer, "service.scale").of(Service),
     change("POST /services/{id}/rollback", Deployer, "service.rollback").of(Service),

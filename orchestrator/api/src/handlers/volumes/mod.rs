@@ -125,20 +125,47 @@ async fn act(
 }
 
 /// `GET /orch/volumes`. With `live=true`, the nodes are asked for their copies and sizes.
-async fn list(State(api): State<Api>, params: Params) -> Result<Json<orch::Volumes>, ApiError> {
-    let (volumes, errors) = collect(&api.manager()?, "", params.truth("live")?).await;
-    let volumes = volumes.into_values().collect();
+async fn list(
+    State(api): State<Api>,
+    caller: Caller,
+    params: Params,
+) -> Result<Json<orch::Volumes>, ApiError> {
+    let manager = api.manager()?;
+    let (volumes, errors) = collect(&manager, "", params.truth("live")?).await;
+    let volumes = visible(&manager, &caller, volumes.into_values());
     Ok(Json(orch::Volumes { volumes, errors }))
 }
 
 /// `GET /orch/volumes/{name}`, likewise.
 async fn inspect(
     State(api): State<Api>,
+    caller: Caller,
     Path(name): Path,
     params: Params,
 ) -> Result<Json<orch::Volume>, ApiError> {
-    let (mut volumes, _) = collect(&api.manager()?, &name, params.truth("live")?).await;
-    Ok(Json(volumes.remove(&name).ok_or_else(|| not_found(&name))?))
+    let manager = api.manager()?;
+    let (mut volumes, _) = collect(&manager, &name, params.truth("live")?).await;
+    let found = visible(&manager, &caller, volumes.remove(&name)).pop();
+    Ok(Json(found.ok_or_else(|| not_found(&name))?))
+}
+
+/// The caller's own volumes, without the services of other stacks.
+fn visible(
+    manager: &Control,
+    caller: &Caller,
+    volumes: impl IntoIterator<Item = orch::Volume>,
+) -> Vec<orch::Volume> {
+    let state = manager.state();
+    let is_own = caller.actor().volume_filter(&state);
+    let mut own = Vec::from_iter(volumes.into_iter().filter(|volume| is_own(&volume.name)));
+    for volume in &mut own {
+        volume.services.retain(|name| {
+            state
+                .service_by_name(name)
+                .is_none_or(|user| caller.scope().has(&user.spec.labels))
+        });
+    }
+    own
 }
 
 fn not_found(name: &str) -> ApiError {

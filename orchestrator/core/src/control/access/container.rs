@@ -4,7 +4,7 @@
 //! Structs are taken apart without `..`, so that the compiler asks about each new field.
 
 use super::stack::Stack;
-use super::{Verdict, needs_grant, needs_operator, refuse_if};
+use super::verdict::{Verdict, all, needs_edit, needs_grant, refuse_setting};
 use crate::control::ControlError;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::Parsed;
@@ -78,38 +78,29 @@ impl Stack<'_> {
             capability_drop: _,
             no_new_privileges: _,
         } = spec;
-        self.check_image(spec)?;
-        self.check_labels(&field("Labels"), labels)?;
-        check_options(labels)?;
-        mounts
-            .iter()
-            .try_for_each(|mount| self.check_mount(service, mount))?;
-        files
-            .iter()
-            .try_for_each(|file| self.check_file_mount(file))?;
-        capability_add
-            .iter()
-            .try_for_each(|name| check_capability(name))?;
-        check_ulimits(ulimits)?;
-        let is_changed = !matches!(seccomp, None | Some(Seccomp::Default));
-        refuse_if(
-            is_changed,
-            field("Privileges.Seccomp"),
-            "another seccomp profile",
-        )?;
-        let is_changed = !matches!(apparmor, None | Some(AppArmor::Default));
-        refuse_if(
-            is_changed,
-            field("Privileges.AppArmor"),
-            "disabling AppArmor",
-        )?;
-        let is_changed = *selinux != SelinuxContext::default();
-        refuse_if(
-            is_changed,
-            field("Privileges.SELinuxContext"),
-            "another SELinux context",
-        )?;
-        refuse_if(*oom_score_adj < 0, field("OomScoreAdj"), "a negative value")
+        let has_seccomp = !matches!(seccomp, None | Some(Seccomp::Default));
+        let has_apparmor = !matches!(apparmor, None | Some(AppArmor::Default));
+        let has_selinux = *selinux != SelinuxContext::default();
+        let settings = [
+            (has_seccomp, "Privileges.Seccomp", "another seccomp profile"),
+            (has_apparmor, "Privileges.AppArmor", "disabling AppArmor"),
+            (
+                has_selinux,
+                "Privileges.SELinuxContext",
+                "another SELinux context",
+            ),
+            (*oom_score_adj < 0, "OomScoreAdj", "a negative value"),
+        ];
+        all([
+            self.check_image(spec),
+            self.check_labels(&field("Labels"), labels),
+            check_options(labels),
+            all(mounts.iter().map(|mount| self.check_mount(service, mount))),
+            all(files.iter().map(|file| self.check_file_mount(file))),
+            all(capability_add.iter().map(|name| check_capability(name))),
+            all(ulimits.iter().map(check_ulimit)),
+            all(settings.map(|(is_used, name, what)| refuse_setting(is_used, field(name), what))),
+        ])
     }
 
     fn check_image(&self, spec: &ContainerSpec) -> Verdict {
@@ -118,7 +109,13 @@ impl Stack<'_> {
         let is_local = image.bytes().all(|byte| byte.is_ascii_hexdigit())
             || image.starts_with("sha256:")
             || repository.starts_with("orchd.internal/");
-        refuse_if(is_local, field("Image"), "an image by its local ID")?;
+        if is_local {
+            return Err(needs_edit(
+                field("Image"),
+                "an image by its local ID",
+                "use its name",
+            ));
+        }
         let pushed = self.deployer.state.pushed_image(&spec.image_ref());
         let mut names = pushed.iter().flat_map(|it| &it.names).peekable();
         if names.peek().is_none() || names.any(|it| self.deployer.check_image_name(it).is_ok()) {
@@ -139,7 +136,17 @@ impl Stack<'_> {
             read_only: _,
         } = mount;
         match source {
-            MountSource::Bind { .. } => Err(needs_operator(field("Mounts"), "a bind mount")),
+            MountSource::Bind { path, .. } => {
+                let edit = match path.as_str() {
+                    "/etc/localtime" | "/etc/timezone" => "set the environment variable TZ instead",
+                    _ => "use a named volume, a config or a secret",
+                };
+                Err(needs_edit(
+                    field("Mounts"),
+                    format!("a bind mount of {path}"),
+                    edit,
+                ))
+            }
             MountSource::Tmpfs {
                 size_bytes: _,
                 mode: _,
@@ -155,19 +162,22 @@ impl Stack<'_> {
             } => {
                 let is_plain = matches!(driver.as_deref(), None | Some("" | "local"));
                 let config = field("Mounts.VolumeOptions.DriverConfig");
-                refuse_if(
-                    !is_plain || !options.is_empty(),
-                    config,
-                    "a volume driver or device",
-                )?;
                 let of_labels = field("Mounts.VolumeOptions.Labels");
-                self.check_labels(&of_labels, labels)?;
-                for key in labels.keys().filter(|key| key.starts_with(RESERVED)) {
-                    let is_known = VOLUME_LABELS.contains(&key.as_str());
-                    refuse_if(!is_known, format!("{of_labels}.{key}"), "this label")?;
-                }
-                let mut names = name.iter().map(|name| expand(name, service));
-                names.try_for_each(|name| self.check_volume(&field("Mounts.Source"), &name))
+                let reserved = labels.keys().filter(|key| key.starts_with(RESERVED));
+                let names = name.iter().map(|name| expand(name, service));
+                all([
+                    refuse_setting(
+                        !is_plain || !options.is_empty(),
+                        config,
+                        "a volume driver or device",
+                    ),
+                    self.check_labels(&of_labels, labels),
+                    all(reserved.map(|key| {
+                        let is_known = VOLUME_LABELS.contains(&key.as_str());
+                        refuse_setting(!is_known, format!("{of_labels}.{key}"), "this label")
+                    })),
+                    all(names.map(|name| self.check_volume(&field("Mounts.Source"), &name))),
+                ])
             }
         }
     }
@@ -192,42 +202,53 @@ impl Stack<'_> {
         let Some(file) = foreign else {
             return Ok(());
         };
-        let (list, granted) = match file.kind {
-            FileKind::Secret => ("Secrets", &deployer.grants.secrets),
-            FileKind::Config => ("Configs", &deployer.grants.configs),
-        };
+
         // Replaced content is kept as NAME.NUMBER, for rollbacks.
         let former = file.spec.name.rsplit_once('.').filter(|_| file.is_replaced);
-        let (kind, name) = (
-            file.kind.as_str(),
-            former.map_or(&*file.spec.name, |it| it.0),
-        );
+        self.check_file_grant(file.kind, former.map_or(&*file.spec.name, |it| it.0))
+    }
+
+    /// A missing file counts as the stack's if the deployer could create it.
+    pub(super) fn check_external_file(&self, kind: FileKind, name: &str) -> Verdict {
+        let is_own = match self.deployer.state.file_by_name(kind, name) {
+            Some(file) => self.deployer.owns(&file.spec.labels),
+            None => self.check_name("", name).is_ok(),
+        };
+        match is_own {
+            true => Ok(()),
+            false => self.check_file_grant(kind, name),
+        }
+    }
+
+    fn check_file_grant(&self, kind: FileKind, name: &str) -> Verdict {
+        let (list, granted) = match kind {
+            FileKind::Secret => ("Secrets", &self.deployer.grants.secrets),
+            FileKind::Config => ("Configs", &self.deployer.grants.configs),
+        };
+        let kind = kind.as_str();
         match granted.contains(name) {
             true => Ok(()),
             false => Err(needs_grant(
                 field(list),
-                &format!("the {kind} {name} of another stack"),
+                &format!("the {kind} {name} from outside the stack"),
                 &format!("--{kind} {name}"),
             )),
         }
     }
 }
 
-fn check_ulimits(ulimits: &[Ulimit]) -> Verdict {
-    for Ulimit { name, .. } in ulimits {
-        let is_priority = PRIORITY_LIMITS
-            .iter()
-            .any(|it| name.eq_ignore_ascii_case(it));
-        refuse_if(is_priority, field("Ulimits"), format!("the limit {name}"))?;
-    }
-    Ok(())
+fn check_ulimit(Ulimit { name, .. }: &Ulimit) -> Verdict {
+    let is_priority = PRIORITY_LIMITS
+        .iter()
+        .any(|limit| name.eq_ignore_ascii_case(limit));
+    refuse_setting(is_priority, field("Ulimits"), format!("the limit {name}"))
 }
 
 fn check_capability(name: &str) -> Verdict {
     let upper = name.to_ascii_uppercase();
     let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
     let is_default = DEFAULT_CAPABILITIES.split(' ').any(|known| known == bare);
-    refuse_if(
+    refuse_setting(
         !is_default,
         field("CapabilityAdd"),
         format!("the capability {name}"),
@@ -258,7 +279,7 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
             Some("" | "=true" | ":true")
         )
     };
-    let mut refused = [
+    let refused = [
         (*privileged, PRIVILEGED, "a privileged container"),
         (!devices.is_empty(), DEVICES, "a device of the host"),
         (gpus.is_some(), GPUS, "a device of the host"),
@@ -270,9 +291,8 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         (*engine_socket, ENGINE_SOCKET, "the engine's socket"),
         (api_role.is_some(), API_ROLE, "a socket of the API"),
         (*http_proxy, PROXY, "access to the keys of all certificates"),
-    ]
-    .into_iter();
-    refused.try_for_each(|(is_used, label, what)| {
-        refuse_if(is_used, field(&format!("Labels.{label}")), what)
-    })
+    ];
+    all(refused.map(|(is_used, label, what)| {
+        refuse_setting(is_used, field(&format!("Labels.{label}")), what)
+    }))
 }

@@ -9,22 +9,40 @@ mod service;
 mod stack;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use serde::{Deserialize, Serialize};
 
 pub use service::drop_short_aliases;
 use stack::Deployer;
+use verdict::{Verdict, all, forbidden, needs_operator};
 
 use super::{Command, ControlError, VolumeCommand};
 use crate::cluster_backup::separation;
 use crate::ids::{ServiceId, TokenId};
+use crate::objects::operation::Request;
 use crate::objects::task::TaskOwner;
 use crate::objects::token::{Rights, Role};
-use crate::objects::{Artifact, ImageRef, Service, ServiceSpec, Task};
+use crate::objects::{Artifact, FileKind, ImageRef, NetworkSpec, Service, ServiceSpec, Task};
 use crate::store::State;
 use crate::time::Timestamp;
 
-type Verdict = Result<(), ControlError>;
+/// Something that a deployment is going to create or use.
+#[derive(Debug, Clone, Copy)]
+pub enum StackPart<'a> {
+    /// The stack's own name.
+    Name,
+    /// A service, as for [`Actor::authorize_draft`].
+    Service(&'a ServiceSpec),
+    /// A network that it creates.
+    Network(&'a NetworkSpec),
+    /// The name of a secret or config that it creates.
+    File(&'a str),
+    /// The name of one that must exist.
+    ExternalFile(FileKind, &'a str),
+    /// The name of an image that it pushes.
+    Image(&'a str),
+}
 
 /// On whose behalf a command runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +69,17 @@ impl Actor {
 
     /// Fails unless the caller may run this command.
     pub fn authorize(&self, state: &State, now: Timestamp, command: &Command) -> Verdict {
-        let is_valid = |id: &TokenId| state.token(id).is_some_and(|it| !it.is_expired(now));
-        if !self.token.iter().all(is_valid) {
-            let reason = "the token was revoked or has expired";
-            return Err(ControlError::PermissionDenied(reason.to_owned()));
+        if let Some(id) = &self.token {
+            let Some(token) = state.token(id).filter(|token| !token.is_expired(now)) else {
+                let reason = "the token was revoked or has expired";
+                return Err(ControlError::PermissionDenied(reason.to_owned()));
+            };
+            // Its grants may have changed since the request began.
+            let current = Self {
+                token: None,
+                rights: token.rights.clone(),
+            };
+            return current.authorize(state, now, command);
         }
         let (role, needed) = (self.rights.role, lowest_role(state, command));
         if !role.includes(needed) {
@@ -82,14 +107,41 @@ impl Actor {
     pub fn authorize_draft(&self, state: &State, spec: &ServiceSpec) -> Verdict {
         self.as_deployer(state, |deployer| {
             let stack = deployer.of(&spec.labels)?;
-            stack.check_draft(spec)?;
             if spec.networks().is_empty() {
-                return Ok(());
+                return stack.check_draft(spec);
             }
-            stack.check_networks(spec)?;
             let old = state.service_by_name(&spec.name);
-            stack.check_new_aliases(old.map(AsRef::as_ref), spec)
+            all([
+                stack.check_draft(spec),
+                stack.check_networks(spec),
+                stack.check_new_aliases(old.map(AsRef::as_ref), spec),
+            ])
         })
+    }
+
+    /// Fails if the caller could not deploy a part of a stack.
+    pub fn authorize_part(&self, state: &State, stack: &str, part: StackPart<'_>) -> Verdict {
+        self.as_deployer(state, |deployer| {
+            let stack = deployer.stack(Some(stack))?;
+            match part {
+                StackPart::Name => Ok(()),
+                StackPart::Service(spec) => {
+                    self.authorize_draft(state, spec)?;
+                    let old = state.service_by_name(&spec.name);
+                    old.map_or(Ok(()), |old| deployer.check_existing(old))
+                }
+                StackPart::Network(spec) => deployer.check_network(spec),
+                StackPart::File(name) => stack.check_name("Name", name),
+                StackPart::ExternalFile(kind, name) => stack.check_external_file(kind, name),
+                StackPart::Image(name) => deployer.check_push(name),
+            }
+        })
+    }
+
+    /// A test for the names of the volumes that the caller may list.
+    pub fn volume_filter<'a>(&'a self, state: &'a State) -> impl Fn(&str) -> bool + 'a {
+        let deployer = Deployer::new(state, &self.rights);
+        move |name| self.rights.role != Role::Deployer || deployer.check_any_volume(name).is_ok()
     }
 
     /// Fails unless the caller may run processes in a task. A task keeps the spec that it was made
@@ -163,7 +215,11 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::RemoveFile(_)
         | Command::PutArtifact(_)
         | Command::RemoveImage(_)
-        | Command::Volume(VolumeCommand::Remove(_)) => Role::Deployer,
+        | Command::Volume(
+            VolumeCommand::Remove(_)
+            | VolumeCommand::Backup { .. }
+            | VolumeCommand::Enqueue(Request::Backup { .. }),
+        ) => Role::Deployer,
         Command::Ban(_) => Role::Bouncer,
         // A manager has all keys.
         Command::UpdateNode { id, spec, .. }
@@ -220,6 +276,10 @@ impl Deployer<'_> {
             }
             Command::RemoveImage(name) => self.check_push(name),
             Command::Volume(VolumeCommand::Remove(name)) => self.check_any_volume(name),
+            Command::Volume(
+                VolumeCommand::Backup { name, repository }
+                | VolumeCommand::Enqueue(Request::Backup { name, repository }),
+            ) => self.check_backup(name, repository.as_deref()),
             Command::Volume(_)
             | Command::Rebalance(_)
             | Command::Backup(_)
@@ -236,8 +296,10 @@ impl Deployer<'_> {
 
     fn check_change(&self, old: Option<&Service>, new: &ServiceSpec, has_login: bool) -> Verdict {
         old.map_or(Ok(()), |old| self.check_existing(old))?;
-        self.check_service(new)?;
-        self.of(&new.labels)?.check_new_aliases(old, new)?;
+        all([
+            self.check_service(new),
+            self.of(&new.labels)?.check_new_aliases(old, new),
+        ])?;
         let kept = old.filter(|old| old.credentials.is_some() && !has_login);
         match kept.is_none_or(|old| has_same_repository(&old.spec, new)) {
             true => Ok(()),
@@ -258,31 +320,4 @@ fn has_same_repository(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 fn service<'a>(state: &'a State, id: &ServiceId) -> Result<&'a Service, ControlError> {
     let found = state.service(id).map(AsRef::as_ref);
     found.ok_or_else(|| ControlError::not_found("service", id))
-}
-
-fn forbidden(field: impl Into<String>, reason: impl Into<String>) -> ControlError {
-    ControlError::Forbidden {
-        field: field.into(),
-        reason: reason.into(),
-    }
-}
-
-fn needs_operator(field: impl Into<String>, what: impl std::fmt::Display) -> ControlError {
-    forbidden(field, format!("{what} needs the role operator"))
-}
-
-/// Refuses `what`, which a token could use if it had been created with `flag`.
-fn needs_grant(field: impl Into<String>, what: &str, flag: &str) -> ControlError {
-    forbidden(
-        field,
-        format!("{what} needs a token with {flag}, or the role operator"),
-    )
-}
-
-/// Refuses a field if it is used.
-fn refuse_if(is_used: bool, field: impl Into<String>, what: impl std::fmt::Display) -> Verdict {
-    match is_used {
-        true => Err(needs_operator(field, what)),
-        false => Ok(()),
-    }
 }

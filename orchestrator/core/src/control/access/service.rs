@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
-use super::stack::Stack;
-use super::{Verdict, needs_grant, needs_operator, refuse_if};
+use super::stack::{Stack, own_repository};
+use super::verdict::{Verdict, all, needs_edit, needs_grant, refuse_if, refuse_setting};
 use crate::allocate::AUTOMATIC_PORTS;
 use crate::ids::NetworkId;
 use crate::objects::ServiceOptions;
@@ -43,20 +43,20 @@ impl Stack<'_> {
             update: _,
             rollback: _,
         } = spec;
-        self.check_name("Name", name)?;
-        self.check_labels("Labels", labels)?;
-        labels
-            .keys()
-            .try_for_each(|key| self.check_option(key, labels))?;
-        self.check_traefik_labels(labels)?;
-        self.check_task(name, task)?;
-        // orchd leaves the add-on's schedules of all stacks to such a service.
-        refuse_if(
-            is_add_on(spec),
-            super::container::field("Image"),
-            "swarm-cronjob",
-        )?;
-        ports.iter().try_for_each(|port| self.check_port(port))
+        all([
+            self.check_name("Name", name),
+            self.check_labels("Labels", labels),
+            all(labels.keys().map(|key| self.check_option(key, labels))),
+            self.check_traefik_labels(labels),
+            self.check_task(name, task),
+            // orchd leaves the add-on's schedules of all stacks to such a service.
+            refuse_if(
+                is_add_on(spec),
+                super::container::field("Image"),
+                "swarm-cronjob",
+            ),
+            all(ports.iter().map(|port| self.check_port(port))),
+        ])
     }
 
     fn check_task(&self, service: &str, task: &TaskSpec) -> Verdict {
@@ -83,16 +83,26 @@ impl Stack<'_> {
             restart: _,
             force_update: _,
         } = task;
-        refuse_if(task.is_on_host(), NETWORKS, "the host network")?;
-        if let Some(LogDriver { name, options: _ }) = log_driver {
+        let on_host = task.is_on_host().then(|| {
+            Err(needs_edit(
+                NETWORKS,
+                "the host network",
+                "publish ports instead",
+            ))
+        });
+        let logging = log_driver.as_ref().map(|LogDriver { name, options: _ }| {
             let is_local = LOG_DRIVERS.contains(&name.as_str());
-            refuse_if(
+            refuse_setting(
                 !is_local,
                 "TaskTemplate.LogDriver",
                 format!("the log driver {name}"),
-            )?;
-        }
-        self.check_container(service, container)
+            )
+        });
+        all([
+            all(on_host),
+            all(logging),
+            self.check_container(service, container),
+        ])
     }
 
     fn check_option(&self, key: &str, labels: &Parsed<ServiceOptions>) -> Verdict {
@@ -135,6 +145,7 @@ impl Stack<'_> {
     }
 
     fn check_routes(&self, labels: &Parsed<ServiceOptions>) -> Verdict {
+        let mut refusals = Vec::new();
         for (port, options) in &labels.options().http {
             let HttpPort {
                 locations,
@@ -150,15 +161,15 @@ impl Stack<'_> {
                     .any(|granted| granted.includes(host))
                 {
                     let field = format!("Labels.{}{port}.hosts", http::PREFIX);
-                    return Err(needs_grant(
+                    refusals.push(Err(needs_grant(
                         field,
                         "this host name",
                         &format!("--hostname {host}"),
-                    ));
+                    )));
                 }
             }
         }
-        Ok(())
+        all(refusals)
     }
 
     /// Such labels can claim any free name, and lead it to any routed service.
@@ -194,12 +205,9 @@ impl Stack<'_> {
         if repository.is_empty() {
             return Ok(());
         }
-        let is_writable = self.check_name("", repository).is_ok();
-        refuse_if(
-            is_writable,
-            &field,
-            "a backup repository in a secret of the stack",
-        )?;
+        if self.check_name("", repository).is_ok() {
+            return Err(own_repository(&field));
+        }
         match self.deployer.grants.secrets.contains(repository) {
             true => Ok(()),
             false => Err(needs_grant(
@@ -238,8 +246,9 @@ impl Stack<'_> {
 
     pub(super) fn check_networks(&self, spec: &ServiceSpec) -> Verdict {
         let state = self.deployer.state;
+        let mut verdicts = Vec::new();
         if spec.needs_network() && spec.networks().is_empty() {
-            self.check_grant(state.ingress().map_or(INGRESS, |it| &it.spec.name))?;
+            verdicts.push(self.check_grant(state.ingress().map_or(INGRESS, |it| &it.spec.name)));
         }
         for config in spec.task.networks.iter().chain(&spec.networks) {
             let NetworkAttachmentConfig {
@@ -251,20 +260,20 @@ impl Stack<'_> {
             let Some(network) = state.network(target).filter(|_| self.is_shared(target)) else {
                 continue;
             };
-            self.check_grant(&network.spec.name)?;
-            let mut aliases = aliases
+            verdicts.push(self.check_grant(&network.spec.name));
+            let aliases = aliases
                 .iter()
                 .filter(|it| Some(it.as_str()) != short_name(spec));
-            aliases.try_for_each(|alias| self.check_dns_name(ALIASES, alias))?;
+            verdicts.push(all(aliases.map(|alias| self.check_dns_name(ALIASES, alias))));
             if let Some(name) = spec.task.container.options().name_of_replica(1) {
-                self.check_dns_name(REPLICA_NAME, &name)?;
+                verdicts.push(self.check_dns_name(REPLICA_NAME, &name));
             }
             if let Some(hostname) = &spec.task.container.hostname {
                 let hostname = super::container::expand(hostname, &spec.name);
-                self.check_dns_name(&super::container::field("Hostname"), &hostname)?;
+                verdicts.push(self.check_dns_name(&super::container::field("Hostname"), &hostname));
             }
         }
-        Ok(())
+        all(verdicts)
     }
 
     /// A service keeps a short alias that an operator has given it on a shared network, but cannot
@@ -278,7 +287,7 @@ impl Stack<'_> {
                     .iter()
                     .any(|it| is_new_short_alias(old, new, &config.target, it))
         });
-        refuse_if(
+        refuse_setting(
             is_new,
             ALIASES,
             "an alias without the stack's name on a shared network",
@@ -313,9 +322,10 @@ impl Stack<'_> {
             .iter()
             .fold(name.to_owned(), |name, it| name.replace(it, ""));
         if rest.contains(['.', '{']) {
-            return Err(needs_operator(
+            return Err(needs_edit(
                 field,
                 format!("the name {name} on a shared network"),
+                format!("use one without dots that begins with {}_", self.name),
             ));
         }
         self.check_prefix(field, name, "_-")

@@ -6,16 +6,19 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use super::{Verdict, forbidden, needs_grant, refuse_if};
-use crate::control::ControlError;
+use super::verdict::{
+    Verdict, all, needs_edit, needs_grant, needs_operator, refuse, refuse_if, refuse_setting,
+};
+use crate::control::{ControlError, MissingRight};
 use crate::ids::FileId;
 use crate::network::policy::name_in_rules;
 use crate::objects::mount::MountSource;
 use crate::objects::net::is_any;
 use crate::objects::options::volumes::REPOSITORY;
-use crate::objects::token::{Grants, OWNER_LABELS, Rights, STACK, Scope, stack_of};
-use crate::objects::{ImageRef, Labels, NetworkSpec, Service, ServiceSpec};
+use crate::objects::token::{Grants, OWNER_LABELS, Rights, STACK, Scope, owner_of_file, stack_of};
+use crate::objects::{FileKind, ImageRef, Labels, NetworkSpec, Service, ServiceSpec};
 use crate::store::State;
+use crate::volume_binding::Group;
 
 /// Labels that tools trust because orchd or the engine sets them.
 const SYSTEM_LABELS: [&str; 2] = ["com.orchd.", "com.docker.swarm."];
@@ -56,12 +59,27 @@ impl<'a> Deployer<'a> {
                 deployer: self,
                 name,
             }),
-            Some(name) => Err(needs_grant(
-                field,
-                "another stack",
-                &format!("--stack {name}"),
-            )),
-            None => Err(super::needs_operator(field, "an object outside of stacks")),
+            Some(name) => {
+                let own = self.own_names();
+                let what = format!(
+                    "use {own} as the name of the stack or project (compose -p). The name {name}"
+                );
+                Err(needs_grant(field, &what, &format!("--stack {name}")))
+            }
+            None => {
+                let edit = format!(
+                    "deploy it in a stack, or set this label to {}",
+                    self.own_names()
+                );
+                Err(needs_edit(field, "an object outside of stacks", edit))
+            }
+        }
+    }
+
+    fn own_names(&self) -> String {
+        match &self.scope {
+            Scope::Stacks(names) => Vec::from_iter(names.iter().map(String::as_str)).join(" or "),
+            Scope::AllStacks | Scope::Cluster => "any name".to_owned(),
         }
     }
 
@@ -103,6 +121,48 @@ impl<'a> Deployer<'a> {
         )
     }
 
+    /// A backup also saves volumes of the same group, pauses their tasks and runs their hooks.
+    pub(super) fn check_backup(&self, name: &String, repository: Option<&str>) -> Verdict {
+        let group = Group::of(self.state, [name]);
+        let mut volumes = group.volumes();
+        if volumes.any(|volume| self.check_any_volume(&volume.name).is_err())
+            || group
+                .services(self.state)
+                .iter()
+                .any(|user| !self.owns(&user.spec.labels))
+        {
+            return Err(needs_operator(
+                "Name",
+                format!("the volume {name}, which another stack uses,"),
+            ));
+        }
+        let users = group
+            .services(self.state)
+            .into_iter()
+            .map(|user| self.check_existing(user));
+        all(users.chain(repository.map(|secret| self.check_repository("repository", secret))))
+    }
+
+    /// Nodes run restic as root with the settings in the repository's secret, so the deployer must
+    /// not be able to write it.
+    fn check_repository(&self, field: &str, secret: &str) -> Verdict {
+        let file = self.state.file_by_name(FileKind::Secret, secret);
+        let is_writable = file
+            .is_none_or(|file| self.scope.has_stack(owner_of_file(&file.spec.labels)))
+            && self.in_any_stack(secret, |stack| stack.check_name("", secret));
+        if is_writable {
+            return Err(own_repository(field));
+        }
+        match self.grants.secrets.contains(secret) {
+            true => Ok(()),
+            false => Err(needs_grant(
+                field,
+                "this repository",
+                &format!("--secret {secret}"),
+            )),
+        }
+    }
+
     /// Fails unless a pushed image with this name is the deployer's.
     pub(super) fn check_image_name(&self, name: &str) -> Verdict {
         let repository = ImageRef::parse(name).repository;
@@ -116,7 +176,8 @@ impl<'a> Deployer<'a> {
         {
             return Ok(());
         }
-        let what = format!("the image name {repository}, which does not begin with STACK-,");
+        let what =
+            format!("begin the image's name with the stack's and \"-\". The name {repository}");
         Err(needs_grant(
             "Image",
             &what,
@@ -140,39 +201,47 @@ impl<'a> Deployer<'a> {
 
     pub(super) fn check_service(&self, spec: &ServiceSpec) -> Verdict {
         let stack = self.of(&spec.labels)?;
-        stack.check_draft(spec)?;
+
         let parent = name_in_rules(&spec.name, &spec.labels);
         let parent = self
             .state
             .service_by_name(parent)
             .filter(|it| it.spec.name != spec.name);
         let is_foreign = parent.is_some_and(|it| !self.owns(&it.spec.labels));
-        refuse_if(
-            is_foreign,
-            "Name",
-            "a one-off job of another stack's service",
-        )?;
-        stack.check_networks(spec)
+        all([
+            stack.check_draft(spec),
+            refuse_if(
+                is_foreign,
+                "Name",
+                "a one-off job of another stack's service",
+            ),
+            stack.check_networks(spec),
+        ])
     }
 
     /// Fails unless the deployer could have created a service. During an update, that includes the
     /// spec to which a failure would roll it back.
     pub(super) fn check_existing(&self, service: &Service) -> Verdict {
         let previous = service.previous_spec.as_deref();
-        let mut specs = [&service.spec]
+        let specs = [&service.spec]
             .into_iter()
             .chain(previous.filter(|_| service.is_updating()));
-        specs
-            .try_for_each(|spec| self.check_service(spec))
-            .map_err(|error| {
-                let ControlError::Forbidden { field, reason } = error else {
-                    return error;
-                };
-                forbidden(
-                    field,
-                    format!("in the current spec of the service, {reason}"),
-                )
-            })
+        let Err(error) = all(specs.map(|spec| self.check_service(spec))) else {
+            return Ok(());
+        };
+        refuse(error.into_missing_rights()?.into_iter().map(|right| {
+            // No edit of the deployer's would be accepted.
+            let needed = right
+                .grant
+                .as_ref()
+                .map_or("the role operator".to_owned(), |flag| {
+                    format!("a token with {flag}")
+                });
+            MissingRight {
+                reason: format!("in the current spec of the service, this needs {needed}"),
+                ..right
+            }
+        }))
     }
 
     pub(super) fn check_network(&self, spec: &NetworkSpec) -> Verdict {
@@ -188,16 +257,19 @@ impl<'a> Deployer<'a> {
             encrypted: _,
         } = spec;
         let stack = self.of(labels)?;
-        stack.check_name("Name", name)?;
-        stack.check_labels("Labels", labels)?;
-        refuse_if(*ingress, "Ingress", "the ingress network")?;
+
         // Hosts route the subnets of all networks, so a chosen one could capture their traffic.
         let is_chosen = ipam.iter().any(|range| !is_any(range.subnet));
-        refuse_if(is_chosen, "IPAM.Config", "choosing a subnet")
+        all([
+            stack.check_name("Name", name),
+            stack.check_labels("Labels", labels),
+            refuse_if(*ingress, "Ingress", "the ingress network"),
+            refuse_setting(is_chosen, "IPAM.Config", "a fixed subnet"),
+        ])
     }
 
     pub(super) fn check_file(&self, name: &str, labels: &Labels) -> Verdict {
-        let stack = self.of(labels)?;
+        let stack = self.stack(owner_of_file(labels))?;
         stack.check_name("Name", name)?;
         stack.check_labels("Labels", labels)?;
         // Nodes run restic as root with the settings in such a secret.
@@ -226,6 +298,15 @@ impl<'a> Deployer<'a> {
     }
 }
 
+/// Refuses a backup repository whose secret the deployer could write.
+pub(super) fn own_repository(field: &str) -> ControlError {
+    needs_edit(
+        field,
+        "a backup repository in a secret of the stack",
+        "name a secret that an admin has created and granted",
+    )
+}
+
 impl Stack<'_> {
     /// Fails unless a name has the form `STACK_NAME`.
     pub(super) fn check_name(&self, field: &str, name: &str) -> Verdict {
@@ -243,8 +324,10 @@ impl Stack<'_> {
             let rest = name.strip_prefix(stack);
             rest.is_some_and(|rest| rest.starts_with(|c| separators.contains(c)))
         };
-        let what = format!("the name {name}, which does not begin with {stack}_,");
-        refuse_if(!is_in(known, stack), field, what)?;
+        if !is_in(known, stack) {
+            let edit = format!("use the default name, or one such as {stack}_{name}");
+            return Err(needs_edit(field, format!("the name {name}"), edit));
+        }
         let known = known.to_lowercase();
         let mut longer = self
             .deployer
@@ -253,11 +336,14 @@ impl Stack<'_> {
             .filter(|it| it.len() >= stack.len());
         let is_taken =
             longer.any(|other| is_in(&known, other) || (is_open && other.starts_with(&known)));
-        refuse_if(
-            is_taken,
-            field,
-            format!("the name {name}, which fits another stack,"),
-        )
+        match is_taken {
+            true => Err(needs_edit(
+                field,
+                format!("the name {name}, which fits another stack,"),
+                "choose another one",
+            )),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn check_volume(&self, field: &str, name: &str) -> Verdict {
@@ -287,10 +373,10 @@ impl Stack<'_> {
 
     /// Refuses labels with which an object would pass for another stack's, or for orchd's own.
     pub(super) fn check_labels(&self, field: &str, labels: &Labels) -> Verdict {
-        labels.iter().try_for_each(|(key, value)| {
+        all(labels.iter().map(|(key, value)| {
             let is_forged = SYSTEM_LABELS.iter().any(|prefix| key.starts_with(prefix))
                 || (OWNER_LABELS.contains(&key.as_str()) && value != self.name);
-            refuse_if(is_forged, format!("{field}.{key}"), "this label")
-        })
+            refuse_setting(is_forged, format!("{field}.{key}"), "this label")
+        }))
     }
 }

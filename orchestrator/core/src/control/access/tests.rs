@@ -1,5 +1,6 @@
 //! What a deployer of the stack `shop` can and cannot do beside the stacks `blog` and `shop_eu`.
 
+mod grants;
 mod specs;
 
 use std::collections::BTreeSet;
@@ -98,8 +99,16 @@ impl Scene {
             .authorize(&self.world.state, self.world.now, command)
         {
             Ok(()) => String::new(),
-            Err(ControlError::Forbidden { field, reason }) => {
-                assert!(reason.contains("role"), "{reason}");
+            Err(ControlError::Forbidden {
+                field,
+                reason,
+                grant,
+                ..
+            }) => {
+                assert!(
+                    reason.contains(grant.as_deref().unwrap_or("role")),
+                    "{reason}"
+                );
                 field
                     .replace("TaskTemplate.", "")
                     .replace("ContainerSpec.", "")

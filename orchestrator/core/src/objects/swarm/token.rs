@@ -26,6 +26,16 @@ pub fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK).map(String::as_str)
 }
 
+/// The stack that may change a secret or config. The record that `compose down` leaves has only
+/// the project's label, because it must outlive the stack.
+pub fn owner_of_file(labels: &Labels) -> Option<&str> {
+    let [_, project] = OWNER_LABELS;
+    let of_record = labels
+        .get(project)
+        .filter(|_| labels.contains_key("orchctl.compose.mounts"));
+    stack_of(labels).or(of_record.map(String::as_str))
+}
+
 /// An API token. Level 4.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
@@ -35,7 +45,7 @@ pub struct Token {
     pub meta: Meta,
     /// Unique name.
     pub name: String,
-    /// What its holder may do. This never changes.
+    /// What its holder may do. Its role never changes.
     pub rights: Rights,
     /// The hash of its secret.
     pub secret: Digest,
@@ -61,7 +71,7 @@ pub struct Rights {
     pub role: Role,
     /// The stacks of a viewer or deployer; empty for all.
     pub stacks: BTreeSet<String>,
-    /// What a deployer may use outside its stacks.
+    /// What it may do beyond its role.
     pub grants: Grants,
 }
 
@@ -73,6 +83,20 @@ impl Rights {
             stacks: BTreeSet::new(),
             grants: Grants::default(),
         }
+    }
+
+    /// Whether it may read the logs of the tasks that it sees.
+    pub fn may_read_logs(&self) -> bool {
+        self.grants.logs || self.role.includes(Role::Deployer)
+    }
+
+    /// Whether it has lost nothing of its `former` stacks and grants.
+    pub fn includes(&self, former: &Self) -> bool {
+        let has_stacks = self.stacks.is_empty()
+            || (!former.stacks.is_empty() && self.stacks.is_superset(&former.stacks));
+        self.role == former.role
+            && has_stacks
+            && self.grants.flags().is_superset(&former.grants.flags())
     }
 
     /// The objects that these rights cover.
@@ -112,7 +136,7 @@ impl Scope {
     }
 }
 
-/// What a deployer may use, but not change.
+/// What a deployer may use but not change, and what a viewer may also read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grants {
     /// Networks to join, by name.
@@ -131,6 +155,56 @@ pub struct Grants {
     /// Whether it may set `traefik.*` labels while the HTTP proxy follows them. Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub traefik_labels: bool,
+    /// Whether a viewer may read logs. Level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
+}
+
+impl Grants {
+    /// Each grant as users write it, such as `--port 80/tcp`.
+    pub fn flags(&self) -> BTreeSet<String> {
+        let Self {
+            networks,
+            secrets,
+            configs,
+            images,
+            ports,
+            hosts,
+            traefik_labels,
+            logs,
+        } = self;
+        let mut flags = BTreeSet::new();
+        for (kind, names) in [
+            ("network", networks),
+            ("secret", secrets),
+            ("config", configs),
+            ("image", images),
+        ] {
+            flags.extend(names.iter().map(|name| format!("--{kind} {name}")));
+        }
+        flags.extend(ports.iter().map(|range| format!("--port {range}")));
+        flags.extend(hosts.iter().map(|host| format!("--hostname {host}")));
+        flags.extend(traefik_labels.then(|| "--traefik-labels".to_owned()));
+        flags.extend(logs.then(|| "--logs".to_owned()));
+        flags
+    }
+
+    /// These grants without the `removed` ones, and then with the `added` ones.
+    #[must_use]
+    pub fn changed(&self, removed: &Self, added: &Self) -> Self {
+        let ports = |grants: &Self| BTreeSet::from_iter(grants.ports.iter().copied());
+        Self {
+            networks: &(&self.networks - &removed.networks) | &added.networks,
+            secrets: &(&self.secrets - &removed.secrets) | &added.secrets,
+            configs: &(&self.configs - &removed.configs) | &added.configs,
+            images: &(&self.images - &removed.images) | &added.images,
+            ports: Vec::from_iter(&(&ports(self) - &ports(removed)) | &ports(added)),
+            hosts: &(&self.hosts - &removed.hosts) | &added.hosts,
+            traefik_labels: (self.traefik_labels && !removed.traefik_labels)
+                || added.traefik_labels,
+            logs: (self.logs && !removed.logs) || added.logs,
+        }
+    }
 }
 
 /// Ports of one protocol, written as `PORT[-PORT][/PROTOCOL]`.

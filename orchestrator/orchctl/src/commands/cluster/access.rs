@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
 use orch_api_types::orch::{self, NewToken, RemoteApi, RemoteApiSpec, Rights, Token, TokenSpec};
 
-use crate::args::{ApiCommand, Audit, TokenCommand, TokenCreate};
+use crate::args::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
 use crate::client::{Client, Package, segment};
 use crate::commands::system::unix_time;
 use crate::commands::{each, fail_with, warn};
@@ -18,6 +18,7 @@ use crate::{output, view};
 pub async fn token(client: &Client, command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create(args) => create(client, *args).await,
+        TokenCommand::Update(args) => update(client, *args).await,
         TokenCommand::Ls { format, quiet } => {
             let tokens: Vec<Token> = client.get_orch("/tokens").json().await?;
             let rows = view::token_rows(&tokens, Timestamp::now());
@@ -40,6 +41,44 @@ pub async fn token(client: &Client, command: TokenCommand) -> Result<()> {
     }
 }
 
+async fn update(client: &Client, args: TokenUpdate) -> Result<()> {
+    let update = orch::TokenUpdate {
+        add: Rights {
+            role: String::new(),
+            stacks: args.stack_add,
+            networks: args.network_add,
+            ports: args.port_add,
+            secrets: args.secret_add,
+            configs: args.config_add,
+            images: args.image_add,
+            hosts: args.hostname_add,
+            traefik_labels: args.traefik_labels == Some(true),
+            logs: args.logs == Some(true),
+        },
+        remove: Rights {
+            role: String::new(),
+            stacks: args.stack_rm,
+            networks: args.network_rm,
+            ports: args.port_rm,
+            secrets: args.secret_rm,
+            configs: args.config_rm,
+            images: args.image_rm,
+            hosts: args.hostname_rm,
+            traefik_labels: args.traefik_labels == Some(false),
+            logs: args.logs == Some(false),
+        },
+        lifetime: args.expires.map(|lifetime| lifetime.0),
+        never_expires: args.no_expiry,
+    };
+    ensure!(
+        update != orch::TokenUpdate::default(),
+        "nothing to change: see \"orchctl token update --help\""
+    );
+    let call = client.post_orch(&format!("/tokens/{}", segment(&args.name)));
+    call.body(&update)?.done().await?;
+    Ok(output::line(&args.name)?)
+}
+
 async fn create(client: &Client, args: TokenCreate) -> Result<()> {
     let spec = TokenSpec {
         name: args.name,
@@ -53,6 +92,7 @@ async fn create(client: &Client, args: TokenCreate) -> Result<()> {
             ports: args.port,
             hosts: args.hostname,
             traefik_labels: args.traefik_labels,
+            logs: args.logs,
         },
         lifetime: args.expires.map(|lifetime| lifetime.0),
         certificate: args.context.is_some(),
@@ -60,6 +100,12 @@ async fn create(client: &Client, args: TokenCreate) -> Result<()> {
     let Some(path) = args.context else {
         return Ok(output::line(&request(client, &spec).await?.secret)?);
     };
+    ensure!(
+        !path.exists(),
+        "{} exists, so no token was created: remove the file, or name another one. To change or \
+         renew a token, use \"orchctl token update\"",
+        path.display()
+    );
     // Opened first: the key cannot be fetched again if the file turns out to be unwritable.
     let file = OpenOptions::new()
         .write(true)

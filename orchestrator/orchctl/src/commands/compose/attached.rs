@@ -94,6 +94,7 @@ pub async fn follow(
     let mut services = Vec::from_iter(cluster.services(project).await?.into_values());
     services.retain(|service| names.contains(&service.spec.name));
     let logs = ComposeLogs {
+        until: None,
         follow: true,
         since: Some(since.time.to_string()),
         ..ComposeLogs::default()

@@ -8,8 +8,9 @@ use orch_api_types::ServiceSpec;
 use orch_content::Digest;
 
 use super::Cluster;
+use super::images::Images;
 use crate::commands::fail_with;
-use crate::commands::stack::{objects, remade, resources};
+use crate::commands::stack::{objects, remade, resources, rights};
 use crate::model::Network;
 use crate::project::Project;
 use crate::stack::Stack;
@@ -42,6 +43,37 @@ impl Problems {
         self.note(last);
         Err(anyhow!(self.0.join("\n")))
     }
+}
+
+/// Fails with all rights that the caller lacks. [`run`] would report what it cannot see as missing.
+pub async fn rights(
+    cluster: &Cluster,
+    project: &Project,
+    stack: &Stack,
+    images: &Images<'_>,
+) -> Result<()> {
+    let Some(caller) = rights::limited_caller(&cluster.client).await else {
+        return Ok(());
+    };
+    let mut built = Vec::new();
+    for deployed in &stack.services {
+        if let Some(service) = project.services.get(project.name_of(&deployed.name))
+            && images.needs_build(service).await?
+        {
+            built.push(service.image.clone());
+        }
+    }
+    let key_of = |section: &str, name: &str| match section {
+        "services" => format!("services.{}", project.name_of(name)),
+        _ => project.key_of(section, name),
+    };
+    rights::check(
+        (&cluster.client, &caller),
+        (&project.name, stack),
+        built,
+        key_of,
+    )
+    .await
 }
 
 /// With `frees_ports`, conflicts with the ports of deployed services may yet go away.

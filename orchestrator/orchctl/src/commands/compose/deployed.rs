@@ -33,7 +33,7 @@ pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolume
     let call = cluster
         .client
         .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
-    let call = call.query("prefixed", "1");
+    let call = call.query("prefixed", "1").query("permitted", "1");
     Ok(call.query("names", &names.join(",")).json().await?)
 }
 

@@ -8,6 +8,7 @@ use orch_api_types::ServiceSpec;
 use serde_json::{Value, json};
 
 use crate::client::{Client, segment};
+use crate::commands::stack::rights::limited_caller;
 use crate::model::{Network, Node};
 use crate::output;
 use crate::project::{ANONYMOUS, ONE_OFF, PROJECT};
@@ -33,10 +34,10 @@ pub async fn former_volumes(
         .get("/containers/json")
         .query("all", "1")
         .query("filters", &filters);
-    let mut containers: Vec<Value> = match listed.json().await {
+    let mut containers: Vec<Value> = match limited_caller(client).await {
         // A deployer has no containers outside of its tasks.
-        Err(error) if error.is_forbidden() => Vec::new(),
-        listed => listed?,
+        Some(_) => Vec::new(),
+        None => listed.json().await?,
     };
     // Tasks have the label too, as do all containers of images that Compose has built.
     containers.retain(|container| {

@@ -299,6 +299,7 @@ async fn follow_logs(cluster: &Cluster, services: &[String], args: &ComposeLogs)
         no_trunc: false,
         raw: args.no_log_prefix,
         since: args.since.clone(),
+        until: args.until.clone(),
         tail: args.tail.clone().unwrap_or_else(|| "all".to_owned()),
         timestamps: args.timestamps,
     };

@@ -179,7 +179,11 @@ impl<'a> Survey<'a> {
         let stack = read_valid_part(flags, (project, &plan), selected, problems);
         let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         if purpose != Purpose::Restart {
-            if let Some(stack) = stack.map(check::without_images) {
+            if let Some(stack) = stack.map(check::without_images)
+                && problems
+                    .note(check::rights(cluster, project, &stack, &images).await)
+                    .is_some()
+            {
                 let frees_ports = args.remove_orphans && !orphans.is_empty();
                 problems.note(check::run(cluster, project, &stack, frees_ports).await);
             }

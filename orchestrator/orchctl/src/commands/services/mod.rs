@@ -1,5 +1,6 @@
 //! Commands for services.
 
+mod log_order;
 pub(super) mod plan;
 pub(super) mod rebalance;
 pub(super) mod schedule;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::remade::{self, mode};
 use super::resources::{check_encryption, check_external, keep_files, make_networks};
 use super::started::Goal;
-use super::{failed, files, has_tasks, objects, remove_one, started, text, until_ended};
+use super::{failed, files, has_tasks, objects, remove_one, rights, started, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
@@ -62,6 +62,13 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
 
 /// Finds what the cluster lacks for a stack, before anything changes.
 async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
+    if let Some(caller) = rights::limited_caller(client).await {
+        let prefix = stack::full_name(name, "");
+        let key_of = |section: &str, full: &str| {
+            format!("{section}.{}", full.strip_prefix(&prefix).unwrap_or(full))
+        };
+        rights::check((client, &caller), (name, stack), Vec::new(), key_of).await?;
+    }
     check_external(client, stack).await?;
     check_encryption(client, stack).await?;
     let changes = remade::refusals(&stack.services, &objects(client, "/services", name).await?)?;

@@ -5,6 +5,7 @@ pub(super) mod deploy;
 pub(super) mod files;
 pub mod remade;
 pub(super) mod resources;
+pub(super) mod rights;
 pub(super) mod started;
 
 use std::collections::BTreeMap;

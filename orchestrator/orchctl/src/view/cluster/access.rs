@@ -21,6 +21,9 @@ pub const TOKENS: Listing = Listing {
         Column::new("CreatedAt", "CREATED"),
         Column::new("Expires", "EXPIRES"),
         Column::new("LastUsed", "LAST USED"),
+        Column::new("CreatedTimestamp", "CREATED AT"),
+        Column::new("ExpiresTimestamp", "EXPIRES AT"),
+        Column::new("LastUsedTimestamp", "LAST USED AT"),
     ],
     table: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Grants}}\t{{.Expires}}\t{{.LastUsed}}",
     quiet: "{{.Name}}",
@@ -71,7 +74,8 @@ pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
         let grants = grants
             .iter()
             .flat_map(|(kind, all)| all.iter().map(move |it| format!("{kind} {it}")))
-            .chain(rights.traefik_labels.then(|| "traefik-labels".to_owned()));
+            .chain(rights.traefik_labels.then(|| "traefik-labels".to_owned()))
+            .chain(rights.logs.then(|| "logs".to_owned()));
         vec![
             token.id.clone(),
             token.name.clone(),
@@ -86,6 +90,9 @@ pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
                 .last_used_at
                 .as_ref()
                 .map_or("never".to_owned(), |time| ago(time, now)),
+            token.created_at.clone(),
+            token.expires_at.clone().unwrap_or_default(),
+            token.last_used_at.clone().unwrap_or_default(),
         ]
     };
     tokens.iter().map(row).collect()

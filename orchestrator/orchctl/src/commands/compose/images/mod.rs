@@ -218,7 +218,7 @@ impl<'a> Images<'a> {
         }
     }
 
-    async fn needs_build(&self, service: &Service) -> Result<bool> {
+    pub async fn needs_build(&self, service: &Service) -> Result<bool> {
         if !service.is_built || self.wishes.build == Build::Nothing || self.is_pulled(service) {
             return Ok(false);
         }
