@@ -11,6 +11,7 @@ mod capture;
 mod counters;
 mod encryption;
 mod load;
+mod node_add;
 #[path = "../e2e/encryption/talkers.rs"]
 mod talkers;
 mod volumes;

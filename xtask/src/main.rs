@@ -19,7 +19,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use orch_lab::isolation;
 use orch_lab::lab::environment::Environment;
-use orch_lab::lab::{self, Daemon, Kind, Lab, Options, host, power};
+use orch_lab::lab::{self, Daemon, Kind, Lab, Options, host, power, servers};
 use xtask_base::cmd::quote;
 use xtask_base::engines::{self, Engine};
 use xtask_base::{ebpf, interrupt, package, phase, setup, wait, workspace};
@@ -114,6 +114,10 @@ enum LabTask {
         /// Run only Docker Engine on the hosts, without orchd
         #[arg(long)]
         engines_only: bool,
+        /// Start full hosts without orchd and Docker Engine, and give `client` the package and an
+        /// ssh key, for `orchctl node add`
+        #[arg(long, conflicts_with_all = ["kind", "managers", "no_init", "engines_only"])]
+        empty: bool,
         /// Largest packet on the network between the hosts, in bytes
         #[arg(long, default_value_t = lab::DEFAULT_MTU)]
         mtu: u16,
@@ -244,6 +248,7 @@ fn run_lab(task: LabTask) -> Result<u8> {
             managers,
             no_init,
             engines_only,
+            empty,
             mtu,
             live_restore,
             memory,
@@ -262,11 +267,11 @@ fn run_lab(task: LabTask) -> Result<u8> {
                 }
             }
             let lab = Lab::up(Options {
-                kind,
+                kind: if empty { Kind::Full } else { kind },
                 nodes,
                 managers,
                 no_init,
-                engines_only,
+                engines_only: engines_only || empty,
                 bystanders: 0,
                 mtu,
                 live_restore,
@@ -275,12 +280,7 @@ fn run_lab(task: LabTask) -> Result<u8> {
                 environment,
                 engines: &[],
             })?;
-            let names: Vec<String> = lab.hosts().iter().map(|host| host.name()).collect();
-            lab.keep()?;
-            println!("up: {}. Try:", names.join(" "));
-            println!("  eval \"$(cargo xtask lab env n1)\"");
-            println!("  cargo xtask lab exec n1 -- docker ps");
-            println!("  cargo xtask lab down");
+            hand_over(lab, empty)?;
         }
         LabTask::Env { node } => {
             for (name, value) in lab::variables(host::find(&node)?) {
@@ -303,6 +303,27 @@ fn run_lab(task: LabTask) -> Result<u8> {
     Ok(0)
 }
 
+/// Leaves a new lab running, and says how to use it.
+fn hand_over(lab: Lab, is_empty: bool) -> Result<()> {
+    if is_empty {
+        servers::set_up_laptop(lab.hosts())?;
+        lab.on_all(servers::empty)?;
+    }
+    let names: Vec<String> = lab.hosts().iter().map(|host| host.name()).collect();
+    lab.keep()?;
+    println!("up: {}. Try:", names.join(" "));
+    if is_empty {
+        println!(
+            "  cargo xtask lab exec client -- orchctl node add root@{}",
+            names.join(" root@")
+        );
+    }
+    println!("  eval \"$(cargo xtask lab env n1)\"");
+    println!("  cargo xtask lab exec n1 -- docker ps");
+    println!("  cargo xtask lab down");
+    Ok(())
+}
+
 /// Runs a command on a host, on `client` or on the switch, and returns its exit status. On a thin
 /// host, the command gets the variables that `lab env` prints. Its `PATH` is that of n1 everywhere
 /// but on a full host, which needs no variables: its programs and sockets are at the usual paths.
@@ -312,7 +333,9 @@ fn exec(node: &str, command: &[String]) -> Result<u8> {
     };
     let cmd = host::cmd_on(node, program)?.args(args);
     let host = host::find(node).ok();
-    let cmd = if host.is_some_and(|host| host.kind() == Kind::Full) {
+    let cmd = if node == lab::CLIENT && servers::has_laptop() {
+        servers::on_laptop(program).args(args)
+    } else if host.is_some_and(|host| host.kind() == Kind::Full) {
         cmd
     } else {
         let variables = host.map(lab::variables).unwrap_or_default();

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use xtask_base::arch::Arch;
 use xtask_base::cmd::Cmd;
-use xtask_base::package::VERSION;
+use xtask_base::package::{self, VERSION};
 use xtask_base::wait::secs;
 use xtask_base::{phase, workspace};
 
@@ -67,6 +67,7 @@ pub fn run(options: &Options) -> Result<()> {
     for arch in Arch::value_variants() {
         xtask(&format!("package --arch {arch}"))?;
         files.extend(["deb", "tar.gz"].map(|kind| format!("orchd_{VERSION}_{arch}.{kind}")));
+        files.push(package::client_name(*arch));
     }
     write_checksums(&directory, &files)?;
     println!(

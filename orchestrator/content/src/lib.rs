@@ -14,6 +14,8 @@ pub mod pipe;
 mod store;
 #[cfg(test)]
 mod tests;
+// Only nodes unpack, with system calls that the CLI's other platforms lack.
+#[cfg(target_os = "linux")]
 pub mod unpack;
 mod writers;
 

@@ -108,7 +108,7 @@ fn equivalent(noun: &str, verb: &str) -> Option<String> {
         ("node", "pause" | "cordon") => "node update --availability pause NODE",
         ("node", "activate" | "uncordon" | "undrain") => "node update --availability active NODE",
         ("node", "label") => "node update --label-add KEY=VALUE NODE",
-        ("node", "add" | "join") => "swarm join-token worker",
+        ("node", "join") => "swarm join-token worker",
         ("node", "leave") => "swarm leave",
         _ => return None,
     };

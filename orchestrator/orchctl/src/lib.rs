@@ -22,6 +22,7 @@ pub mod model;
 pub mod output;
 pub mod progress;
 pub mod project;
+pub mod provision;
 pub mod shell;
 pub mod spec;
 pub mod stack;

@@ -2,7 +2,9 @@
 //! Writes report errors instead of panicking, so a closed pipe ends the program quietly.
 
 use std::{
+    collections::BTreeSet,
     io::{self, IsTerminal as _, Write},
+    sync::Mutex,
     sync::atomic::{AtomicBool, Ordering},
 };
 
@@ -57,6 +59,17 @@ pub fn line(text: &str) -> io::Result<()> {
 /// Writes `text` and a newline to stderr. A closed stderr is not worth failing for.
 pub fn diagnostic(text: &str) {
     writeln!(io::stderr().lock(), "{}", printable(text)).unwrap_or_default();
+}
+
+/// Writes a warning to stderr, unless this process has done so before.
+pub fn warn_once(text: &str) {
+    static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if SHOWN
+        .lock()
+        .is_ok_and(|mut shown| shown.insert(text.to_owned()))
+    {
+        diagnostic(&format!("Warning: {text}"));
+    }
 }
 
 /// Whether stdout is a terminal that lines can be redrawn on.

@@ -99,6 +99,9 @@ impl Reader {
     /// A command that runs a line in a shell on a machine, as if a reader had typed it there.
     pub fn shell(&self, place: &str, line: &str) -> Result<Cmd> {
         let host = self.host(place)?;
+        if place == CLIENT && lab::servers::has_laptop() {
+            return Ok(lab::servers::on_laptop("sh").args(["-c", line]));
+        }
         if host.kind() == Kind::Full {
             let (shell, home) = match place {
                 CLIENT => (host::cmd_in(CLIENT, "sh"), self.folder(CLIENT)?),

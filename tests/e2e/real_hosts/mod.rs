@@ -5,6 +5,7 @@
 
 mod cable;
 mod encryption;
+mod node_add;
 mod packages;
 mod policy;
 mod sockets;

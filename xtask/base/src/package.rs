@@ -1,5 +1,5 @@
 //! `cargo xtask package`: builds what users install, as a package for Debian and Ubuntu and as a
-//! tarball.
+//! tarball, and an archive with only the client.
 //!
 //! Files that are not built come from the folder `packaging`; only `LICENSE` and `CHANGELOG.md`
 //! come from the workspace's root.
@@ -93,7 +93,7 @@ pub enum Size {
     Any,
 }
 
-/// Builds the package and the tarball, and prints their paths. With `--debug`, makes only an
+/// Builds the package and the archives, and prints their paths. With `--debug`, makes only an
 /// uncompressed package of debug builds.
 pub fn run(options: &Options) -> Result<()> {
     setup::build()?;
@@ -110,8 +110,11 @@ pub fn run(options: &Options) -> Result<()> {
     let files = [programs.file("deb"), programs.file("tar.gz")];
     timed("package", || deb(&programs, Size::Small, &files[0]))?;
     timed("tarball", || tarball(&programs, &files[1]))?;
+    let client = files[0].with_file_name(client_name(options.arch));
+    timed("client", || client_archive(&programs, &client))?;
     // The paths stay the last lines, for scripts.
     phase::print_summary();
+    println!("{}", client.display());
     println!("{}\n{}", files[0].display(), files[1].display());
     Ok(())
 }
@@ -133,11 +136,34 @@ pub fn deb(programs: &Programs, size: Size, file: &Path) -> Result<()> {
 
 /// Makes the tarball, which users unpack in the root folder of a host.
 fn tarball(programs: &Programs, file: &Path) -> Result<()> {
-    let root = installed(programs, file)?;
-    readable(&root)?;
+    archive(&installed(programs, file)?, &["etc", "usr"], file)
+}
+
+/// The file name of the client's archive.
+pub fn client_name(arch: Arch) -> String {
+    format!("orchctl_{VERSION}_linux_{arch}.tar.gz")
+}
+
+/// Makes the archive for laptops and CI runners: `orchctl` and its licences.
+pub fn client_archive(programs: &Programs, file: &Path) -> Result<()> {
+    let root = file.with_extension("tree");
+    fs::create_dir_all(&root)?;
+    fs::copy(programs.folder.join("orchctl"), root.join("orchctl"))?;
+    programs.arch.strip(&root.join("orchctl"))?;
+    fs::copy(workspace::root().join("LICENSE"), root.join("LICENSE"))?;
+    fs::write(
+        root.join("LICENSE.libraries"),
+        licences::text(programs.arch)?,
+    )?;
+    archive(&root, &["orchctl", "LICENSE", "LICENSE.libraries"], file)
+}
+
+/// Packs these entries of `root` into `file`, and removes `root`.
+fn archive(root: &Path, entries: &[&str], file: &Path) -> Result<()> {
+    readable(root)?;
     let tar = Cmd::new("tar").words("--create --gzip --sort=name --owner=0 --group=0");
     let tar = tar.arg("--numeric-owner").arg("--file").arg(file);
-    let tar = tar.arg("--directory").arg(&root).args(["etc", "usr"]);
+    let tar = tar.arg("--directory").arg(root).args(entries);
     tar.limit(secs(600)).ok()?;
     Ok(fs::remove_dir_all(root)?)
 }

@@ -109,6 +109,9 @@ pub struct NewToken {
 pub struct TokenContext {
     /// `tcp://HOST:PORT`.
     pub host: String,
+    /// `host`, and the other addresses at which the API can be reached.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub managers: Vec<String>,
     #[serde(rename = "CA")]
     pub ca: String,
     pub certificate: String,

@@ -11,6 +11,7 @@ use orch_api_types::orch;
 use orch_core::control::{Command, TokenCommand};
 use orch_core::objects::Node;
 use orch_core::objects::token::RemoteApi;
+use orch_core::store::State as Store;
 use orchd_cluster::rpc::control::Control;
 use orchd_trust::pki;
 
@@ -32,6 +33,32 @@ pub fn url(host: &str, port: u16) -> String {
         Ok(address) => format!("tcp://{}", SocketAddr::new(address, port)),
         Err(_) => format!("tcp://{host}:{port}"),
     }
+}
+
+/// The URLs of the API's names, of this manager at the address `own`, and of the other managers.
+pub fn urls(state: &Store, api: &RemoteApi, own: IpAddr) -> Vec<String> {
+    let managers = state.nodes().filter(|node| node.manager.is_some());
+    let others = managers
+        .filter_map(|node| node.status.address)
+        .filter(|address| *address != own);
+    let addresses = [own]
+        .into_iter()
+        .chain(others)
+        .map(|address| address.to_string());
+    let unnamed = addresses.filter(|address| !api.names.contains(address));
+    api.names
+        .iter()
+        .cloned()
+        .chain(unnamed)
+        .map(|host| url(&host, api.port))
+        .collect()
+}
+
+/// `GET /orch/ready`, by which clients choose a manager. Like every read of the cluster's state, it
+/// gets a warning unless a leader confirms it.
+pub async fn ready(State(api): State<Api>) -> Result<&'static str, ApiError> {
+    api.manager()?;
+    Ok("OK")
 }
 
 /// `GET /orch/api`.

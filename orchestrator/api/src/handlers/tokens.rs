@@ -83,6 +83,7 @@ async fn create(
         let own = member.node_address.to_string();
         context = Some(orch::TokenContext {
             host: remote_api::url(remote.names.first().unwrap_or(&own), remote.port),
+            managers: remote_api::urls(&state, remote, member.node_address),
             ca: remote.ca.certificate_pem.clone(),
             certificate: issued.certificate_pem,
             key: issued.key_pem,

@@ -15,7 +15,7 @@ use crate::error::ApiError;
 
 /// Header of an answer that may be old (RFC 7234 section 5.5.1, which caches and clients know).
 const MAY_BE_OLD: HeaderValue = HeaderValue::from_static(
-    "110 orchd \"The swarm has no leader at the moment: this may be old\"",
+    "110 orchd \"No leader confirmed this response in time, so it may be old\"",
 );
 
 /// Delays a request until this manager has the current state.

@@ -110,6 +110,7 @@ pub fn of_the_cluster() -> Router<Api> {
         .route("/orch/services/{id}/warnings", get(services::host_warnings))
         .route("/orch/networks/warnings", get(networks::host_warnings))
         .route("/orch/networks/{id}/encryption", post(encryption::switch))
+        .route("/orch/ready", get(remote_api::ready))
         .route("/orch/versions", get(nodes::versions))
         .route("/orch/in-force", get(nodes::in_force))
         .route("/orch/why", get(plan::why))

@@ -131,7 +131,7 @@ fn lowest_role(route: &Route) -> Role {
     let objects = "(services|tasks|networks|secrets|configs|nodes)";
     if is(&format!(
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
-    )) || is("GET /orch/(http/.*|certificates.*)")
+    )) || is("GET /orch/(ready|http/.*|certificates.*)")
     {
         Role::Viewer
     } else if is(".* /orch/bans.*") {
@@ -178,7 +178,9 @@ async fn every_route_admits_exactly_its_roles_and_unlisted_ones_only_admins() {
                 .status();
             assert_eq!(
                 status == StatusCode::FORBIDDEN,
-                !role.includes(*needed) && !request.ends_with("/_ping"),
+                !role.includes(*needed)
+                    && !request.ends_with("/_ping")
+                    && !request.ends_with("/ready"),
                 "{role}: {request}: {status}"
             );
             assert_ne!(status, StatusCode::UNAUTHORIZED);

@@ -59,7 +59,9 @@ pub use network::{
     NetworkCommand, NetworkConnect, NetworkCreate, NetworkInspect, NetworkList, NetworkPrune,
     NetworkRemove, NetworkUpdate,
 };
-pub use node::{DrainOrder, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate};
+pub use node::{
+    DrainOrder, MemberCommand, NodeAdd, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate,
+};
 pub use plan::{PlanCommand, PlanService};
 pub use policy::{BanCommand, PolicyCommand};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};

@@ -4,10 +4,25 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::{Availability, FilterFlag, ListFlags, TokenRole};
 use crate::flags::LabelEntry;
+use crate::provision::Deb;
 
 /// Verbs on nodes.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
+    /// Install orchd on hosts over SSH, and create, extend or upgrade a cluster
+    ///
+    /// The hosts join the cluster of the current context. Without one, they join that of the first
+    /// host, or become a new cluster with up to three managers. After a failure, run the same
+    /// command again.
+    Add(NodeAdd),
+    /// The other verbs.
+    #[command(flatten)]
+    Member(MemberCommand),
+}
+
+/// Verbs on nodes that need an existing cluster.
+#[derive(Debug, Subcommand)]
+pub enum MemberCommand {
     /// List nodes in the swarm
     #[command(visible_alias = "list")]
     Ls(ListFlags),
@@ -41,6 +56,38 @@ pub enum NodeCommand {
     /// Remove one or more nodes from the swarm
     #[command(visible_alias = "remove")]
     Rm(NodeRemove),
+}
+
+/// `node add`
+#[derive(Debug, Args)]
+pub struct NodeAdd {
+    /// Interface for the traffic between nodes [default: the one that leads to the managers, and
+    /// on the first host the one that SSH uses]
+    #[arg(long, value_name = "INTERFACE")]
+    pub advertise_addr: Option<String>,
+    /// Check the hosts and show the plan, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Make all of these hosts managers
+    #[arg(long)]
+    pub manager: bool,
+    /// Context to use instead of the current one; it is created if it does not exist [default for
+    /// a new one: orchd]
+    #[arg(long, value_name = "CONTEXT")]
+    pub name: Option<String>,
+    /// Debian package of orchd, once for each architecture [default: that of orchctl's version in
+    /// this directory, in target/package or beside orchctl]
+    #[arg(long, value_name = "FILE")]
+    pub package: Vec<Deb>,
+    /// Back up the cluster, and upgrade these hosts one at a time
+    #[arg(long)]
+    pub upgrade: bool,
+    /// Do not ask for confirmation, not even before the last node of an upgrade
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Debian or Ubuntu servers, as root@HOST[:PORT] or by their names in the SSH configuration
+    #[arg(required = true, value_name = "HOST")]
+    pub hosts: Vec<String>,
 }
 
 /// `node inspect`

@@ -11,7 +11,11 @@ use std::{
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{Error, Host, package::Package, suggestion::did_you_mean};
+use super::{
+    Error, Host,
+    package::{MANAGERS, Package},
+    suggestion::did_you_mean,
+};
 use crate::flags::DockerEndpoint;
 
 /// The context that exists without a file: this host's daemon.
@@ -30,6 +34,8 @@ pub struct Context {
     pub description: String,
     /// The address as it was given to docker; none means the default.
     pub host: String,
+    /// The addresses of all managers that it knows, including `host`; or none.
+    pub managers: Vec<String>,
     /// Accepts any certificate of the daemon.
     pub skip_tls_verify: bool,
     /// The folder with its certificates, if it has any.
@@ -228,7 +234,11 @@ fn read_context(meta: &Value, tls: &Path) -> Context {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let endpoint = &meta["Endpoints"]["docker"];
     let tls = tls.join("docker");
+    // After `context update` with another host, the list may be that of another cluster.
+    let managers = meta["Metadata"][MANAGERS].as_array();
+    let managers = managers.filter(|managers| managers.contains(&endpoint["Host"]));
     Context {
+        managers: managers.into_iter().flatten().map(text).collect(),
         name: text(&meta["Name"]),
         description: text(&meta["Metadata"]["Description"]),
         host: text(&endpoint["Host"]),
@@ -259,6 +269,22 @@ mod tests {
     fn contexts_are_found_without_the_variable_home() {
         let config = DockerConfig::locate(&|_| None);
         assert_eq!(config.0, std::env::home_dir().unwrap().join(".docker"));
+    }
+
+    #[test]
+    fn managers_are_forgotten_when_a_context_is_pointed_elsewhere() {
+        let managers = ["ssh://n1", "ssh://n2"].map(str::to_owned);
+        let mut package = Package::of_managers(&managers);
+        let known = |package: &Package| read_context(&package.meta, Path::new("/none")).managers;
+        assert_eq!(known(&package), managers);
+        package
+            .set_endpoint(&"host=ssh://n2".parse().unwrap())
+            .unwrap();
+        assert_eq!(known(&package), managers);
+        package
+            .set_endpoint(&"host=ssh://other".parse().unwrap())
+            .unwrap();
+        assert!(known(&package).is_empty());
     }
 
     #[test]

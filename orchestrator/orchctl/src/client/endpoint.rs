@@ -13,6 +13,8 @@ use crate::args::ConnectionFlags;
 pub struct Endpoint {
     /// Where it listens.
     pub host: Host,
+    /// The other managers of its cluster.
+    pub fallbacks: Vec<Host>,
     /// Files for TLS over tcp; `None` means no TLS.
     pub tls: Option<TlsFiles>,
     /// The context that this comes from, for errors.
@@ -88,6 +90,7 @@ impl Endpoint {
         let wanted = verify || env("DOCKER_TLS").is_some();
         Ok(Self {
             host: Host::parse(address)?,
+            fallbacks: Vec::new(),
             tls: flags
                 .tls_files(&folder, verify)
                 .or_else(|| wanted.then(|| TlsFiles::in_folder(&folder, verify))),
@@ -114,8 +117,15 @@ impl Endpoint {
                 identity: None,
             }),
         };
+        let others = context
+            .managers
+            .iter()
+            .filter(|manager| **manager != context.host);
         Ok(Self {
             host,
+            fallbacks: others
+                .map(|manager| Host::parse(manager))
+                .collect::<Result<_, _>>()?,
             tls: flags.tls_files(&config.join(""), false).or(own),
             context: Some(name),
         })

@@ -62,6 +62,12 @@ pub enum Error {
         /// What was wrong with the answer.
         source: hyper::Error,
     },
+    /// No manager of a context, or no address of a name, can be reached.
+    #[error("{}", Vec::from_iter(.0.iter().map(Self::to_string)).join("\n"))]
+    AllFailed(Vec<Self>),
+    /// A manager was lost after a write had been sent to it.
+    #[error("{0}\nThe change may have been made, so it was not sent to another manager")]
+    Unconfirmed(Box<Self>),
     /// The daemon refused.
     #[error("Error response from daemon: {message}{hint}")]
     Daemon {
@@ -158,7 +164,11 @@ pub fn with_causes(error: &dyn error::Error) -> String {
 }
 
 fn remedy(error: &io::Error) -> &'static str {
-    const REMEDIES: [(io::ErrorKind, &str); 5] = [
+    const REMEDIES: [(io::ErrorKind, &str); 6] = [
+        (
+            io::ErrorKind::TimedOut,
+            ". Is the host up, the port open, and orchd running?",
+        ),
         // The queue of a socket whose daemon accepts nothing is full.
         (
             io::ErrorKind::WouldBlock,

@@ -118,7 +118,11 @@ impl fmt::Display for Host {
                 with_port(out, port)
             }
             Self::Ssh(remote) => {
-                write!(out, "ssh://{}", remote.destination)?;
+                let start = remote.destination.rfind('@').map_or(0, |at| at + 1);
+                match remote.destination.split_at(start) {
+                    (user, host) if host.contains(':') => write!(out, "ssh://{user}[{host}]")?,
+                    (user, host) => write!(out, "ssh://{user}{host}")?,
+                }
                 with_port(out, &remote.port)?;
                 write!(out, "{}", remote.socket)
             }
@@ -139,6 +143,7 @@ mod tests {
             ("192.0.2.1:2375", "tcp://192.0.2.1:2375"),
             ("tcp://[2001:db8::1]:2376", "tcp://[2001:db8::1]:2376"),
             ("ssh://me@node:22", "ssh://me@node:22/run/orchd/docker.sock"),
+            ("ssh://me@[2001:db8::1]/x", "ssh://me@[2001:db8::1]/x"),
             ("ssh://node/run/x.sock", "ssh://node/run/x.sock"),
         ] {
             assert_eq!(Host::parse(text).unwrap().to_string(), shown, "{text}");

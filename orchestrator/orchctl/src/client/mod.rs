@@ -5,10 +5,12 @@ mod archive;
 mod context;
 mod endpoint;
 mod error;
+mod failover;
 mod host;
 mod package;
 mod patience;
 mod registry;
+mod ssh;
 mod stream;
 mod suggestion;
 mod tls;
@@ -17,7 +19,7 @@ mod transport;
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -39,13 +41,15 @@ pub use archive::Files;
 pub use context::{Context, DEFAULT as DEFAULT_CONTEXT, DockerConfig};
 pub use endpoint::{Choice, Endpoint};
 pub use error::{Error, with_causes};
-pub use host::Host;
+pub use host::{Host, Remote};
 pub use package::Package;
 pub use registry::credentials;
+pub use ssh::{Prompts, Ssh};
 pub use stream::{Connection, LogFrame, LogStream, LogTarget, json_lines};
 pub use suggestion::name;
 
 use crate::output;
+use failover::Failover;
 use patience::answered;
 use transport::Transport;
 
@@ -82,7 +86,7 @@ type Payload = BoxBody<Bytes, io::Error>;
 /// A daemon to talk to.
 #[derive(Clone)]
 pub struct Client {
-    transport: Transport,
+    daemons: Arc<Failover>,
 }
 
 /// A request that is being built.
@@ -100,8 +104,13 @@ impl Client {
     /// A client for a daemon; nothing is sent yet.
     pub fn new(endpoint: Endpoint) -> Result<Self, Error> {
         Ok(Self {
-            transport: Transport::new(endpoint)?,
+            daemons: Arc::new(Failover::new(endpoint)?),
         })
+    }
+
+    /// The daemon that this client talks to, for other programs.
+    pub async fn endpoint(&self) -> Result<Endpoint, Error> {
+        self.daemons.endpoint().await
     }
 
     /// A read from the Engine API. Paths name no version of it, which means the daemon's newest.
@@ -195,8 +204,8 @@ impl Call<'_> {
     /// Sends, and returns the answer as it came.
     pub async fn text(self) -> Result<String, Error> {
         let what = format!("{} {}", self.method, self.target);
-        let transport = &self.client.transport;
-        let body = collect(transport, self.stream().await?).await?;
+        let (transport, response) = self.successful().await?;
+        let body = collect(&transport, response.into_body()).await?;
         String::from_utf8(body.into()).map_err(|_| Error::NotText { what })
     }
 
@@ -228,16 +237,20 @@ impl Call<'_> {
 
     /// Sends, and returns a successful answer with its headers.
     async fn response(self) -> Result<Response<Incoming>, Error> {
+        Ok(self.successful().await?.1)
+    }
+
+    async fn successful(self) -> Result<(Transport, Response<Incoming>), Error> {
         let (client, target) = (self.client, self.target.clone());
-        let response = self.send().await?;
+        let (transport, response) = self.send().await?;
         let status = response.status();
         if let Some(text) = response.headers().get(header::WARNING).and_then(warning) {
-            output::diagnostic(&format!("Warning: {text}"));
+            output::warn_once(text);
         }
         if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(response);
+            return Ok((transport, response));
         }
-        let body = collect(&client.transport, response.into_body()).await?;
+        let body = collect(&transport, response.into_body()).await?;
         let is_ambiguous = String::from_utf8_lossy(&body).contains(" is ambiguous (");
         let is_unknown = String::from_utf8_lossy(&body).contains("page not found");
         let hint = match status == StatusCode::NOT_FOUND || is_ambiguous {
@@ -251,46 +264,75 @@ impl Call<'_> {
         Err(daemon_error(status, &body, hint))
     }
 
-    async fn send(self) -> Result<Response<Incoming>, Error> {
-        let transport = &self.client.transport;
-        let host = transport.shown();
-        output::debug(&format!("{} {} to {host}", self.method, self.target));
-        let mut request = Request::builder()
-            .method(self.method)
-            .uri(self.target)
-            .header(header::HOST, "orchd")
-            .header(
-                header::USER_AGENT,
-                concat!("orchctl/", env!("CARGO_PKG_VERSION")),
-            );
-        for (name, value) in
-            custom_headers(&environment("DOCKER_CUSTOM_HEADERS").unwrap_or_default())
-        {
-            request = request.header(name, value);
+    /// Tries once more after the loss of a manager, unless that could repeat a write.
+    async fn send(mut self) -> Result<(Transport, Response<Incoming>), Error> {
+        let daemons = &self.client.daemons;
+        let is_repeatable = self.method.is_safe() && self.body.is_none();
+        let mut is_first = true;
+        loop {
+            let transport = daemons.transport().await?;
+            output::debug(&format!(
+                "{} {} to {}",
+                self.method,
+                self.target,
+                transport.shown()
+            ));
+            let mut is_sent = false;
+            let answer = async {
+                let connection = transport.open(Prompts::Allowed).await?;
+                let request = self.take_request()?;
+                is_sent = true;
+                exchange(connection, request)
+                    .await
+                    .map_err(|source| transport.broken(source))
+            };
+            let error = match Box::pin(answered(&transport, answer)).await {
+                Ok(response) => return Ok((transport, response)),
+                Err(error) => error,
+            };
+            if matches!(error, Error::Request(_)) || !daemons.give_up(&transport).await {
+                return Err(error);
+            }
+            if is_sent && !is_repeatable {
+                return Err(Error::Unconfirmed(Box::new(error)));
+            }
+            if !std::mem::take(&mut is_first) {
+                return Err(error);
+            }
         }
-        if let Some(credentials) = self.registry_auth {
+    }
+
+    fn take_request(&mut self) -> Result<Request<Payload>, Error> {
+        let mut request = request(self.method.clone(), &self.target);
+        if let Some(credentials) = &self.registry_auth {
             request = request.header("X-Registry-Auth", credentials);
         }
         if self.upgrades {
             request = request.header(header::CONNECTION, "Upgrade");
             request = request.header(header::UPGRADE, "tcp");
         }
-        let request = match self.body {
+        let request = match self.body.take() {
             Some((kind, body)) => request.header(header::CONTENT_TYPE, kind).body(body),
             None => request.body(Payload::default()),
         };
-        let request = request.map_err(Error::Request)?;
-        let answer = async {
-            let connection = transport.open().await?;
-            let answer = exchange(connection, request).await;
-            answer.map_err(|source| Error::Exchange {
-                host,
-                advice: transport.advice(),
-                source,
-            })
-        };
-        answered(transport, answer).await
+        request.map_err(Error::Request)
     }
+}
+
+/// A request with the headers that all have.
+fn request(method: Method, target: &str) -> hyper::http::request::Builder {
+    let request = Request::builder()
+        .method(method)
+        .uri(target)
+        .header(header::HOST, "orchd")
+        .header(
+            header::USER_AGENT,
+            concat!("orchctl/", env!("CARGO_PKG_VERSION")),
+        );
+    custom_headers(&environment("DOCKER_CUSTOM_HEADERS").unwrap_or_default())
+        .fold(request, |request, (name, value)| {
+            request.header(name, value)
+        })
 }
 
 /// The `NAME=VALUE` pairs of docker's variable, by which users send a token.

@@ -17,6 +17,8 @@ use crate::flags::DockerEndpoint;
 
 /// The endpoint that docker's clients talk to; a context may have others.
 const DOCKER: &str = "docker";
+/// The key in the metadata for the addresses of all managers. Docker keeps and ignores it.
+pub const MANAGERS: &str = "orch.managers";
 /// The file with the metadata in an archive.
 const META: &str = "meta.json";
 /// The folder with the TLS files in an archive.
@@ -47,6 +49,18 @@ impl Package {
         Ok(package)
     }
 
+    /// A context without files. Docker uses only the first address.
+    pub fn of_managers(managers: &[String]) -> Self {
+        Self {
+            meta: json!({
+                "Name": "",
+                "Metadata": { MANAGERS: managers },
+                "Endpoints": { DOCKER: { "Host": managers.first(), "SkipTLSVerify": false } },
+            }),
+            files: BTreeMap::new(),
+        }
+    }
+
     /// The context of a new token.
     pub fn of_token(context: TokenContext, description: &str) -> Self {
         let files = [
@@ -57,7 +71,7 @@ impl Package {
         Self {
             meta: json!({
                 "Name": "",
-                "Metadata": { "Description": description },
+                "Metadata": { "Description": description, MANAGERS: context.managers },
                 "Endpoints": { DOCKER: { "Host": context.host, "SkipTLSVerify": false } },
             }),
             files: files

@@ -1,12 +1,13 @@
 //! Notices a daemon that accepts connections and does not answer.
 
+use std::io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
 use std::pin::pin;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use hyper::{Request, header};
+use hyper::{Method, http::response::Parts};
 
-use super::{Error, Payload, exchange, transport::Transport};
+use super::{Error, Host, Payload, exchange, request, ssh::Prompts, transport::Transport};
 
 /// Time that a daemon has for an answer before it is asked whether it answers at all, and then for
 /// that answer. systemd also accepts connections while orchd starts, which may take 10 s.
@@ -32,29 +33,44 @@ async fn answered_within<T>(
             return answered;
         }
         let alive = async {
-            // A failure is an answer too: if the daemon has ended, so does the request.
-            drop(ping(transport).await);
+            match probe(transport, "/_ping").await {
+                Err(error) if is_host_lost(&error) => Err(error),
+                // Another failure is an answer too: if the daemon has ended, so does the request.
+                Ok(_) | Err(_) => Ok(()),
+            }
+        };
+        let silent = |_| match transport.endpoint().host {
+            // It is unknown whether ssh has connected.
+            Host::Ssh(_) => transport.timed_out(patience * 2),
+            Host::Unix(_) | Host::Tcp(..) => Error::Silent {
+                host: transport.shown(),
+                seconds: (patience * 2).as_secs(),
+                place: transport.place(),
+            },
         };
         tokio::select! {
             answered = &mut answer => return answered,
-            pinged = tokio::time::timeout(patience, alive) => {
-                pinged.map_err(|_| Error::Silent {
-                    host: transport.shown(),
-                    seconds: (patience * 2).as_secs(),
-                    place: transport.place(),
-                })?;
-            }
+            pinged = tokio::time::timeout(patience, alive) => pinged.map_err(silent)??,
         }
     }
 }
 
-async fn ping(transport: &Transport) -> Result<(), Error> {
-    let request = Request::get("/_ping").header(header::HOST, "orchd");
-    let request = request.body(Payload::default());
-    let connection = transport.open_without_questions().await?;
+/// Nothing ends a connection to a host that is gone.
+fn is_host_lost(error: &Error) -> bool {
+    matches!(error, Error::Connect { source, .. }
+        if [TimedOut, HostUnreachable, NetworkUnreachable].contains(&source.kind()))
+}
+
+/// Reads `path` without asking the user anything, and returns the status and the headers.
+pub async fn probe(transport: &Transport, path: &str) -> Result<Parts, Error> {
+    let request = request(Method::GET, path).body(Payload::default());
+    let connection = transport.open(Prompts::Never).await?;
     let answer = exchange(connection, request.map_err(Error::Request)?).await;
-    let body = answer.map_err(Error::Http)?.into_body();
-    body.collect().await.map(drop).map_err(Error::Http)
+    let (head, body) = answer
+        .map_err(|source| transport.broken(source))?
+        .into_parts();
+    body.collect().await.map_err(Error::Http)?;
+    Ok(head)
 }
 
 #[cfg(test)]
@@ -65,7 +81,7 @@ mod tests {
     use tokio::net::UnixListener;
 
     use super::*;
-    use crate::client::{Endpoint, Host};
+    use crate::client::Endpoint;
 
     const SHORT: Duration = Duration::from_millis(50);
 

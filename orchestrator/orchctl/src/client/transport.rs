@@ -1,17 +1,24 @@
 //! Opens byte streams to a daemon: a socket file, tcp with or without TLS, or `ssh`.
 
-use std::{io, process::Stdio};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use rustls::pki_types::ServerName;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, DuplexStream},
-    net::{TcpStream, UnixStream},
-    process::{ChildStdin, Command},
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpStream, UnixStream, lookup_host},
+    time::timeout,
 };
 use tokio_rustls::TlsConnector;
 
-use super::{Error, Host, endpoint::Endpoint, host::Remote, tls};
+use super::ssh::{Prompts, Ssh};
+use super::{Error, Host, endpoint::Endpoint, tls};
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// docker's ports, without and with TLS.
 const PORTS: (u16, u16) = (2375, 2376);
 
@@ -24,6 +31,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct Transport {
     endpoint: Endpoint,
     tls: Option<TlsConnector>,
+    /// The address to use, if the host's name has several.
+    address: Option<SocketAddr>,
+    ssh: Arc<OnceLock<Ssh>>,
 }
 
 impl Transport {
@@ -31,30 +41,64 @@ impl Transport {
     pub fn new(endpoint: Endpoint) -> Result<Self, Error> {
         let files = endpoint.tls.as_ref();
         let tls = files.map(tls::connector).transpose()?;
-        Ok(Self { endpoint, tls })
+        Ok(Self {
+            endpoint,
+            tls,
+            address: None,
+            ssh: Arc::default(),
+        })
+    }
+
+    /// The same credentials for another manager.
+    pub fn towards(&self, host: Host) -> Self {
+        let endpoint = Endpoint {
+            host,
+            ..self.endpoint.clone()
+        };
+        Self {
+            endpoint,
+            tls: self.tls.clone(),
+            address: None,
+            ssh: Arc::default(),
+        }
+    }
+
+    /// One transport for each address of the host. [`Self::open`] reports a name without any.
+    pub async fn by_address(&self) -> Vec<Self> {
+        let mut all = Vec::new();
+        if let Host::Tcp(host, port) = &self.endpoint.host
+            && let Ok(addresses) = lookup_host(self.authority(host, *port)).await
+        {
+            all.extend(addresses.map(|address| Self {
+                address: Some(address),
+                ..self.clone()
+            }));
+        }
+        if all.len() > 1 {
+            all
+        } else {
+            vec![self.clone()]
+        }
+    }
+
+    /// Whether the host has other addresses.
+    pub fn is_one_of_several(&self) -> bool {
+        self.address.is_some()
+    }
+
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
     /// Opens a connection.
-    pub async fn open(&self) -> Result<Box<dyn Stream>, Error> {
-        self.open_with(|remote| ssh(ssh_arguments(remote))).await
-    }
-
-    /// Opens a connection beside another one, for which ssh may be asking the user for a password
-    /// at this moment.
-    pub async fn open_without_questions(&self) -> Result<Box<dyn Stream>, Error> {
-        let quiet = ["-q", "-oBatchMode=yes"].map(str::to_owned).into_iter();
-        self.open_with(|remote| ssh(quiet.chain(ssh_arguments(remote)).collect()))
-            .await
-    }
-
-    async fn open_with(
-        &self,
-        ssh: impl FnOnce(&Remote) -> io::Result<Box<dyn Stream>>,
-    ) -> Result<Box<dyn Stream>, Error> {
+    pub async fn open(&self, prompts: Prompts) -> Result<Box<dyn Stream>, Error> {
         let opened = match &self.endpoint.host {
             Host::Unix(path) => UnixStream::connect(path).await.map(boxed),
             Host::Tcp(host, port) => self.tcp(host, *port).await,
-            Host::Ssh(remote) => ssh(remote),
+            Host::Ssh(remote) => {
+                let ssh = self.ssh.get_or_init(|| Ssh::new(remote.clone()));
+                ssh.dial(prompts).await.map(boxed)
+            }
         };
         opened.map_err(|source| Error::Connect {
             host: self.shown(),
@@ -62,12 +106,36 @@ impl Transport {
         })
     }
 
+    /// The error for a host that has not responded at all.
+    pub fn timed_out(&self, waited: Duration) -> Error {
+        Error::Connect {
+            host: self.shown(),
+            source: no_response(waited),
+        }
+    }
+
+    /// The error for a connection that ended without a proper response.
+    pub fn broken(&self, source: hyper::Error) -> Error {
+        Error::Exchange {
+            host: self.shown(),
+            advice: self.advice(),
+            source,
+        }
+    }
+
+    /// The daemon's address.
+    pub fn name(&self) -> String {
+        match self.address {
+            Some(address) => format!("{} at {}", self.endpoint.host, address.ip()),
+            None => self.endpoint.host.to_string(),
+        }
+    }
+
     /// The daemon's address for errors, with the context that it comes from.
     pub fn shown(&self) -> String {
-        let Endpoint { host, context, .. } = &self.endpoint;
-        match context {
-            Some(context) => format!("{host} (context \"{context}\")"),
-            None => host.to_string(),
+        match &self.endpoint.context {
+            Some(context) => format!("{} (context \"{context}\")", self.name()),
+            None => self.name(),
         }
     }
 
@@ -80,7 +148,7 @@ impl Transport {
     }
 
     /// What users can do if the program at the address does not answer as expected.
-    pub fn advice(&self) -> &'static str {
+    fn advice(&self) -> &'static str {
         match (&self.endpoint.host, &self.tls) {
             (Host::Unix(_), _) => "",
             (Host::Tcp(..), None) => "; if the daemon requires TLS, add --tlsverify",
@@ -94,10 +162,18 @@ impl Transport {
         }
     }
 
-    async fn tcp(&self, host: &str, port: Option<u16>) -> io::Result<Box<dyn Stream>> {
+    fn authority(&self, host: &str, port: Option<u16>) -> String {
         let (plain, secured) = PORTS;
         let port = port.unwrap_or(if self.tls.is_some() { secured } else { plain });
-        let socket = TcpStream::connect(format!("{host}:{port}")).await?;
+        format!("{host}:{port}")
+    }
+
+    async fn tcp(&self, host: &str, port: Option<u16>) -> io::Result<Box<dyn Stream>> {
+        let address = self
+            .address
+            .map_or_else(|| self.authority(host, port), |address| address.to_string());
+        let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let socket = socket.map_err(|_| no_response(CONNECT_TIMEOUT))??;
         let Some(tls) = &self.tls else {
             return Ok(boxed(socket));
         };
@@ -111,51 +187,9 @@ fn boxed(stream: impl Stream + 'static) -> Box<dyn Stream> {
     Box::new(stream)
 }
 
-/// Runs docker on that host, which passes bytes between ssh and the socket, as docker's CLI does.
-fn ssh(arguments: Vec<String>) -> io::Result<Box<dyn Stream>> {
-    let mut child = Command::new("ssh")
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(|error| io::Error::other(format!("cannot run ssh: {error}")))?;
-    match (child.stdout.take(), child.stdin.take()) {
-        // ssh ends when its input does, so nothing has to wait for it.
-        (Some(output), Some(input)) => Ok(boxed(tokio::io::join(output, closable(input)))),
-        _ => Err(io::Error::other("ssh has no input or output")),
-    }
-}
-
-/// A pipe that `shutdown` closes, so that the end of a shell's input reaches the other host.
-fn closable(mut pipe: ChildStdin) -> DuplexStream {
-    let (near, mut far) = tokio::io::duplex(64 << 10);
-    tokio::spawn(async move { tokio::io::copy(&mut far, &mut pipe).await });
-    near
-}
-
-fn ssh_arguments(remote: &Remote) -> Vec<String> {
-    let mut arguments = vec!["-T".to_owned(), "-oConnectTimeout=30".to_owned()];
-    arguments.extend(remote.port.map(|port| format!("-p{port}")));
-    arguments.extend(["--".to_owned(), remote.destination.clone()]);
-    // That host's shell reads this.
-    let socket = format!("unix://{}", remote.socket);
-    let command = ["docker", "--host", &socket, "system", "dial-stdio"];
-    arguments.extend(shlex::try_join(command));
-    arguments
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ssh_arguments_for_the_remote_shell_are_quoted() {
-        let Host::Ssh(remote) = Host::parse("ssh://me@n1:2222/run/a b;c").unwrap() else {
-            panic!("no ssh");
-        };
-        let arguments = ssh_arguments(&remote);
-        assert_eq!(arguments[2..5], ["-p2222", "--", "me@n1"]);
-        let command = "docker --host 'unix:///run/a b;c' system dial-stdio";
-        assert_eq!(arguments[5..], [command]);
-    }
+fn no_response(waited: Duration) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("no response within {} s", waited.as_secs()),
+    )
 }

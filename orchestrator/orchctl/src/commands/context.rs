@@ -135,7 +135,7 @@ fn ensure_is_new(config: &DockerConfig, name: &str) -> Result<()> {
     Ok(())
 }
 
-fn ensure_is_name(name: &str) -> Result<()> {
+pub(super) fn ensure_is_name(name: &str) -> Result<()> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.+-".contains(c);
     ensure!(
         name.len() > 1 && name.chars().all(is_plain) && name.starts_with(char::is_alphanumeric),

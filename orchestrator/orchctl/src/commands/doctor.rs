@@ -1,19 +1,9 @@
 //! `doctor`
 
-use std::time::Duration;
-
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use orch_api_types::orch::CheckResult;
-use orchd_standin::systemd;
 
-use crate::{
-    client::{Client, Error},
-    output, view,
-};
-
-/// Time in which systemd has to name the reason why orchd is down. On an overloaded host, one
-/// question and one failing start take seconds each.
-const SEARCH_LIMIT: Duration = Duration::from_secs(15);
+use crate::{client::Client, output, view};
 
 /// Prints the results of all checks of this host. Fails if one of them failed.
 pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
@@ -23,7 +13,10 @@ pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
     }
     let checks: Vec<CheckResult> = match call.json().await {
         Ok(checks) => checks,
+        #[cfg(target_os = "linux")]
         Err(error) => return Err(explained(error).await),
+        #[cfg(not(target_os = "linux"))]
+        Err(error) => return Err(error.into()),
     };
     output::report(&view::doctor(&checks))?;
     let failed = checks.iter().filter(|check| check.severity == "failure");
@@ -34,7 +27,19 @@ pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
 }
 
 /// Adds to the error of a daemon on this host that does not answer why it is down.
-async fn explained(error: Error) -> anyhow::Error {
+#[cfg(target_os = "linux")]
+async fn explained(error: crate::client::Error) -> anyhow::Error {
+    use std::time::Duration;
+
+    use anyhow::anyhow;
+    use orchd_standin::systemd;
+
+    use crate::client::Error;
+
+    /// Time in which systemd has to name the reason why orchd is down. On an overloaded host, one
+    /// question and one failing start take seconds each.
+    const SEARCH_LIMIT: Duration = Duration::from_secs(15);
+
     if let Error::Silent { host, .. } | Error::Connect { host, .. } = &error
         && host.starts_with("unix:")
     {

@@ -20,7 +20,7 @@ mod stack;
 mod system;
 mod volume;
 
-use cluster::{access, backup, backup_schedule, node, swarm, swarm_ca};
+use cluster::{access, backup, backup_schedule, node, node_add, swarm, swarm_ca};
 use containers::{attach, cp, exec, stats, task};
 use networking::{address, ban, flows, net, network, policy};
 use services::{plan, rebalance, schedule, service, service_logs, why};
@@ -28,7 +28,7 @@ use services::{plan, rebalance, schedule, service, service_logs, why};
 use anyhow::{Result, bail};
 
 use crate::{
-    args::{Cli, Command},
+    args::{Cli, Command, NodeCommand},
     client::{Client, Endpoint, environment, use_config, with_causes},
     output,
 };
@@ -44,7 +44,8 @@ pub async fn run(cli: Cli) -> Result<()> {
     let client = || Client::new(endpoint()?);
     match cli.command {
         Command::Swarm(command) => swarm::run(&client()?, command).await,
-        Command::Node(command) => node::run(&client()?, command).await,
+        Command::Node(NodeCommand::Add(args)) => node_add::run(&cli.connection, &args).await,
+        Command::Node(NodeCommand::Member(command)) => node::run(&client()?, command).await,
         Command::Service(command) => service::run(&client()?, command).await,
         Command::Network(command) => network::run(&client()?, command).await,
         Command::Address(command) => address::run(&client()?, command).await,

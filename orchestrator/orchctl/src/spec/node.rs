@@ -52,12 +52,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::args::{Cli, Command, NodeCommand};
+    use crate::args::{Cli, Command, MemberCommand, NodeCommand};
 
     fn updated(before: Value, line: &str) -> Result<Value, SpecError> {
         let words = ["orchctl", "node", "update"].into_iter();
         let cli = Cli::try_parse_from(words.chain(line.split_whitespace())).unwrap();
-        let Command::Node(NodeCommand::Update(args)) = cli.command else {
+        let Command::Node(NodeCommand::Member(MemberCommand::Update(args))) = cli.command else {
             panic!()
         };
         update(before, &args)

@@ -26,6 +26,7 @@ pub mod probe;
 pub mod processors;
 pub mod projects;
 pub mod proxies;
+pub mod servers;
 mod sweep;
 mod thin;
 mod verdicts;

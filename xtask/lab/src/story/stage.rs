@@ -80,6 +80,18 @@ impl Stage {
         Ok(output.shown())
     }
 
+    /// Runs a shell script on the [laptop](lab::servers), and returns all of its output. Fails if a
+    /// command fails, or if the output lacks one of `wanted`.
+    pub fn on_laptop(&self, script: &str, wanted: &[&str]) -> Result<String> {
+        let output = lab::servers::on_laptop("sh")
+            .args(["-ec", script])
+            .output()?;
+        shown(lab::CLIENT, script, &output);
+        let text = output.shown();
+        ensure(output.success(), format!("`{script}` failed: {text}"))?;
+        contains(&text, wanted).map(|()| text)
+    }
+
     /// Runs a command in a task's container. Prints and returns its output, whatever the exit
     /// status is.
     pub fn inside(&self, task: &Task, words: &str) -> Result<Output> {

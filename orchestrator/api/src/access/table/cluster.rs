@@ -10,6 +10,7 @@ use super::{Route, change, read, view};
 pub(super) const ROUTES: &[Route] = &[
     read("GET /_ping", Viewer, "ping").with_read_token(),
     read("HEAD /_ping", Viewer, "ping").with_read_token(),
+    read("GET /orch/ready", Viewer, "ping"),
     view("GET /version", "version", "EngineVersion").with_read_token(),
     Route { fields: Some(("Info", Operator)), ..read("GET /info", Viewer, "info") },
     view("GET /events", "events", "Event"),

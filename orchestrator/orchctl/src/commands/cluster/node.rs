@@ -13,22 +13,22 @@ use crate::commands::{
     volume::warn_of_left_data,
 };
 use crate::{
-    args::{ListFlags, NodeCommand, NodeInspect, NodePs, NodeUpdate, TokenRole},
+    args::{ListFlags, MemberCommand, NodeInspect, NodePs, NodeUpdate, TokenRole},
     client::{Client, decode, segment, with_causes},
     model::{Info, Node},
     output, spec, view,
 };
 
-pub async fn run(client: &Client, command: NodeCommand) -> Result<()> {
+pub async fn run(client: &Client, command: MemberCommand) -> Result<()> {
     match command {
-        NodeCommand::Ls(args) => list(client, &args).await,
-        NodeCommand::Inspect(args) => inspect_nodes(client, &args).await,
-        NodeCommand::Ps(args) => tasks(client, args).await,
-        NodeCommand::Usage { format, nodes } => usage(client, &nodes, format.as_deref()).await,
-        NodeCommand::Update(args) => update(client, &args).await,
-        NodeCommand::Promote { nodes } => set_role(client, &nodes, TokenRole::Manager).await,
-        NodeCommand::Demote { nodes } => set_role(client, &nodes, TokenRole::Worker).await,
-        NodeCommand::Rm(args) => {
+        MemberCommand::Ls(args) => list(client, &args).await,
+        MemberCommand::Inspect(args) => inspect_nodes(client, &args).await,
+        MemberCommand::Ps(args) => tasks(client, args).await,
+        MemberCommand::Usage { format, nodes } => usage(client, &nodes, format.as_deref()).await,
+        MemberCommand::Update(args) => update(client, &args).await,
+        MemberCommand::Promote { nodes } => set_role(client, &nodes, TokenRole::Manager).await,
+        MemberCommand::Demote { nodes } => set_role(client, &nodes, TokenRole::Worker).await,
+        MemberCommand::Rm(args) => {
             each(&args.nodes, async |node| {
                 warn_of_left_data(client, node, true).await;
                 let mut call = client.delete(&format!("/nodes/{}", segment(node)));
@@ -131,14 +131,14 @@ async fn tasks(client: &Client, args: NodePs) -> Result<()> {
 }
 
 /// The result of an edit.
-enum Edited {
+pub(super) enum Edited {
     Posted,
     /// The node with this id needed no change.
     Unchanged(String),
 }
 
 /// Reads a node's spec, lets `change` edit it, and posts it unless there is nothing to change.
-async fn edit(
+pub(super) async fn edit(
     client: &Client,
     reference: &str,
     change: impl FnOnce(Value) -> Result<Option<Value>>,

@@ -45,16 +45,13 @@ use tool::Tool;
 /// The manager that a command talks to.
 pub struct Cluster {
     client: Client,
-    endpoint: Endpoint,
 }
 
 pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Result<()> {
     let flags = &args.project;
     let connect = || {
-        let endpoint = endpoint?;
         anyhow::Ok(Cluster {
-            client: Client::new(endpoint.clone())?,
-            endpoint,
+            client: Client::new(endpoint?)?,
         })
     };
     match args.command {

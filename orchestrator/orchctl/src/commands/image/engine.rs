@@ -93,21 +93,15 @@ impl Image {
 impl Engine {
     /// This machine's engine, if the manager is elsewhere and there is one; then the manager's,
     /// unless the caller's role does not allow that. So there may be none.
-    pub async fn candidates(endpoint: Endpoint) -> Result<Vec<Self>> {
+    pub async fn candidates(manager: &Client) -> Result<Vec<Self>> {
+        let endpoint = manager.endpoint().await?;
         let mut engines = Vec::new();
         let is_remote = !matches!(endpoint.host, Host::Unix(_));
         for socket in local_sockets()
             .into_iter()
             .filter(|socket| is_remote && socket.exists())
         {
-            let local = Self::new(
-                Endpoint {
-                    host: Host::Unix(socket),
-                    tls: None,
-                    context: None,
-                },
-                false,
-            )?;
+            let local = Self::local(socket)?;
             if let Ok(Ok(())) =
                 tokio::time::timeout(PING_TIMEOUT, local.client.get("/_ping").done()).await
             {
@@ -115,7 +109,11 @@ impl Engine {
                 break;
             }
         }
-        let managers = Self::new(endpoint, true)?;
+        let managers = Self {
+            endpoint,
+            client: manager.clone(),
+            is_managers: true,
+        };
         // Older daemons have no roles.
         let caller = managers.client.get_orch("/caller").json::<Caller>().await;
         if caller.map_or(true, |caller| caller.may_use_engine) {
@@ -124,11 +122,15 @@ impl Engine {
         Ok(engines)
     }
 
-    fn new(endpoint: Endpoint, is_managers: bool) -> Result<Self> {
+    fn local(socket: PathBuf) -> Result<Self> {
+        let endpoint = Endpoint {
+            host: Host::Unix(socket),
+            ..Endpoint::default()
+        };
         Ok(Self {
             client: Client::new(endpoint.clone())?,
             endpoint,
-            is_managers,
+            is_managers: false,
         })
     }
 
@@ -213,6 +215,7 @@ fn local_sockets() -> Vec<PathBuf> {
         Some(PathBuf::from("/var/run/docker.sock")),
         below("XDG_RUNTIME_DIR", "docker.sock"),
         below("HOME", ".docker/desktop/docker.sock"),
+        below("HOME", ".docker/run/docker.sock"),
     ];
     sockets.into_iter().flatten().collect()
 }

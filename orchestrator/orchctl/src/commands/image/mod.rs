@@ -18,13 +18,13 @@ use crate::client::{Client, Endpoint, with_causes};
 use crate::{output, view};
 
 pub async fn run(endpoint: Endpoint, command: ImageCommand) -> Result<()> {
-    let client = &Client::new(endpoint.clone())?;
+    let client = &Client::new(endpoint)?;
     match command {
         ImageCommand::Push {
             detach,
             platform,
             names,
-        } => push_all(client, endpoint, (&names, platform.as_ref()), detach).await,
+        } => push_all(client, (&names, platform.as_ref()), detach).await,
         ImageCommand::Ls { all, format, quiet } => {
             let rows = view::image_rows(&artifacts(client).await?, all, Timestamp::now());
             Ok(output::print(&view::IMAGES.render(
@@ -49,11 +49,10 @@ pub async fn run(endpoint: Endpoint, command: ImageCommand) -> Result<()> {
 
 async fn push_all(
     client: &Client,
-    endpoint: Endpoint,
     (names, platform): (&[String], Option<&Platform>),
     detach: bool,
 ) -> Result<()> {
-    let engines = Engine::candidates(endpoint).await?;
+    let engines = Engine::candidates(client).await?;
     let push_one = async |name: &str| {
         let found = Engine::find(&engines, name).await?;
         let (engine, image) =

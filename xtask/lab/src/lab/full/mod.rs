@@ -25,7 +25,7 @@ pub fn prepare() -> Result<()> {
 
 /// Path of orchd's Debian package for the hosts. It is the same package that users get, but with
 /// the programs that were built last.
-fn package_file() -> PathBuf {
+pub fn package_file() -> PathBuf {
     workspace::target().join("lab/orchd.deb")
 }
 

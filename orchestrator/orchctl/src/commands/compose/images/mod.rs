@@ -66,7 +66,7 @@ impl<'a> Images<'a> {
     pub async fn new(cluster: &'a Cluster, project: &str, wishes: Wishes<'a>) -> Result<Self> {
         Ok(Self {
             client: &cluster.client,
-            engines: Engine::candidates(cluster.endpoint.clone()).await?,
+            engines: Engine::candidates(&cluster.client).await?,
             artifacts: image::artifacts(&cluster.client).await?,
             wishes,
             provided: BTreeMap::new(),

@@ -1,0 +1,145 @@
+//! Runs the user's `ssh`. A command sends many requests, so they share one login.
+
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::{fs, io};
+
+use tokio::io::{DuplexStream, Join};
+use tokio::process::{ChildStdout, Command};
+use tokio::sync::OnceCell;
+
+use super::{environment, host::Remote};
+
+/// A socket's path has at most 103 bytes on macOS, and ssh needs 58 for the file's name.
+const LONGEST_DIRECTORY: usize = 45;
+
+/// Whether ssh may use the terminal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Prompts {
+    /// It may ask for a password, and prints its errors.
+    Allowed,
+    /// For a probe, beside which another ssh may be asking. It is killed when it is dropped.
+    Never,
+}
+
+/// The way to one host.
+#[derive(Debug, Clone)]
+pub struct Ssh {
+    remote: Remote,
+    sharing: Arc<OnceCell<Vec<String>>>,
+}
+
+impl Ssh {
+    /// Runs nothing yet.
+    pub fn new(remote: Remote) -> Self {
+        Self {
+            remote,
+            sharing: Arc::default(),
+        }
+    }
+
+    /// A command that runs `words` on the host.
+    pub async fn command(&self, prompts: Prompts, words: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        if prompts == Prompts::Never {
+            ssh.arg("-oBatchMode=yes")
+                .stderr(Stdio::null())
+                .kill_on_drop(true);
+        }
+        ssh.args(
+            self.sharing
+                .get_or_init(|| sharing_options(&self.remote))
+                .await,
+        );
+        ssh.args(arguments(&self.remote, words));
+        ssh
+    }
+
+    /// Runs docker there, which passes bytes between ssh and the socket, as docker's CLI does.
+    pub(super) async fn dial(
+        &self,
+        prompts: Prompts,
+    ) -> io::Result<Join<ChildStdout, DuplexStream>> {
+        let socket = format!("unix://{}", self.remote.socket);
+        let words = ["docker", "--host", &socket, "system", "dial-stdio"];
+        let mut ssh = self.command(prompts, &words).await;
+        let child = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child =
+            child.map_err(|error| io::Error::other(format!("cannot run ssh: {error}")))?;
+        let (Some(output), Some(mut input)) = (child.stdout.take(), child.stdin.take()) else {
+            return Err(io::Error::other("ssh has no input or output"));
+        };
+        // Unlike the pipe, this is closed by `shutdown`, so that the end of a shell's input reaches
+        // the other host. ssh ends when its input does.
+        let (near, mut far) = tokio::io::duplex(64 << 10);
+        tokio::spawn(async move {
+            let _child = child;
+            tokio::io::copy(&mut far, &mut input).await
+        });
+        Ok(tokio::io::join(output, near))
+    }
+}
+
+fn arguments(remote: &Remote, words: &[&str]) -> Vec<String> {
+    let mut arguments = vec!["-T".to_owned(), "-oConnectTimeout=30".to_owned()];
+    arguments.extend(remote.port.map(|port| format!("-p{port}")));
+    arguments.extend(["--".to_owned(), remote.destination.clone()]);
+    // That host's shell reads this.
+    arguments.extend(shlex::try_join(words.iter().copied()));
+    arguments
+}
+
+/// Options for multiplexing, unless the user has configured it.
+async fn sharing_options(remote: &Remote) -> Vec<String> {
+    let mut ssh = Command::new("ssh");
+    ssh.arg("-G")
+        .args(arguments(remote, &["true"]))
+        .stdin(Stdio::null());
+    let is_unset = ssh.output().await.is_ok_and(|settings| {
+        settings.status.success()
+            && !String::from_utf8_lossy(&settings.stdout).contains("\ncontrolpath ")
+    });
+    let Some(directory) = is_unset.then(socket_directory).flatten() else {
+        return Vec::new();
+    };
+    let path = format!("ControlPath=\"{}/%C\"", directory.display());
+    let options = [
+        "ControlMaster=auto",
+        &path,
+        "ControlPersist=30",
+        "ServerAliveInterval=15",
+    ];
+    options.map(|option| format!("-o{option}")).into()
+}
+
+/// A directory that only this user can enter.
+fn socket_directory() -> Option<PathBuf> {
+    let user = rustix::process::geteuid().as_raw();
+    let parent = environment("XDG_RUNTIME_DIR").unwrap_or_else(|| "/tmp".to_owned());
+    let directory = PathBuf::from(parent).join(format!("orchctl-{user}"));
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&directory)
+        .ok()?;
+    let found = fs::symlink_metadata(&directory).ok()?;
+    let is_private = found.is_dir() && found.uid() == user && found.mode() & 0o777 == 0o700;
+    (is_private && directory.as_os_str().len() <= LONGEST_DIRECTORY).then_some(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ssh_arguments_for_the_remote_shell_are_quoted() {
+        let Ok(crate::client::Host::Ssh(remote)) = crate::client::Host::parse("ssh://me@n1:2222")
+        else {
+            panic!("no ssh");
+        };
+        let arguments = arguments(&remote, &["ls", "/run/a b;c"]);
+        assert_eq!(arguments[2..], ["-p2222", "--", "me@n1", "ls '/run/a b;c'"]);
+    }
+}

@@ -1,0 +1,151 @@
+//! Carries out the steps of `node add`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use orch_common::labels::volumes::POLICY as VOLUMES;
+use serde_json::{Value, json};
+
+use super::checks::{MANAGER_PORT, eventually};
+use super::server::{Port, Server};
+use super::target::{self, UNFINISHED};
+use crate::args::TokenRole;
+use crate::client::Client;
+use crate::commands::{node, swarm};
+use crate::model::Swarm;
+use crate::provision::{Action, Deb, Role, Version, unreachable_manager};
+use crate::spec;
+
+/// Time in which a node has to start, or to catch up as a manager.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns when the step has taken effect. `manager` is a manager of the cluster.
+pub async fn perform(manager: &Client, server: &Server, action: &Action) -> Result<()> {
+    match action {
+        Action::Prepare => return server.prepare().await,
+        Action::Install(package) => return server.install(package).await,
+        Action::Upgrade { package, .. } => return upgrade(manager, server, package).await,
+        Action::Create(address) => {
+            let labels = json!({ VOLUMES: "move", UNFINISHED: "unfinished" });
+            enter(
+                server,
+                "/swarm/init",
+                *address,
+                json!({ "Spec": { "Labels": labels } }),
+            )
+            .await?;
+        }
+        Action::Join(address) => {
+            let swarm: Swarm = manager.get("/swarm").json().await?;
+            let managers = target::read(manager).await?.listeners();
+            let request = json!({ "RemoteAddrs": managers, "JoinToken": swarm.join_tokens.worker });
+            enter(server, "/swarm/join", *address, request).await?;
+        }
+        Action::Promote => {
+            let id = server.info().await?.swarm.node_id;
+            let promote = |spec| Ok(spec::node::with_role(spec, TokenRole::Manager)?);
+            // A new node still reports about itself, which makes an update out of sequence.
+            eventually(Duration::from_secs(5), async || {
+                node::edit(manager, &id, promote).await
+            })
+            .await?;
+        }
+    }
+    wait_until_up(manager, server, None).await.map(drop)
+}
+
+async fn enter(server: &Server, path: &str, address: IpAddr, mut request: Value) -> Result<()> {
+    // A daemon that has just started is pending until it has read its state.
+    let has_started = async || {
+        let state = server.info().await?.swarm.local_node_state;
+        ensure!(
+            state != "pending",
+            "orchd is still starting: see `journalctl -u orchd`"
+        );
+        Ok(())
+    };
+    eventually(Duration::from_secs(20), has_started).await?;
+    request["ListenAddr"] = json!(format!("0.0.0.0:{MANAGER_PORT}"));
+    request["AdvertiseAddr"] = json!(address);
+    Ok(server.client.post(path).body(&request)?.done().await?)
+}
+
+async fn upgrade(manager: &Client, server: &Server, package: &Deb) -> Result<()> {
+    // The previous step may have caused an election.
+    let whole = async || {
+        let cluster = target::read(manager).await?;
+        match unreachable_manager(&cluster) {
+            Some(reason) => bail!(reason),
+            None => Ok(cluster),
+        }
+    };
+    // The cluster notices a failure only after a while.
+    for address in eventually(Duration::from_secs(30), whole)
+        .await?
+        .listeners()
+    {
+        let is_open = server.connect(address).await? == Port::Open;
+        ensure!(is_open, "the manager at {address} is unreachable or locked");
+    }
+    server.install(package).await?;
+    wait_until_up(manager, server, Some(package.version))
+        .await
+        .map(drop)
+}
+
+/// Waits until a host is a ready node, and returns its ID.
+pub async fn wait_until_up(
+    manager: &Client,
+    server: &Server,
+    version: Option<Version>,
+) -> Result<String> {
+    let login = &server.login;
+    let unless_locked = async || {
+        let own = server.info().await?.swarm;
+        if own.local_node_state == "locked" {
+            return Ok(None);
+        }
+        // A manager that knows of its own new state follows the log.
+        let cluster = target::read(if own.control_available {
+            &server.client
+        } else {
+            manager
+        })
+        .await?;
+        let node = cluster.nodes.iter().find(|node| node.id == own.node_id);
+        let node = node.with_context(|| format!("it is {} {}", own.local_node_state, own.error))?;
+        ensure!(
+            version.is_none_or(|wanted| wanted == node.version),
+            "it last reported orchd {}",
+            node.version
+        );
+        ensure!(
+            node.is_up && own.control_available == (node.role != Role::Worker),
+            "check that TCP port {MANAGER_PORT} is open on all managers, including new ones"
+        );
+        Ok(Some(own.node_id))
+    };
+    let id = eventually(TIMEOUT, unless_locked).await;
+    id.with_context(|| format!("{login} is not ready (see `journalctl -u orchd` there)"))?
+        .with_context(|| {
+            format!(
+                "the manager is locked: run `orchctl -H {} swarm unlock`",
+                server.url
+            )
+        })
+}
+
+/// From now on, `node add` leaves the choice of managers to the user.
+pub async fn mark_finished(manager: &Client) -> Result<()> {
+    let current: Value = manager.get("/swarm").json().await?;
+    let mut spec = current["Spec"].clone();
+    if spec["Labels"]
+        .as_object_mut()
+        .and_then(|labels| labels.remove(UNFINISHED))
+        .is_some()
+    {
+        swarm::post_update(manager, &current, spec, None).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! What `node add` knows about hosts, packages and the cluster.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// The first three numbers of a version.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version(pub u32, pub u32, pub u32);
+
+impl Version {
+    /// Ignores a suffix, as in `6.1.0-18-amd64`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split(|letter: char| !letter.is_ascii_digit());
+        let mut next = || numbers.next()?.parse().ok();
+        Some(Self(next()?, next()?, next().unwrap_or(0)))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}.{}.{}", self.0, self.1, self.2)
+    }
+}
+
+/// A Debian package, as its file name describes it. The host compares that with the content.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deb {
+    /// The file on this machine.
+    pub path: PathBuf,
+    /// The version of orchd.
+    pub version: Version,
+    /// Such as `amd64`.
+    pub architecture: String,
+}
+
+impl FromStr for Deb {
+    type Err = &'static str;
+
+    fn from_str(path: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let name = path.rsplit('/').next()?.strip_prefix("orchd_")?;
+            let (version, architecture) = name.strip_suffix(".deb")?.split_once('_')?;
+            Some(Self {
+                path: path.into(),
+                version: Version::parse(version)?,
+                architecture: architecture.to_owned(),
+            })
+        };
+        parse().ok_or("expected a file named orchd_VERSION_ARCHITECTURE.deb")
+    }
+}
+
+/// Whether a host is in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Membership {
+    /// In none.
+    Free,
+    /// It is the node with this ID.
+    Node(String),
+    /// It waits for the unlock key.
+    Locked,
+    /// It has a node's state, but its daemon does not say which, for this reason.
+    Unknown(String),
+    /// Its engine is in a Docker Swarm.
+    Swarm,
+}
+
+/// A host that the user has named.
+#[derive(Debug, Clone)]
+pub struct Host {
+    /// As typed.
+    pub login: String,
+    /// Its name as a node.
+    pub hostname: String,
+    /// Whether the login is root's.
+    pub is_root: bool,
+    /// `None` without apt or systemd.
+    pub architecture: Option<String>,
+    /// The running kernel.
+    pub kernel: Version,
+    /// The version of orchd, if it is completely installed.
+    pub installed: Option<Version>,
+    /// The programs that a node needs and it lacks.
+    pub missing: Vec<String>,
+    /// Its cluster.
+    pub membership: Membership,
+    /// The address that it advertises, or would.
+    pub address: Option<IpAddr>,
+}
+
+impl Host {
+    /// Reads the `KEY=VALUE` lines of the survey. Other lines come from the user's shell profile.
+    pub fn parse(login: &str, survey: &str) -> Self {
+        let values = BTreeMap::from_iter(survey.lines().filter_map(|line| line.split_once('=')));
+        let value = |key| values.get(key).copied().unwrap_or_default();
+        Self {
+            login: login.to_owned(),
+            hostname: value("hostname").to_owned(),
+            is_root: value("uid") == "0",
+            architecture: values.get("architecture").map(|name| (*name).to_owned()),
+            kernel: Version::parse(value("kernel")).unwrap_or_default(),
+            installed: Version::parse(value("orchd")),
+            missing: value("missing")
+                .split_whitespace()
+                .map(str::to_owned)
+                .collect(),
+            membership: match (value("member"), value("swarm")) {
+                ("yes", _) => {
+                    Membership::Unknown("orchd or the docker CLI is not installed".to_owned())
+                }
+                (_, "" | "inactive") => Membership::Free,
+                _ => Membership::Swarm,
+            },
+            address: None,
+        }
+    }
+}
+
+/// A node's part, in the order of upgrades.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// A manager that does not lead, or a node that is being promoted.
+    Follower,
+    /// The leading manager.
+    Leader,
+    /// Not a manager.
+    Worker,
+}
+
+/// A node, as the cluster knows it.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its ID.
+    pub id: String,
+    /// Its name.
+    pub hostname: String,
+    /// Its part.
+    pub role: Role,
+    /// Whether it is ready and, as a manager, reachable.
+    pub is_up: bool,
+    /// The orchd that it runs.
+    pub version: Version,
+    /// Where it listens as a manager.
+    pub listener: Option<SocketAddr>,
+}
+
+/// The cluster to add to. It has no nodes if it does not exist yet.
+#[derive(Debug, Clone, Default)]
+pub struct Cluster {
+    /// All nodes.
+    pub nodes: Vec<Member>,
+    /// Whether `node add` has created it, and failed before it had its managers.
+    pub is_unfinished: bool,
+}
+
+impl Cluster {
+    /// The node that a host is.
+    pub fn member(&self, host: &Host) -> Option<&Member> {
+        let Membership::Node(id) = &host.membership else {
+            return None;
+        };
+        self.nodes.iter().find(|node| node.id == *id)
+    }
+
+    /// The nodes that are or become managers.
+    pub fn managers(&self) -> impl Iterator<Item = &Member> {
+        self.nodes.iter().filter(|node| node.role != Role::Worker)
+    }
+
+    /// The addresses of the managers that are up.
+    pub fn listeners(&self) -> Vec<SocketAddr> {
+        self.managers()
+            .filter(|node| node.is_up)
+            .filter_map(|node| node.listener)
+            .collect()
+    }
+}

@@ -1,0 +1,280 @@
+//! The plan of `node add`. Pure: it follows from the state of the hosts and of the cluster alone, so
+//! after a failure the same command plans what is left.
+
+mod facts;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+
+pub use facts::{Cluster, Deb, Host, Member, Membership, Role, Version};
+
+const OLDEST_KERNEL: Version = Version(6, 1, 0);
+/// A new cluster with fewer nodes gets one manager, because two survive no failure either.
+const MANAGERS: usize = 3;
+
+/// What the user has asked for.
+#[derive(Debug, Clone, Default)]
+pub struct Request {
+    /// The packages to choose from.
+    pub packages: Vec<Deb>,
+    /// Whether an older orchd is replaced.
+    pub upgrade: bool,
+    /// Whether all hosts become managers.
+    pub as_managers: bool,
+}
+
+/// Something to do on a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Installs the missing programs from the distribution.
+    Prepare,
+    /// Installs orchd on a host outside of the cluster.
+    Install(Deb),
+    /// Creates the cluster, with this address.
+    Create(IpAddr),
+    /// Joins as a worker, with this address.
+    Join(IpAddr),
+    /// Makes it a manager. This comes last, so that a failed join does not leave two managers.
+    Promote,
+    /// Upgrades a node.
+    Upgrade {
+        /// The new orchd.
+        package: Deb,
+        /// Whether no node is left on the old version, so that the feature level can rise.
+        is_last: bool,
+    },
+}
+
+/// An action, with the index of its host.
+pub type Step = (usize, Action);
+
+/// The steps in order, or every reason against them.
+pub fn plan(
+    hosts: &[Host],
+    cluster: &Cluster,
+    request: &Request,
+) -> Result<Vec<Step>, Vec<String>> {
+    let (mut steps, mut refusals) = (Vec::new(), Vec::new());
+    for (index, host) in hosts.iter().enumerate() {
+        let actions = match (
+            obstacle(host, &hosts[..index], cluster),
+            cluster.member(host),
+        ) {
+            (Some(obstacle), _) => Err(obstacle),
+            (None, Some(node)) => upgrade(host, node, request).map(Vec::from_iter),
+            (None, None) => addition(host, index == 0 && cluster.nodes.is_empty(), request),
+        };
+        match actions {
+            Ok(actions) => steps.extend(actions.into_iter().map(|action| (index, action))),
+            Err(reason) => refusals.push(format!("{}: {reason}", host.login)),
+        }
+    }
+    refusals.extend(unreachable_manager(cluster).filter(|_| request.upgrade));
+    if !refusals.is_empty() {
+        return Err(refusals);
+    }
+    // Only upgrades are for members. They come first.
+    steps.sort_by_key(|(index, _)| {
+        let role = cluster.member(&hosts[*index]).map(|node| node.role);
+        (role.is_none(), role)
+    });
+    mark_last(&mut steps, hosts, cluster);
+    steps.extend(promotions(hosts, cluster, request));
+    Ok(steps)
+}
+
+/// Why no node may be restarted now.
+pub fn unreachable_manager(cluster: &Cluster) -> Option<String> {
+    let name = &cluster.managers().find(|node| !node.is_up)?.hostname;
+    Some(format!(
+        "manager {name} is unreachable or locked: start, unlock or remove it first"
+    ))
+}
+
+/// Why a host must be left alone.
+fn obstacle(host: &Host, earlier: &[Host], cluster: &Cluster) -> Option<String> {
+    let name = &host.hostname;
+    if !host.is_root {
+        return Some("the user is not root: use root@HOST".to_owned());
+    }
+    if let Some(other) = earlier.iter().find(|other| other.hostname == *name) {
+        return Some(format!(
+            "{} has the hostname {name} too: name each host once, or rename one with \
+             `hostnamectl set-hostname`",
+            other.login
+        ));
+    }
+    Some(match &host.membership {
+        Membership::Node(_) if cluster.member(host).is_some() => return None,
+        Membership::Node(_) => "it is a node of another cluster, or was removed from this one: \
+             select its cluster's context, or run `orchctl swarm leave` on it"
+            .to_owned(),
+        Membership::Locked => "it is a locked manager: run `orchctl swarm unlock` on it".to_owned(),
+        Membership::Unknown(reason) => format!(
+            "/var/lib/orchd belongs to a node whose cluster cannot be determined ({reason}): \
+             repair its orchd first"
+        ),
+        Membership::Swarm => "it is in a Docker Swarm: see `orchctl swarm adopt --help`".to_owned(),
+        Membership::Free if host.kernel < OLDEST_KERNEL => format!(
+            "Linux {} is older than {OLDEST_KERNEL}: boot a newer kernel, on Ubuntu 22.04 \
+             linux-generic-hwe-22.04",
+            host.kernel
+        ),
+        Membership::Free if cluster.nodes.iter().any(|node| node.hostname == *name) => format!(
+            "the cluster already has a node {name}: rename this host or, if it replaces that \
+             node, run `orchctl node rm {name}`"
+        ),
+        Membership::Free => return None,
+    })
+}
+
+fn addition(host: &Host, is_founder: bool, request: &Request) -> Result<Vec<Action>, String> {
+    let mut actions = Vec::new();
+    if !host.missing.is_empty() {
+        architecture(host)?;
+        actions.push(Action::Prepare);
+    }
+    if host.installed.is_none() || request.upgrade {
+        let package = package(host, request)?;
+        actions
+            .extend((host.installed < Some(package.version)).then_some(Action::Install(package)));
+    }
+    let address = host.address.ok_or(
+        "it has no address for the cluster: name an interface that has one with --advertise-addr",
+    )?;
+    actions.push(if is_founder {
+        Action::Create(address)
+    } else {
+        Action::Join(address)
+    });
+    Ok(actions)
+}
+
+fn upgrade(host: &Host, node: &Member, request: &Request) -> Result<Option<Action>, String> {
+    if !request.upgrade {
+        return Ok(None);
+    }
+    let package = package(host, request)?;
+    let (newest, offered) = (
+        node.version.max(host.installed.unwrap_or_default()),
+        package.version,
+    );
+    if newest > offered {
+        return Err(format!(
+            "it has orchd {newest}, and the package only {offered}: downgrade with apt"
+        ));
+    }
+    let is_done = node.version == offered && host.installed == Some(offered);
+    Ok((!is_done).then_some(Action::Upgrade {
+        package,
+        is_last: false,
+    }))
+}
+
+fn architecture(host: &Host) -> Result<&str, &'static str> {
+    host.architecture.as_deref().ok_or(
+        "it lacks apt or systemd: install orchd's tarball, Docker Engine, rsync and restic by hand",
+    )
+}
+
+fn package(host: &Host, request: &Request) -> Result<Deb, String> {
+    let needed = architecture(host)?;
+    let fitting = request
+        .packages
+        .iter()
+        .find(|package| package.architecture == needed);
+    fitting.cloned().ok_or_else(|| {
+        let found = match request.packages.first() {
+            Some(other) => format!("{} is for {}", other.path.display(), other.architecture),
+            None => "no package was found".to_owned(),
+        };
+        format!(
+            "its architecture is {needed}, but {found}: pass --package with the file from \
+             `cargo xtask package --arch {needed}`"
+        )
+    })
+}
+
+/// Marks the upgrade after which no node has the cluster's oldest version.
+fn mark_last(steps: &mut [Step], hosts: &[Host], cluster: &Cluster) {
+    let versions = || cluster.nodes.iter().map(|node| node.version);
+    let oldest = versions().min();
+    let mut left = versions()
+        .filter(|version| Some(*version) == oldest)
+        .count();
+    for (index, action) in steps {
+        if let Action::Upgrade { is_last, .. } = action
+            && cluster.member(&hosts[*index]).map(|node| node.version) == oldest
+        {
+            left -= 1;
+            *is_last = left == 0;
+        }
+    }
+}
+
+fn promotions(hosts: &[Host], cluster: &Cluster, request: &Request) -> Vec<Step> {
+    let is_new = cluster.nodes.is_empty();
+    let joining = hosts.iter().filter(|host| cluster.member(host).is_none());
+    let size = cluster.nodes.len() + joining.count();
+    let count = if request.as_managers {
+        hosts.len()
+    } else if (is_new || cluster.is_unfinished) && size >= MANAGERS {
+        MANAGERS.saturating_sub(cluster.managers().count().max(1))
+    } else {
+        0
+    };
+    let is_worker = |index: &usize| {
+        cluster
+            .member(&hosts[*index])
+            .is_none_or(|node| node.role == Role::Worker)
+    };
+    let workers = (usize::from(is_new)..hosts.len()).filter(is_worker);
+    workers
+        .take(count)
+        .map(|index| (index, Action::Promote))
+        .collect()
+}
+
+/// A line of the plan, and of the progress.
+pub fn describe(host: &Host, action: &Action) -> String {
+    let what = match action {
+        Action::Prepare => format!("install {} with apt", host.missing.join(", ")),
+        Action::Install(package) => format!("install {}", package.path.display()),
+        Action::Create(address) => format!("create the cluster at {address}, with --volumes move"),
+        Action::Join(address) => format!("join as {address}"),
+        Action::Promote => "promote to manager".to_owned(),
+        Action::Upgrade { package, .. } => format!("upgrade to {}", package.version),
+    };
+    format!("{}: {what}", host.hostname)
+}
+
+/// What the user should know about a host before agreeing.
+pub fn notes(host: &Host, request: &Request) -> Vec<String> {
+    let (name, mut notes) = (&host.hostname, Vec::new());
+    if let (Some(installed), Ok(package)) = (host.installed, package(host, request))
+        && installed < package.version
+        && !request.upgrade
+    {
+        notes.push(format!(
+            "{name} keeps orchd {installed}: only --upgrade replaces it"
+        ));
+    }
+    if host.membership == Membership::Free && host.address.is_some_and(is_public) {
+        notes.push(format!(
+            "{name} would use a public address, and overlay networks are not encrypted by \
+             default: if the hosts have a private network, pass --advertise-addr INTERFACE"
+        ));
+    }
+    notes
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        // VPNs use the shared range of RFC 6598.
+        IpAddr::V4(address) => {
+            !address.is_private() && !matches!(address.octets(), [100, 64..128, ..])
+        }
+        IpAddr::V6(address) => !address.is_unique_local(),
+    }
+}
