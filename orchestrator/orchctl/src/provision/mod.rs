@@ -1,4 +1,4 @@
-//! The plan of `node add`. Pure: it follows from the state of the hosts and of the cluster alone, so
+//! The plan of `node add`. Pure: it follows from the state of the hosts and of the cluster, so
 //! after a failure the same command plans what is left.
 
 mod facts;

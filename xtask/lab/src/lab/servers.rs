@@ -1,5 +1,5 @@
-//! What a new user has: full hosts without orchd, and `client` as a laptop that reaches them as root
-//! through ssh.
+//! What a new user has: full hosts without orchd, and `client` as a laptop that reaches them
+//! as root through ssh.
 
 use std::fs;
 use std::os::unix::fs::symlink;
