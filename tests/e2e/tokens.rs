@@ -104,13 +104,14 @@ fn follows_the_refusal(typed: Shell<'_>) -> Result<()> {
 }
 
 fn deploys_and_backs_up(typed: Shell<'_>) -> Result<()> {
-    let up = format!("{COMPOSE} up --wait >&2; orchctl audit --caller ci");
+    let up = format!("{COMPOSE} up --wait >up.log 2>&1 || cat up.log; orchctl audit --caller ci");
     let (first, second) = (typed(&up)?, typed(&up)?);
     ensure!(
         first == second,
         "an up without changes is recorded: {second}"
     );
-    let volumes = typed("orchctl -c ci volume backup shop_data >&2; orchctl -c ci volume ls")?;
+    let volumes =
+        typed("orchctl -c ci volume backup shop_data >/dev/null; orchctl -c ci volume ls")?;
     ensure!(
         volumes.contains("shop_data") && !volumes.contains("blog"),
         "{volumes}"

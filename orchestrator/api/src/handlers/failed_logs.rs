@@ -34,6 +34,8 @@ pub const NODE_PATH: &str = "/orch/node-failed-logs";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 const PARALLEL_NODES: usize = 32;
+/// A task that is created this soon after its service has no predecessor.
+const FIRST_TASKS: Duration = Duration::from_millis(500);
 /// Tasks in one response.
 const MAX_TASKS: usize = 500;
 
@@ -126,7 +128,8 @@ fn history_warning(state: &Store, service: &ServiceId, since: Timestamp) -> Opti
     }
     let full = slots.values().filter(|times| times.len() >= limit);
     let start = *full.filter_map(|times| times.iter().min()).max()?;
-    (start > since).then(|| {
+    let first_tasks = state.service(service)?.meta.created_at + FIRST_TASKS;
+    (start > since.max(first_tasks)).then(|| {
         format!(
             "the task history begins at {} (--task-history-limit {limit}); of earlier tasks, only \
              the last lines of failed ones are kept",

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use orch_api_types::orch::{Caller, FileDraft, MissingRight, StackDraft};
+use orch_common::labels::placement::GROUP;
 
 use crate::client::Client;
 use crate::commands::fail_with;
@@ -68,12 +69,19 @@ pub async fn check(
         configs: stack.configs.iter().map(file).collect(),
         images,
     };
-    let missing: Vec<MissingRight> =
+    let mut missing: Vec<MissingRight> =
         match client.post_orch("/stacks/check").body(&draft)?.json().await {
             // orchd 0.4.0 lacks the route, and refuses each change when it comes.
             Err(error) if error.is_forbidden() => Vec::new(),
             missing => missing?,
         };
+    // A project's placement groups are named after its volumes, so one edit corrects both.
+    if missing
+        .iter()
+        .any(|right| right.field.ends_with("Mounts.Source"))
+    {
+        missing.retain(|right| !right.field.ends_with(GROUP));
+    }
     let mut lines = Vec::from_iter(missing.iter().map(|right| {
         let (object, reason) = (key_of(&right.section, &right.name), &right.reason);
         match right.section.as_str() {
