@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::{
     args::{Cli, ConnectionFlags},
-    client::{Client, DockerConfig, Endpoint, environment, name, use_config},
+    client::{Client, DockerConfig, Endpoint, environment, name, objects, use_config},
 };
 
 /// The environment variable by which a shell's script asks for completions.
@@ -56,12 +56,19 @@ enum Kind {
     Config,
     Stack,
     Context,
+    Volume,
+    Token,
+    Address,
+    /// One that the cluster stores.
+    Image,
+    Certificate,
+    Middleware,
 }
 
 impl Kind {
     fn of(noun: &str, placeholder: &str) -> Option<Self> {
         Some(match (noun, placeholder) {
-            (_, "SERVICE" | "SERVICE|TASK") => Self::Service,
+            (_, "SERVICE" | "SERVICE|TASK" | "SERVICE[.SLOT]") => Self::Service,
             (_, "SERVICE=REPLICAS") => Self::Scaled,
             (_, "TASK") => Self::Task,
             (_, "NODE") => Self::Node,
@@ -70,6 +77,12 @@ impl Kind {
             ("config", "NAME") | (_, "CONFIG") => Self::Config,
             (_, "STACK") => Self::Stack,
             (_, "CONTEXT") => Self::Context,
+            (_, "VOLUME") => Self::Volume,
+            ("token", "TOKEN") => Self::Token,
+            ("address", "IP") => Self::Address,
+            ("image", "NAME[:TAG]") | ("service", "IMAGE") => Self::Image,
+            ("certificate", "NAME") => Self::Certificate,
+            ("middleware", "NAME") => Self::Middleware,
             _ => return None,
         })
     }
@@ -96,6 +109,22 @@ impl Kind {
             Self::Network => words("/networks", &named),
             Self::Secret => words("/secrets", &named),
             Self::Config => words("/configs", &named),
+            Self::Volume => words("/orch/volumes", &named),
+            Self::Token => words("/orch/tokens", &named),
+            Self::Certificate => words("/orch/certificates", &named),
+            Self::Middleware => words("/orch/http/middlewares", &named),
+            Self::Address => words("/orch/addresses", &|ip| {
+                ip["Address"].as_str().map(str::to_owned)
+            }),
+            Self::Image => {
+                let images = ask(&typed, "/orch/artifacts")?;
+                let names = images.iter().filter_map(|image| image["Names"].as_array());
+                Ok(names
+                    .flatten()
+                    .filter_map(Value::as_str)
+                    .map(str::to_owned)
+                    .collect())
+            }
             Self::Context => {
                 let contexts = DockerConfig::locate(&environment).contexts()?;
                 Ok(contexts.into_iter().map(|context| context.name).collect())
@@ -130,7 +159,7 @@ fn with_names(command: Command, noun: &str) -> Command {
     command
         .mut_args(|arg| {
             // The name of a new object cannot be completed.
-            let is_new = verb == "create" && arg.is_positional();
+            let is_new = verb == "create" && arg.is_positional() && noun != "service";
             if let Some(words) = arg.get_long().and_then(words_of) {
                 return arg.add(ArgValueCompleter::new(move |typed: &OsStr| {
                     let typed = typed.to_string_lossy().into_owned();
@@ -229,7 +258,7 @@ fn ask(connection: &ConnectionFlags, list: &str) -> Result<Vec<Value>> {
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let answer = client.get(list).json();
+        let answer = objects(&client, list);
         Ok(tokio::time::timeout(PATIENCE, answer).await??)
     })
 }
@@ -254,6 +283,12 @@ mod tests {
         assert!(completes(&["service", "create"], "network"));
         assert!(completes(&["secret", "rm"], "names"));
         assert!(completes(&["logs"], "task"));
+        for noun in ["volume", "token", "image", "certificate"] {
+            assert!(completes(&[noun, "rm"], "names"), "{noun}");
+        }
+        assert!(completes(&["address", "move"], "address"));
+        assert!(completes(&["service", "update"], "image"));
+        assert!(!completes(&["swarm", "join"], "token"));
         assert!(!completes(&["secret", "create"], "name"));
         assert!(!completes(&["network", "create"], "name"));
     }

@@ -223,7 +223,11 @@ pub enum ApiCommand {
     /// Stop serving the API over TLS. Tokens and contexts are kept
     Disable,
     /// Show where the managers listen
-    Status,
+    Status {
+        /// Format output using 'json' or a Go TEMPLATE
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+    },
     /// Print the certificate of the API's CA
     Ca,
 }

@@ -14,6 +14,7 @@ mod context;
 #[cfg(test)]
 mod documented;
 mod file;
+mod help;
 mod http;
 mod image;
 mod net;
@@ -62,7 +63,7 @@ pub use network::{
 pub use node::{
     DrainOrder, MemberCommand, NodeAdd, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate,
 };
-pub use plan::{PlanCommand, PlanService};
+pub use plan::{Plan, PlanCommand, PlanService};
 pub use policy::{BanCommand, PolicyCommand};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{
@@ -78,7 +79,7 @@ pub use swarm::{
     Availability, BackupScheduleCommand, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand,
     SwarmInit, SwarmJoin, SwarmRestore, SwarmSettings, TokenRole, UnlockKey,
 };
-pub use system::{Events, FormatOnly, Page, Top};
+pub use system::{Doctor, Events, FormatOnly, Page, Top};
 pub use task::{Attach, Cp, Exec, Logs, Stats};
 pub use volume::{VolumeCommand, VolumeRestore, VolumeSnapshotsArgs};
 pub use why::Why;
@@ -168,9 +169,9 @@ pub enum Command {
     Audit(Audit),
     /// Execute a command in a task on any node
     Exec(Exec),
-    /// Attach local standard input, output, and error streams to a task on any node
+    /// Attach to the input and output of a task on any node
     Attach(Attach),
-    /// Copy files and directories between a task and the local filesystem
+    /// Copy files between a task and the local filesystem
     Cp(Cp),
     /// Fetch the logs of a task
     Logs(Logs),
@@ -182,14 +183,12 @@ pub enum Command {
     /// Explain why a service's tasks are not running
     Why(Why),
     /// Show how a change would affect tasks (dry run)
-    #[command(subcommand)]
-    Plan(PlanCommand),
+    Plan(Plan),
     /// Show the connections through this node
     Flows(Flows),
-    /// Monitor nodes, services, pending or failed tasks and local connections, or display the
-    /// running processes of a task
+    /// Monitor the cluster live, or display the processes of a task
     Top(Top),
-    /// Inspect this node's eBPF data plane (to manage networks, see "network")
+    /// Inspect this node's eBPF data plane (see also "network")
     #[command(subcommand)]
     Net(NetCommand),
     /// Display system-wide information
@@ -198,12 +197,8 @@ pub enum Command {
     Version(FormatOnly),
     /// Get real time events from the server
     Events(Events),
-    /// Check this host's requirements and connectivity, and suggest fixes
-    Doctor {
-        /// Data path port to check [default: 4789]
-        #[arg(long, value_name = "PORT")]
-        data_path_port: Option<u16>,
-    },
+    /// Check this host's setup and connectivity, and suggest fixes
+    Doctor(Doctor),
     /// Generate a shell completion script
     Completion {
         /// The shell
@@ -223,7 +218,7 @@ impl Cli {
     /// every switch also accepts `=true` and `=false`.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let words: Vec<OsString> = words.into_iter().collect();
-        let command = with_lone_rollback(with_any_value(Self::command()));
+        let command = with_lone_rollback(with_any_value(help::with_groups(Self::command())));
         let matches = match command.clone().try_get_matches_from(&words) {
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
                 with_values(command).try_get_matches_from(words)

@@ -1,8 +1,20 @@
 //! `orchctl plan ...`
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::{ServiceScale, ServiceUpdate};
+
+/// `plan`
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
+pub struct Plan {
+    /// Format output using 'json' or a Go TEMPLATE
+    #[arg(long, global = true, value_name = "FORMAT")]
+    pub format: Option<String>,
+    /// The change.
+    #[command(subcommand)]
+    pub command: PlanCommand,
+}
 
 /// Changes that can be planned.
 #[derive(Debug, Subcommand)]

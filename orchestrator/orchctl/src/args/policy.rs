@@ -10,6 +10,9 @@ use crate::flags::Lifetime;
 pub enum PolicyCommand {
     /// Show whether a connection is allowed, and by which rules; exits with 1 if it is denied
     Check {
+        /// Format output using 'json' or a Go TEMPLATE
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
         /// The client: a service, or "containers"
         #[arg(value_name = "SERVICE")]
         from: String,

@@ -1,4 +1,4 @@
-//! `orchctl info`, `version`, `events`, `top` and `page`.
+//! `orchctl info`, `version`, `doctor`, `events`, `top` and `page`.
 
 use clap::Args;
 
@@ -10,6 +10,17 @@ use crate::flags::GoDuration;
 pub struct FormatOnly {
     /// Format output using 'json' or a Go TEMPLATE
     #[arg(short, long, value_name = "FORMAT")]
+    pub format: Option<String>,
+}
+
+/// `doctor`
+#[derive(Debug, Args)]
+pub struct Doctor {
+    /// Data path port to check [default: 4789]
+    #[arg(long, value_name = "PORT")]
+    pub data_path_port: Option<u16>,
+    /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+    #[arg(long, value_name = "FORMAT")]
     pub format: Option<String>,
 }
 
@@ -55,7 +66,7 @@ pub struct Page {
     /// Login lifetime in days, at most 365 [default: 12 hours]
     #[arg(long, value_name = "DAYS", value_parser = parse_days)]
     pub days: Option<u16>,
-    /// Let the login restart, scale, roll back, promote, run and drain, as far as your role allows
+    /// Let the login act on services, nodes and volumes, as far as your role allows
     #[arg(long)]
     pub actions: bool,
 }

@@ -46,7 +46,7 @@ pub use package::Package;
 pub use registry::credentials;
 pub use ssh::{Prompts, Ssh};
 pub use stream::{Connection, LogFrame, LogStream, LogTarget, json_lines};
-pub use suggestion::name;
+pub use suggestion::{name, objects};
 
 use crate::output;
 use failover::Failover;

@@ -3,21 +3,30 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use super::Client;
+use super::{Client, Error};
 
 /// ` (did you mean "web"?)` for a request about an object that does not exist, or nothing.
 pub async fn hint(client: &Client, target: &str) -> String {
     let Some((list, typed)) = subject(target) else {
         return String::new();
     };
-    let found = client.get(list).json::<Vec<Value>>().await;
+    let found = objects(client, list).await;
     // Without the list, the user only gets the daemon's message.
     let found = found.unwrap_or_default();
     let called: Vec<&Value> = found.iter().filter(|o| name(o) == Some(&typed)).collect();
     match called.as_slice() {
-        [] | [_] => did_you_mean(&typed, found.iter().filter_map(name)),
+        [] => in_stacks(&typed, found.iter().filter_map(name))
+            .unwrap_or_else(|| did_you_mean(&typed, found.iter().filter_map(name))),
+        [_] => String::new(),
         several => format!(": use the id of one of them: {}", ids(several)),
     }
+}
+
+/// The objects of a list. That of volumes has them in a field.
+pub async fn objects(client: &Client, list: &str) -> Result<Vec<Value>, Error> {
+    let response: Value = client.get(list).json().await?;
+    let objects = response.get("Volumes").unwrap_or(&response).as_array();
+    Ok(objects.cloned().unwrap_or_default())
 }
 
 /// Ids of objects with the same name. Nodes are listed with their states, to distinguish them.
@@ -40,9 +49,23 @@ pub fn did_you_mean<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> St
     }
 }
 
+/// The same for a name from a Compose file, which lacks the prefix of its stack.
+fn in_stacks<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let suffix = format!("_{typed}");
+    let meant = Vec::from_iter(names.filter(|name| name.ends_with(&suffix)).take(5));
+    (!meant.is_empty()).then(|| format!(" (did you mean \"{}\"?)", meant.join("\" or \"")))
+}
+
 /// The list that a request's object is looked up in, and what was typed for it.
 fn subject(target: &str) -> Option<(&'static str, String)> {
-    const LISTS: [&str; 5] = ["/services", "/nodes", "/networks", "/secrets", "/configs"];
+    const LISTS: [&str; 6] = [
+        "/services",
+        "/nodes",
+        "/networks",
+        "/secrets",
+        "/configs",
+        "/orch/volumes",
+    ];
     let path = target.split('?').next()?;
     LISTS.into_iter().find_map(|list| {
         let (_, rest) = path.split_once(&format!("{list}/"))?;
@@ -77,6 +100,14 @@ fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_name_suggests_the_objects_of_all_stacks() {
+        let names = || ["blog_data", "metadata", "shop_data"].into_iter();
+        let both = r#" (did you mean "blog_data" or "shop_data"?)"#;
+        assert_eq!(in_stacks("data", names()).unwrap(), both);
+        assert_eq!(in_stacks("ata", names()), None);
+    }
 
     #[test]
     fn misspelled_name_gets_a_suggestion_and_an_unrelated_one_does_not() {

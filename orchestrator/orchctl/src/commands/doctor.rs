@@ -3,12 +3,12 @@
 use anyhow::{Result, bail};
 use orch_api_types::orch::CheckResult;
 
-use crate::{client::Client, output, view};
+use crate::{args::Doctor, client::Client, output, view};
 
 /// Prints the results of all checks of this host. Fails if one of them failed.
-pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
+pub async fn run(client: &Client, args: &Doctor) -> Result<()> {
     let mut call = client.get_orch("/doctor");
-    if let Some(port) = data_path_port {
+    if let Some(port) = args.data_path_port {
         call = call.query("port", &port.to_string());
     }
     let checks: Vec<CheckResult> = match call.json().await {
@@ -18,7 +18,13 @@ pub async fn run(client: &Client, data_path_port: Option<u16>) -> Result<()> {
         #[cfg(not(target_os = "linux"))]
         Err(error) => return Err(error.into()),
     };
-    output::report(&view::doctor(&checks))?;
+    match &args.format {
+        Some(format) => {
+            let rows = Vec::from_iter(checks.iter().map(view::check_row));
+            output::list(&view::CHECKS.render(&rows, Some(format), false)?)?;
+        }
+        None => output::report(&view::doctor(&checks))?,
+    }
     let failed = checks.iter().filter(|check| check.severity == "failure");
     match failed.count() {
         0 => Ok(()),

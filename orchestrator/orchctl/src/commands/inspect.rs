@@ -1,6 +1,7 @@
 //! `inspect` of any noun: the daemon's JSON as it came, or a template over it.
 
 use anyhow::Result;
+use serde::Serialize;
 
 use super::fail_with;
 use crate::{
@@ -53,6 +54,11 @@ pub async fn inspect(
 fn fill(template: &Template, text: &str, fields: &str) -> Result<String> {
     let data = Data::parse(text)?.completed(&Data::parse(fields)?);
     Ok(render_whole(template, &data)?)
+}
+
+/// Prints a value through `--format`.
+pub fn print_value(value: &impl Serialize, format: &str) -> Result<()> {
+    print_formatted(&serde_json::to_string(value)?, format)
 }
 
 /// Prints one document through `--format`.

@@ -16,6 +16,8 @@ pub const IMAGES: Listing = Listing {
         Column::new("Size", "SIZE"),
         Column::new("Copies", "COPIES"),
         Column::new("Loaded", "LOADED ON"),
+        Column::new("SizeBytes", "BYTES"),
+        Column::new("PushedAt", "PUSHED AT"),
     ],
     table: "{{.Name}}\t{{.ID}}\t{{.Platform}}\t{{.Pushed}}\t{{.Size}}\t{{.Copies}}\t{{.Loaded}}",
     quiet: "{{.ID}}",
@@ -50,6 +52,8 @@ pub fn image_rows(artifacts: &[Artifact], all: bool, now: Timestamp) -> Vec<Row>
                         decimal_size(artifact.size),
                         Vec::from_iter(artifact.copies.iter().map(copy)).join(", "),
                         artifact.loaded.join(", "),
+                        artifact.size.to_string(),
+                        artifact.created_at.clone(),
                     ]
                 }),
         );

@@ -46,6 +46,7 @@ pub const CERTIFICATES: Listing = Listing {
         Column::new("Expires", "EXPIRES"),
         Column::new("ExpiresAt", "EXPIRES AT"),
         Column::new("Renewal", "RENEWAL"),
+        Column::new("RenewAt", "RENEW AT"),
         Column::new("Error", "ERROR"),
     ],
     table: "{{.Name}}\t{{.Issuer}}\t{{.State}}\t{{.Expires}}\t{{.Renewal}}\t{{.Error}}",
@@ -86,6 +87,7 @@ pub fn certificate_row(certificate: &Certificate, now: Timestamp) -> Row {
         countdown(certificate.expires_at.as_deref(), now, "expired"),
         certificate.expires_at.clone().unwrap_or_default(),
         countdown(certificate.renew_at.as_deref(), now, "now"),
+        certificate.renew_at.clone().unwrap_or_default(),
         one_line(&certificate.problem),
     ]
 }

@@ -29,7 +29,7 @@ pub use backup_schedule::{
 };
 pub use ban::{BANS, ban_rows};
 pub use context::{CONTEXTS, context_rows};
-pub use doctor::doctor;
+pub use doctor::{CHECKS, check_row, doctor};
 pub use failure::in_short;
 pub use file::{CONFIGS, SECRETS, config_pretty, file_rows, secret_pretty};
 pub use flows::{COUNTERS, FLOWS, counter_rows, flow_heading, flow_line, flow_row};

@@ -17,6 +17,8 @@ pub const VOLUMES: Listing = Listing {
         Column::new("Copies", "OTHER COPIES"),
         Column::new("Backup", "LAST BACKUP"),
         Column::new("Status", "STATUS"),
+        Column::new("SizeBytes", "BYTES"),
+        Column::new("BackupAt", "BACKUP AT"),
     ],
     table: "{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Policy}}\t{{.Services}}\t{{.Copies}}\t\
             {{.Backup}}\t{{.Status}}",
@@ -36,6 +38,7 @@ pub const SNAPSHOTS: Listing = Listing {
         Column::new("Timeline", "TIMELINE"),
         Column::new("Repository", "REPOSITORY"),
         Column::new("Status", "STATUS"),
+        Column::new("SizeBytes", "BYTES"),
     ],
     table: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Size}}\t{{.Cluster}}\t{{.Timeline}}\t\
             {{.Repository}}\t{{.Status}}",
@@ -54,12 +57,11 @@ pub fn volume_rows(volumes: &[Volume], now: Timestamp) -> Vec<Row> {
         let copies = |current| volume.copies.iter().filter(move |of| of.current == current);
         let nodes = |current| Vec::from_iter(copies(current).map(|of| of.node.as_str())).join(", ");
         let size: Option<u64> = copies(true).map(|copy| copy.size).sum();
+        let size = size.filter(|_| copies(true).next().is_some());
         vec![
             volume.name.clone(),
             nodes(true),
-            size.filter(|_| copies(true).next().is_some())
-                .map(decimal_size)
-                .unwrap_or_default(),
+            size.map(decimal_size).unwrap_or_default(),
             volume.policy.clone(),
             volume.services.join(", "),
             nodes(false),
@@ -69,6 +71,12 @@ pub fn volume_rows(volumes: &[Volume], now: Timestamp) -> Vec<Row> {
                 .map(|last| ago(&last.taken_at, now))
                 .collect(),
             status(volume),
+            size.map(|bytes| bytes.to_string()).unwrap_or_default(),
+            volume
+                .last_backup
+                .iter()
+                .map(|last| last.taken_at.as_str())
+                .collect(),
         ]
     };
     volumes.iter().map(row).collect()
@@ -113,6 +121,10 @@ pub fn snapshot_rows(snapshots: &[VolumeSnapshot], now: Timestamp) -> Vec<Row> {
             format!("{:.12}", snapshot.timeline),
             snapshot.repository.clone(),
             Vec::from_iter(facts.into_iter().flatten()).join(", "),
+            snapshot
+                .size
+                .map(|bytes| bytes.to_string())
+                .unwrap_or_default(),
         ]
     };
     snapshots.iter().map(row).collect()

@@ -10,6 +10,7 @@ use orch_api_types::orch::{self, NewToken, RemoteApi, RemoteApiSpec, Rights, Tok
 
 use crate::args::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
 use crate::client::{Client, Package, segment};
+use crate::commands::inspect::print_value;
 use crate::commands::system::unix_time;
 use crate::commands::{each, fail_with, warn};
 use crate::{output, view};
@@ -150,6 +151,7 @@ pub async fn api(client: &Client, command: ApiCommand) -> Result<()> {
     let change = async |spec: RemoteApiSpec| -> Result<RemoteApi> {
         Ok(client.post_orch("/api").body(&spec)?.json().await?)
     };
+    let mut status_format = None;
     let api = match command {
         ApiCommand::Enable {
             port,
@@ -166,7 +168,10 @@ pub async fn api(client: &Client, command: ApiCommand) -> Result<()> {
             .await?
         }
         ApiCommand::Disable => change(RemoteApiSpec::default()).await?,
-        ApiCommand::Status => client.get_orch("/api").json().await?,
+        ApiCommand::Status { format } => {
+            status_format = format;
+            client.get_orch("/api").json().await?
+        }
         ApiCommand::Ca => {
             let api: RemoteApi = client.get_orch("/api").json().await?;
             ensure!(
@@ -176,7 +181,10 @@ pub async fn api(client: &Client, command: ApiCommand) -> Result<()> {
             return Ok(output::print(&api.ca)?);
         }
     };
-    output::report(&view::remote_api(&api))?;
+    match status_format {
+        Some(format) => print_value(&api, &format)?,
+        None => output::report(&view::remote_api(&api))?,
+    }
     let failed = api
         .managers
         .iter()

@@ -8,20 +8,26 @@ use serde_json::json;
 
 use crate::args::PolicyCommand;
 use crate::client::{Client, segment};
-use crate::commands::warn;
+use crate::commands::{inspect::print_value, warn};
 use crate::format::human_duration;
 use crate::output;
 
 /// Runs a verb of `policy`.
 pub async fn run(client: &Client, command: PolicyCommand) -> Result<()> {
     match command {
-        PolicyCommand::Check { from, to } => {
+        PolicyCommand::Check { format, from, to } => {
             let call = client.get_orch("/policy/check").query("from", &from);
             let check: PolicyCheck = call.query("to", &to).json().await?;
             warn(&check.warnings);
-            check.reasons.iter().try_for_each(|it| output::line(it))?;
+            match &format {
+                Some(format) => print_value(&check, format)?,
+                None => check.reasons.iter().try_for_each(|it| output::line(it))?,
+            }
             ensure!(check.allowed, "{from} -> {to} is denied");
-            Ok(output::line(&format!("{from} -> {to} is allowed"))?)
+            if format.is_none() {
+                output::line(&format!("{from} -> {to} is allowed"))?;
+            }
+            Ok(())
         }
         PolicyCommand::Suggest { stack } => {
             let path = format!("/stacks/{}/policy", segment(&stack));

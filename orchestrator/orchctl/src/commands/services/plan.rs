@@ -5,34 +5,45 @@ use orch_api_types::orch::{Forecast, PlannedStep};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::commands::{rebalance, service};
+use crate::commands::{inspect::print_value, rebalance, service};
 use crate::{
-    args::{PlanCommand, PlanService},
+    args::{Plan, PlanCommand, PlanService},
     client::Client,
     flags::Assignment,
     output, view,
 };
 
 /// `plan`
-pub async fn run(client: &Client, command: PlanCommand) -> Result<()> {
-    match command {
+pub async fn run(client: &Client, plan: Plan) -> Result<()> {
+    let format = plan.format.as_deref();
+    match plan.command {
         PlanCommand::Drain { node } => {
             crate::commands::volume::warn_of_left_data(client, &node, false).await;
-            ask(client, &json!({ "Drain": node })).await
+            ask(client, format, &json!({ "Drain": node })).await
         }
-        PlanCommand::Lose { node } => ask(client, &json!({ "Lose": node })).await,
+        PlanCommand::Lose { node } => ask(client, format, &json!({ "Lose": node })).await,
         PlanCommand::Rebalance { services } => {
             let services = rebalance::selection(&services);
-            ask(client, &json!({ "Rebalance": services })).await
+            ask(client, format, &json!({ "Rebalance": services })).await
         }
         PlanCommand::Service(PlanService::Update(args)) => {
             let (found, spec) = service::updated(client, &args).await?;
-            ask(client, &json!({ "Service": found.id, "Spec": spec })).await
+            ask(
+                client,
+                format,
+                &json!({ "Service": found.id, "Spec": spec }),
+            )
+            .await
         }
         PlanCommand::Service(PlanService::Scale(args)) => {
             for Assignment { key, value } in &args.targets {
                 let (found, spec) = service::scaled(client, key, value).await?;
-                ask(client, &json!({ "Service": found.id, "Spec": spec })).await?;
+                ask(
+                    client,
+                    format,
+                    &json!({ "Service": found.id, "Spec": spec }),
+                )
+                .await?;
             }
             Ok(())
         }
@@ -47,12 +58,15 @@ enum Response {
     Forecast(Forecast),
 }
 
-async fn ask(client: &Client, plan: &Value) -> Result<()> {
+async fn ask(client: &Client, format: Option<&str>, plan: &Value) -> Result<()> {
     let call = client.post("/orch/plan").query("memory", "true");
     let (steps, nodes) = match call.body(plan)?.json().await? {
         Response::Steps(steps) => (steps, Vec::new()),
         Response::Forecast(Forecast { steps, nodes }) => (steps, nodes),
     };
+    if let Some(format) = format {
+        return print_value(&Forecast { steps, nodes }, format);
+    }
     output::report(&view::steps(&steps))?;
     if !steps.is_empty() {
         output::report(&view::planned_memory(&nodes))?;

@@ -83,7 +83,7 @@ pub async fn lost_nodes(client: &Client) -> Result<BTreeSet<String>> {
 /// Waits for the service with this ID. Fails if a replica will not reach the goal.
 pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Result<()> {
     let (mut display, mut stalled_since) = (Display::new(false), None);
-    let mut seen = Vec::new();
+    let (mut seen, mut has_waited) = (Vec::new(), false);
     let (cause, task) = loop {
         let service = with_status(client, id).await?;
         if schedule::is_asked(&service.spec.labels) {
@@ -100,6 +100,9 @@ pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Res
         let (name, observation) = (&service.spec.name, observed.judge(goal));
         let state = match observation {
             Observation::Reached => {
+                if has_waited {
+                    display.lines(&[format!("{name}: {}", observed.conclusion(goal))])?;
+                }
                 display.finish(&[])?;
                 if let Some(canary) = service.canary_update() {
                     output::diagnostic(&format!("{name}: {}", canary.message));
@@ -125,6 +128,7 @@ pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Res
                 .await?;
         }
         display.lines(&[format!("{name}: {state}")])?;
+        has_waited = true;
         tokio::time::sleep(POLL).await;
     };
     display.finish(&[])?;

@@ -2,7 +2,27 @@
 
 use orch_api_types::orch::CheckResult;
 
-use crate::format::align;
+use crate::format::{Column, Listing, Row, align};
+
+/// The columns of `doctor --format`.
+pub const CHECKS: Listing = Listing {
+    columns: &[
+        Column::new("Name", "CHECK"),
+        Column::new("Result", "RESULT"),
+        Column::new("Detail", "DETAIL"),
+        Column::new("Fix", "FIX"),
+    ],
+    table: "{{.Name}}\t{{.Result}}\t{{.Detail}}\t{{.Fix}}",
+    quiet: "{{.Name}}",
+    raw: "name: {{.Name}}\nresult: {{.Result}}\n",
+};
+
+/// A row of [`CHECKS`].
+pub fn check_row(check: &CheckResult) -> Row {
+    [&check.name, &check.severity, &check.detail, &check.fix]
+        .map(String::clone)
+        .into()
+}
 
 /// The table, and below it how to fix each check with a problem.
 pub fn doctor(checks: &[CheckResult]) -> String {

@@ -15,6 +15,8 @@ pub const BANS: Listing = Listing {
         Column::new("Expires", "EXPIRES"),
         Column::new("Reason", "REASON"),
         Column::new("Owners", "OWNERS"),
+        Column::new("BannedAt", "BANNED AT"),
+        Column::new("ExpiresAt", "EXPIRES AT"),
     ],
     table: "{{.Range}}\t{{.Banned}}\t{{.Expires}}\t{{.Reason}}\t{{.Owners}}",
     quiet: "{{.Range}}",
@@ -36,7 +38,15 @@ pub fn ban_rows(bans: Vec<Ban>, owner: Option<&str>, now: Timestamp) -> Vec<Row>
             ago(&ban.updated_at, now),
             expiry(expires_at.as_deref(), now),
         );
-        Some(vec![ban.range, banned, expires, reason, names])
+        Some(vec![
+            ban.range,
+            banned,
+            expires,
+            reason,
+            names,
+            ban.updated_at,
+            expires_at.unwrap_or_default(),
+        ])
     };
     bans.into_iter().filter_map(row).collect()
 }

@@ -46,13 +46,25 @@ pub(super) struct Observed<'a> {
 }
 
 impl Observed<'_> {
+    /// A job is ready when it has completed.
+    fn effective(&self, goal: Goal) -> Goal {
+        match goal == Goal::Ready && self.service.spec.mode.is_job() {
+            true => Goal::Completed,
+            false => goal,
+        }
+    }
+
+    /// The last line of progress, once the goal is reached.
+    pub fn conclusion(&self, goal: Goal) -> String {
+        let goal = self.effective(goal);
+        match self.service.canary_update() {
+            Some(_) => format!("canary {}", goal.word()),
+            None => format!("{0} of {0} {1}", self.wanted(goal), goal.word()),
+        }
+    }
+
     pub fn judge(&self, goal: Goal) -> Observation {
-        let is_job = self.service.spec.mode.is_job();
-        let goal = if goal == Goal::Ready && is_job {
-            Goal::Completed
-        } else {
-            goal
-        };
+        let goal = self.effective(goal);
         let (reached, waiting): (Vec<_>, Vec<_>) = self
             .replicas()
             .into_iter()
