@@ -5,6 +5,7 @@ mod actions;
 mod browser;
 mod daily;
 mod http;
+mod inventory;
 
 use std::fs;
 use std::time::Instant;
@@ -56,20 +57,14 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         visit.logs_in()?;
         let loaded = visit.browser.value("performance.timeOrigin")?;
         visit.sees_hosts_and_traffic()?;
-        let facts = ["on n1", "policy move", "used by web", "no backup"];
-        visit.shows("a volume", ".volume[data-name=uploads]", &facts)?;
-        let facts = ["active", "announced by route", "on n1, n2"];
-        visit.shows(
-            "a floating IP",
-            ".address[data-name='203.0.113.50']",
-            &facts,
-        )?;
         visit.follows_logs()?;
         visit.photograph("good")?;
         visit.sees_a_failure()?;
+        visit.sees_the_other_views()?;
         visit.sees_schedules_and_constraints()?;
         visit.photograph("trouble")?;
         visit.does_daily_work()?;
+        visit.reads_them_with_the_cli()?;
         let complaints = visit.browser.complaints()?;
         let quiet = stage::ensure(complaints.is_empty(), format!("{complaints:?}"));
         stage.holds("the browser's console has no error", quiet)?;
@@ -102,7 +97,7 @@ fn create_services(stage: &Stage, n1: Host) -> Result<()> {
     let server = "exec httpd -f -h /etc";
     let volume = "--mount src=uploads,dst=/data --label orch.volumes=move";
     create(
-        &format!("--name web --constraint node.hostname==n1 {volume}"),
+        &format!("--name web --init --constraint node.hostname==n1 {volume}"),
         server,
     )?;
     create("--name cache --replicas 0", server)?;

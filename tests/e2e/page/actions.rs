@@ -1,4 +1,4 @@
-//! Actions in the web UI, with an admin's login and with a deployer's.
+//! Actions in the web UI, with the logins of an admin, a deployer and a viewer.
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab;
@@ -32,10 +32,11 @@ impl Visit<'_> {
         self.photograph("asking")?;
         self.browser.click("[data-confirm]")?;
         stage.running("cache", 1)?;
-        self.asks("rollback", "previous spec")?;
+        self.asks("rollback", "The image stays busybox:1.35")?;
         self.browser.click("[data-cancel]")?;
         self.confirms("rollback")?;
         stage.running("cache", 0)?;
+        self.restores_and_backs_up()?;
         self.opens("node/n2")?;
         for action in ["drain", "activate"] {
             self.confirms(action)?;
@@ -50,23 +51,50 @@ impl Visit<'_> {
         stage.orchctl_until(n1, "audit --caller ui --result ok", claim, |log| {
             contains(log, &wanted)
         })?;
+        stage.orchctl(n1, "api enable")?;
+        self.looks_as_a_viewer()?;
         self.acts_as_a_deployer()
+    }
+
+    /// Creates a token, and opens the link that `orchctl ui` prints for it.
+    fn logs_in_as(&self, name: &str, rights: &str, flags: &str) -> Result<()> {
+        let n1 = self.page.host;
+        let file = format!("{}/{name}.context", n1.state().display());
+        self.stage.orchctl(
+            n1,
+            &format!("token create {name} {rights} --context {file}"),
+        )?;
+        let script = format!(
+            "unset DOCKER_HOST ORCH_HOST; export DOCKER_CONFIG={file}.d
+             orchctl context import {name} {file} >&2
+             nsenter --net={} orchctl --context {name} ui {flags}",
+            lab::place::Place::Host(n1).network()?.display()
+        );
+        self.browser.open(lab::shell(n1, &script).ok()?.trim())
+    }
+
+    fn looks_as_a_viewer(&self) -> Result<()> {
+        self.logs_in_as("guest", "--role viewer", "")?;
+        self.opens("service/web/web.1")?;
+        self.shows("tasks in place of logs", ".tasks", &["web.1"])?;
+        self.hides("the logs", "[data-tab=Logs]")?;
+        self.opens("volume/uploads")?;
+        self.shows("a volume", "dialog", &["offsite", "cannot list snapshots"])?;
+        self.hides("actions", "[data-action]")?;
+        let audit = self
+            .stage
+            .orchctl(self.page.host, "audit --result refused")?;
+        ensure!(!audit.contains("guest"), "{audit}");
+        Ok(())
     }
 
     fn acts_as_a_deployer(&self) -> Result<()> {
         let (stage, n1) = (self.stage, self.page.host);
-        let file = n1.state().join("ui.context").display().to_string();
-        stage.orchctl(n1, "api enable")?;
-        let create = format!(
-            "token create dev --role deployer --stack blog --network ingress --context {file}"
-        );
-        stage.orchctl(n1, &create)?;
-        let as_dev = format!(
-            "unset DOCKER_HOST ORCH_HOST; export DOCKER_CONFIG={file}.d; orchctl context import dev {file} >&2
-             nsenter --net={} orchctl --context dev ui --actions",
-            lab::place::Place::Host(n1).network()?.display()
-        );
-        self.browser.open(lab::shell(n1, &as_dev).ok()?.trim())?;
+        self.logs_in_as(
+            "dev",
+            "--role deployer --stack blog --network ingress",
+            "--actions",
+        )?;
         self.shows("the deployer's stack", "#services", &["98"])?;
         let text = self.browser.value("document.body.textContent")?.to_string();
         ensure!(
@@ -79,12 +107,16 @@ impl Visit<'_> {
             "POST /services/cache/restart",
             "POST /nodes/n2/drain",
             "GET /logs/pay",
+            "POST /volumes/uploads/backup",
+            "POST /volumes/uploads/restore",
         ] {
             ensure!(
                 self.status_of((request, "{}"), "same-origin")? == 403,
                 "{request}"
             );
         }
+        let status = self.status_of(("GET /details/volume/uploads", ""), "same-origin")?;
+        ensure!(status == 404, "another stack's volume: {status}");
         self.opens("service/blog_s9")?;
         self.confirms("restart")?;
         let restarted = |log: &str| contains(log, &["ui:token:dev", "blog_s9", "ForceUpdate"]);
@@ -97,14 +129,14 @@ impl Visit<'_> {
         )
     }
 
-    fn opens(&self, choice: &str) -> Result<()> {
+    pub(super) fn opens(&self, choice: &str) -> Result<()> {
         self.shows("the cluster", "#services", &["Services"])?;
         self.browser
             .value(&format!("location.hash = '#/{choice}'"))
             .map(drop)
     }
 
-    fn asks(&self, action: &str, question: &str) -> Result<()> {
+    pub(super) fn asks(&self, action: &str, question: &str) -> Result<()> {
         let button = format!("[data-action={action}]:enabled");
         wait::until("the button", SOON, || self.browser.click(&button))?;
         self.shows("a question", ".asking", &[question])
@@ -117,7 +149,7 @@ impl Visit<'_> {
     }
 
     /// The status of a request with the browser's login.
-    fn status_of(&self, (request, body): (&str, &str), site: &str) -> Result<u16> {
+    pub(super) fn status_of(&self, (request, body): (&str, &str), site: &str) -> Result<u16> {
         let token = self.browser.value("localStorage.getItem('orchd-token')")?;
         let login = format!(
             "Authorization: Bearer {}",

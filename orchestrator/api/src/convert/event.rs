@@ -149,7 +149,11 @@ fn node(change: &Changed<'_, Node>) -> Option<Attributes> {
         .changed("state", state(old), state(new))
         .changed("availability", availability(old), availability(new))
         .changed("role", role(old), role(new));
-    (attributes.0.len() > 1 || old.spec != new.spec).then_some(attributes)
+    let is_event = attributes.0.len() > 1 || old.spec != new.spec;
+    is_event.then(|| match new.canary() {
+        Some(_) => attributes.with("canary", true),
+        None => attributes,
+    })
 }
 
 fn floating_ip(

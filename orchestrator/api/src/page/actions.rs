@@ -16,6 +16,8 @@ use serde::Deserialize;
 use super::login::is_from_the_page;
 use crate::access::caller::Caller;
 use crate::access::identity::Limit;
+use crate::access::table;
+use crate::audit::Change;
 use crate::context::Api;
 use crate::error::ApiError;
 use crate::handlers::net::ejections::check_canary;
@@ -52,9 +54,7 @@ async fn act(
     headers: HeaderMap,
     (action, JsonBody(body)): (&'static str, JsonBody),
 ) -> Result<(), ApiError> {
-    if !is_from_the_page(&headers) {
-        return Err(ApiError::forbidden("cross-origin requests are not allowed"));
-    }
+    check_origin(&headers)?;
     let invalid = |error| ApiError::bad_request(format!("invalid action: {error}"));
     let confirmed: Confirmation = serde_json::from_value(body).map_err(invalid)?;
     let manager = api.manager()?;
@@ -71,6 +71,42 @@ async fn act(
     let unfit = || ApiError::bad_request(format!("{action} is not possible in the current state"));
     caller.run(&manager, command.ok_or_else(unfit)?).await?;
     Ok(())
+}
+
+/// Refuses a change that another site has asked for.
+pub fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
+    is_from_the_page(headers)
+        .then_some(())
+        .ok_or_else(|| ApiError::forbidden("cross-origin requests are not allowed"))
+}
+
+/// Whether the gate admits a login to the route with this pattern. The browser asks for nothing
+/// else, because each refusal is audited.
+pub fn may_call(caller: &Caller, pattern: &str) -> bool {
+    table::web_ui()
+        .any(|route| route.pattern == pattern && caller.identity().objection(Some(route)).is_none())
+}
+
+/// The image that a rollback returns to, and the fields that it changes.
+pub fn rollback_effects(state: &Store, service: &Service) -> Vec<String> {
+    let Some(previous) = &service.previous_spec else {
+        return Vec::new();
+    };
+    let [from, to] = [&service.spec, &**previous].map(|spec| {
+        let image = &spec.task.container.image;
+        image.split_once("@sha256:").map_or_else(
+            || image.clone(),
+            |(name, digest)| format!("{name} ({digest:.12})"),
+        )
+    });
+    let mut effects = vec![match from == to {
+        true => format!("The image stays {to}."),
+        false => format!("The image changes from {from} to {to}."),
+    }];
+    let (id, version) = (service.id.clone(), service.meta.version);
+    let fields = Change::of(state, &Command::RollbackService { id, version }).fields;
+    effects.extend((!fields.is_empty()).then(|| format!("Changes: {}.", fields.join(", "))));
+    effects
 }
 
 /// The actions that a login can take on a service now.
@@ -147,4 +183,23 @@ fn of_node(node: &Node, action: &str, version: u64) -> Option<Command> {
             ..node.spec.clone()
         },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use orchd_cluster::fixtures;
+
+    use super::*;
+
+    #[test]
+    fn rollback_tells_two_versions_of_one_tag_apart() {
+        let mut web = fixtures::service(1, "web");
+        web.spec.task.container.image = format!("web:1@sha256:{}", "a".repeat(64));
+        web.previous_spec = Some(web.spec.clone().into());
+        web.spec.task.container.image = format!("web:1@sha256:{}", "b".repeat(64));
+        assert_eq!(
+            rollback_effects(&Store::default(), &web),
+            ["The image changes from web:1 (bbbbbbbbbbbb) to web:1 (aaaaaaaaaaaa)."]
+        );
+    }
 }

@@ -35,6 +35,7 @@ pub const ASSETS: &[Asset] = &[
     },
     asset!("base.css", STYLE),
     asset!("details.css", STYLE),
+    asset!("inventory.css", STYLE),
     asset!("map.css", STYLE),
     asset!("overview.css", STYLE),
     asset!("usage.css", STYLE),
@@ -59,6 +60,7 @@ pub const ASSETS: &[Asset] = &[
     asset!("tail.js", SCRIPT),
     asset!("usage.js", SCRIPT),
     asset!("view.js", SCRIPT),
+    asset!("volume.js", SCRIPT),
     asset!("vendor/preact.js", SCRIPT),
 ];
 

@@ -1,6 +1,7 @@
 //! What the web UI asks for while the details of one service or node are open.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::routing::get;
@@ -32,6 +33,7 @@ const TASKS: usize = 100;
 type Settings = Vec<(&'static str, Vec<String>)>;
 
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Details {
     created: u64,
     settings: Settings,
@@ -40,6 +42,9 @@ struct Details {
     total: usize,
     /// What the login can do to the object now.
     actions: Vec<&'static str>,
+    /// What some of them would do.
+    effects: BTreeMap<&'static str, Vec<String>>,
+    may_read_logs: bool,
     /// What the user should know before a drain.
     warnings: Vec<String>,
     /// The object's version, which an action has to name.
@@ -79,8 +84,14 @@ async fn of_service(
     let mut tasks = Vec::from_iter(state.tasks_of(Some(&service.id)).map(AsRef::as_ref));
     tasks.sort_by_key(|task| Reverse(task.meta.created_at));
     let settings = service_settings(state, &service);
+    let actions = actions::for_service(state, &caller, &service);
+    let rollback = actions
+        .contains(&"rollback")
+        .then(|| ("rollback", actions::rollback_effects(state, &service)));
     Ok(Json(Details {
-        actions: actions::for_service(state, &caller, &service),
+        actions,
+        effects: BTreeMap::from_iter(rollback),
+        may_read_logs: actions::may_call(&caller, "GET /logs/{id}"),
         replicas: service.spec.replicas(),
         ..details(&usage, &service.meta, settings, &tasks)
     }))
@@ -114,6 +125,8 @@ fn details(usage: &Usage, meta: &Meta, mut settings: Settings, tasks: &[&Task]) 
     Details {
         created: millis(meta.created_at),
         actions: Vec::new(),
+        effects: BTreeMap::new(),
+        may_read_logs: false,
         warnings: Vec::new(),
         revision: meta.version,
         replicas: None,

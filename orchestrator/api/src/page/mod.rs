@@ -8,15 +8,17 @@
 //! | `recorder` | records events, and the last hour's usage |
 //! | `feed` | keeps that current while a page is open |
 //! | `streams` | sends it, and logs |
-//! | `actions` | what a login may change |
+//! | `actions`, `backups` | what a login may change |
 
 mod actions;
 mod assets;
+mod backups;
 mod details;
 mod feed;
 pub mod https;
 mod login;
 mod recorder;
+mod routes;
 mod streams;
 mod traffic;
 mod view;
@@ -70,7 +72,9 @@ pub fn router(api: Api) -> Router {
 /// The routes that need a login.
 pub fn after_login(api: &Api) -> Router {
     let router = details::router(api.clone()).merge(streams::router(api.clone()));
-    router.merge(actions::router(api.clone()))
+    router
+        .merge(actions::router(api.clone()))
+        .merge(backups::router(api.clone()))
 }
 
 fn protect(mut response: Response) -> Response {

@@ -83,6 +83,7 @@ pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> V
         .chain(hosts)
         .chain(services)
         .chain(addresses.into_iter().map(floating_ip))
+        .chain(super::routes::parts(state, scope))
         .chain(super::volumes::parts(state, scope));
     parts.map(|(key, part)| (key, part.to_string())).collect()
 }

@@ -15,10 +15,7 @@ pub fn parts(state: &State, scope: &Scope) -> impl Iterator<Item = (String, Valu
     let is_shown =
         |of: &orch::Volume| !of.services.is_empty() || of.policy != Policy::Prefer.as_str();
     let shown = volume::all(state).into_values().filter(is_shown);
-    let shown = shown.filter(move |of| {
-        let is_own = |name: &String| state.is_service_in(scope, name);
-        *scope == Scope::Cluster || (!of.services.is_empty() && of.services.iter().all(is_own))
-    });
+    let shown = shown.filter(move |volume| is_visible(state, scope, volume));
     shown.map(|volume| (format!("volume/{}", volume.name), part(state, volume)))
 }
 
@@ -57,7 +54,23 @@ fn part(state: &State, volume: orch::Volume) -> Value {
         "nodes": nodes(true),
         "others": nodes(false),
         "services": volume.services,
-        "size": record.and_then(|record| record.size).map(orch_units::decimal_size),
+        "size": record.and_then(|record| record.size).map(approximate_size),
+        "repository": volume.backup_repository,
+        "next": volume.next_backup,
         "backup": record.and_then(|of| Some(millis(of.backups.last.as_ref()?.taken_at))),
     })
+}
+
+/// A login with stacks sees the volumes that only its services use.
+pub fn is_visible(state: &State, scope: &Scope, volume: &orch::Volume) -> bool {
+    let is_own = |name: &String| state.is_service_in(scope, name);
+    *scope == Scope::Cluster || (!volume.services.is_empty() && volume.services.iter().all(is_own))
+}
+
+/// Nodes report a size again only when it has changed by a tenth, and by a megabyte.
+fn approximate_size(bytes: u64) -> String {
+    match bytes {
+        ..1_000_000 => "< 1MB".to_owned(),
+        _ => format!("~{}", orch_units::decimal_size(bytes)),
+    }
 }

@@ -19,4 +19,14 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /services/{id}/run", Deployer, "service.run").of(Service),
     change("POST /nodes/{id}/drain", Operator, "node.drain"),
     change("POST /nodes/{id}/activate", Operator, "node.activate"),
+    read("GET /details/volume/{name}", Viewer, "volume.inspect"),
+    read("GET /volume-sizes", Viewer, "volume.list"),
+    read(
+        "GET /volumes/{name}/snapshots",
+        Operator,
+        "volume.snapshots",
+    ),
+    change("POST /volumes/{name}/backup", Operator, "volume.backup"),
+    read("GET /volumes/{name}/restore", Operator, "volume.restore"),
+    change("POST /volumes/{name}/restore", Operator, "volume.restore"),
 ];

@@ -86,11 +86,13 @@ fn change(kind: &str, event: &ClusterEvent) -> (String, &'static str) {
         Some((name, value.split('@').next().unwrap_or_default()))
     });
     let new: Vec<(&str, &str)> = new.collect();
+    let has_canary = event.attributes.contains_key("canary");
     let is_bad = |(name, value): &(&str, &str)| {
-        (*name == "state" && *value != "ready") || value.ends_with("paused")
+        (*name == "state" && *value != "ready") || (value.ends_with("paused") && !has_canary)
     };
     let words = new.iter().map(|(name, value)| match *name {
         "state" => format!("is {value}"),
+        "updatestate" if has_canary && *value == "paused" => "canary awaits promotion".to_owned(),
         "updatestate" => format!("update: {}", value.replace('_', " ")),
         name => format!("{name}: {value}"),
     });
@@ -106,4 +108,38 @@ fn change(kind: &str, event: &ClusterEvent) -> (String, &'static str) {
             "busy"
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_core::objects::service::{CanaryPhase, UpdateState, UpdateStatus};
+    use orch_core::store::Change;
+    use orch_core::time::Timestamp;
+    use orchd_cluster::fixtures;
+
+    use super::*;
+    use crate::convert::event::between;
+
+    #[test]
+    fn paused_update_is_a_problem_unless_it_holds_a_canary() {
+        let held = Some(CanaryPhase { stable_version: 1 });
+        for (canary, expected) in [
+            (None, ["update: paused", "bad"]),
+            (held, ["canary awaits promotion", "busy"]),
+        ] {
+            let (old, mut web) = (fixtures::state(), fixtures::service(1, "web"));
+            web.update_status = Some(UpdateStatus {
+                state: UpdateState::Paused,
+                started_at: Timestamp::default(),
+                completed_at: None,
+                message: String::new(),
+                canary,
+            });
+            let mut new = old.clone();
+            new.apply(old.version() + 1, [Change::Put(web.into())])
+                .unwrap();
+            let line = show(&between(&old, &new, Timestamp::default())[0]).unwrap();
+            assert_eq!([line.text, line.tone], expected);
+        }
+    }
 }

@@ -181,7 +181,7 @@ fn node_path(name: &str) -> String {
 }
 
 /// An empty `name` stands for all.
-async fn collect(
+pub async fn collect(
     manager: &Control,
     name: &str,
     is_live: bool,

@@ -1,4 +1,4 @@
-// The buttons that change a service or node. Each asks before it acts.
+// The buttons that change a service, node or volume. Each asks before it acts.
 
 import { messageOf, post } from "./stream.js";
 import { html, useLayoutEffect, useRef, useState } from "./vendor/preact.js";
@@ -18,6 +18,7 @@ const ACTIONS = {
   run: ["Run now", (name) => `Start a run of ${name} now?`],
   drain: ["Drain", (name) => `Move all tasks off ${name}?`],
   activate: ["Activate", (name) => `Let ${name} run tasks again?`],
+  backup: ["Back up", (name) => `Back up ${name} now?`],
 };
 
 /** @typedef {{action: string, record: Record}} Question The record as it was when it was asked. */
@@ -35,7 +36,7 @@ export function Actions({ path, name, record }) {
       setDone(isDone && question.action !== "run" ? question.record.revision : null);
       setQuestion(null);
     };
-    return html`<${Confirm} path=${path} name=${name} question=${question} onEnd=${onEnd} />`;
+    return html`<${Ask} path=${path} name=${name} question=${question} onEnd=${onEnd} />`;
   }
   if (!record?.actions.length) return html``;
   // Until the next record arrives, an action would be refused as outdated.
@@ -50,8 +51,43 @@ export function Actions({ path, name, record }) {
  * @param {{path: string, name: string, question: Question, onEnd: (isDone: boolean) => void}} props
  * @returns {Markup}
  */
-function Confirm({ path, name, question: { action, record }, onEnd }) {
+function Ask({ path, name, question: { action, record }, onEnd }) {
   const [replicas, setReplicas] = useState(String(record.replicas));
+  const act = async () => {
+    try {
+      await post(`${path}/${action}`, { revision: record.revision, replicas: Number(replicas) });
+    } catch (thrown) {
+      const isOutdated = messageOf(thrown) === "update out of sequence";
+      throw isOutdated ? new Error(`${name} has changed meanwhile. Cancel, and look again.`) : thrown;
+    }
+  };
+  /** @type {(event: Event) => void} */
+  const onInput = (event) => setReplicas(/** @type {HTMLInputElement} */ (event.target).value);
+  const [label, ask] = ACTIONS[action];
+  return html`
+    <${Confirm} question=${ask(name)} label=${label} effects=${record.effects[action] ?? []}
+      warnings=${action === "drain" ? record.warnings : []} act=${act} onEnd=${onEnd}>
+      ${action === "scale" && html`
+        <input type="number" min="0" required aria-label="Tasks" value=${replicas} onInput=${onInput} />
+      `}
+    <//>
+  `;
+}
+
+/**
+ * A question with its consequences, of which empty ones are left out.
+ * @param {object} props
+ * @param {string} props.question
+ * @param {string} props.label
+ * @param {unknown[]} props.effects
+ * @param {unknown[]} props.warnings
+ * @param {boolean} [props.isDestructive]
+ * @param {(() => Promise<unknown>) | null} props.act Null while it cannot be confirmed.
+ * @param {(isDone: boolean) => void} props.onEnd
+ * @param {unknown} [props.children]
+ * @returns {Markup}
+ */
+export function Confirm({ question, label, effects, warnings, isDestructive, act, onEnd, children }) {
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState("");
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
@@ -63,29 +99,24 @@ function Confirm({ path, name, question: { action, record }, onEnd }) {
   /** @type {(event: Event) => Promise<void>} */
   const onSubmit = async (event) => {
     event.preventDefault();
+    if (!act) return;
     setBusy(true);
     try {
-      await post(`${path}/${action}`, { revision: record.revision, replicas: Number(replicas) });
+      await act();
       onEnd(true);
     } catch (thrown) {
-      const isOutdated = messageOf(thrown) === "update out of sequence";
-      setError(isOutdated ? `${name} has changed meanwhile. Cancel, and look again.` : messageOf(thrown));
+      setError(messageOf(thrown));
       setBusy(false);
     }
   };
-  /** @type {(event: Event) => void} */
-  const onInput = (event) => setReplicas(/** @type {HTMLInputElement} */ (event.target).value);
-  const [label, ask] = ACTIONS[action];
-  const warnings = [...(action === "drain" ? record.warnings : []), error].filter(Boolean);
   return html`
-    <form class="actions asking" ref=${form} onSubmit=${onSubmit}>
-      <b>${ask(name)}</b>
-      ${action === "scale" && html`
-        <input type="number" min="0" required aria-label="Tasks" value=${replicas} onInput=${onInput} />
-      `}
+    <form class="actions asking ${isDestructive ? "destructive" : ""}" ref=${form} onSubmit=${onSubmit}>
+      <b>${question}</b>
+      <ul class="effects">${effects.filter(Boolean).map((text) => html`<li>${text}</li>`)}</ul>
+      ${[...warnings, error].filter(Boolean).map((text) => html`<p class="why bad" role="alert">${text}</p>`)}
+      ${children}
       <button type="button" data-cancel onClick=${() => onEnd(false)}>Cancel</button>
-      <button type="submit" data-confirm disabled=${isBusy}>${label}</button>
-      ${warnings.map((text) => html`<p class="why bad" role="alert">${text}</p>`)}
+      <button type="submit" data-confirm disabled=${isBusy || !act}>${label}</button>
     </form>
   `;
 }

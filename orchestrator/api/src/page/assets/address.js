@@ -1,12 +1,12 @@
-// The page's address. Its query has the filters and the open stacks. The fragments
-// `#/service/NAME`, `#/service/NAME/TASK` and `#/node/NAME` open details. A fragment that does not
-// begin with a slash is the key of a login link.
+// The page's address. Its query has the view, the filters and the open stacks. The fragments
+// `#/service/NAME`, `#/service/NAME/TASK`, `#/node/NAME` and `#/volume/NAME` open details. A fragment
+// that does not begin with a slash is the key of a login link.
 
 import { useEffect, useState } from "./vendor/preact.js";
 
 /**
  * The names whose details are open.
- * @typedef {{kind: "service" | "node", name: string, task: string | null}} Choice
+ * @typedef {{kind: "service" | "node" | "volume", name: string, task: string | null}} Choice
  */
 
 /** @returns {boolean} */
@@ -42,6 +42,14 @@ export function linkTo(service, task) {
  */
 export function linkToNode(node) {
   return `#/node/${encodeURIComponent(node)}`;
+}
+
+/**
+ * @param {string} volume
+ * @returns {string}
+ */
+export function linkToVolume(volume) {
+  return `#/volume/${encodeURIComponent(volume)}`;
 }
 
 /** @returns {void} */
@@ -87,7 +95,7 @@ export function useParameter(name) {
 /** @returns {Choice | null} */
 function readChoice() {
   const [start, kind, name, task] = location.hash.split("/");
-  if (start !== "#" || (kind !== "service" && kind !== "node") || !name) return null;
+  if (start !== "#" || (kind !== "service" && kind !== "node" && kind !== "volume") || !name) return null;
   try {
     return { kind, name: decodeURIComponent(name), task: task ? decodeURIComponent(task) : null };
   } catch {

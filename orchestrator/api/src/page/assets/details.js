@@ -1,15 +1,16 @@
-// The details of one service or node, in a dialog beside the page.
+// The details of one service, node or volume, in a dialog beside the page.
 
 import { Actions } from "./actions.js";
 import { closeDetails, linkTo, useParameter } from "./address.js";
 import { UNKNOWN, count, duration, runs, size, whole } from "./format.js";
 import { Logs } from "./logs.js";
-import { Rest, State, TaskChip, TrafficLine } from "./parts.js";
+import { Facts, Rest, State, TaskChip, TrafficLine } from "./parts.js";
 import { Settings, TaskTable, useRecord } from "./record.js";
 import { Stale } from "./summary.js";
 import { Charts } from "./usage.js";
 import { html, useLayoutEffect, useMemo, useRef } from "./vendor/preact.js";
 import { troubleFirst } from "./view.js";
+import { OfVolume } from "./volume.js";
 
 /** @import { Choice } from "./address.js" */
 /** @import { Connection } from "./connection.js" */
@@ -21,10 +22,10 @@ const MOST_TASKS = 60;
 const TABS = { "": "Logs", tasks: "Tasks", settings: "Settings" };
 
 /**
- * @param {{choice: Choice, connection: Connection}} props
+ * @param {{choice: Choice, connection: Connection, sizes: Map<string, string>}} props
  * @returns {Markup}
  */
-export function Details({ choice: { kind, name, task }, connection }) {
+export function Details({ choice: { kind, name, task }, connection, sizes }) {
   const { view, phase } = connection;
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useLayoutEffect(() => {
@@ -33,16 +34,17 @@ export function Details({ choice: { kind, name, task }, connection }) {
     // Closing it gives the keyboard's focus back to the link that has opened it.
     return () => element?.close();
   }, []);
-  const all = kind === "node" ? view.hosts : view.services;
+  const all = { node: view.hosts, service: view.services, volume: view.volumes }[kind];
   const found = useMemo(() => [...all.values()].find((of) => of.name === name), [all, name]);
   /** @type {(event: MouseEvent) => void} */
   const onBackdrop = (event) => {
     if (event.target === dialog.current) closeDetails();
   };
-  const body =
-    kind === "node"
-      ? html`<${OfNode} key=${found?.id} host=${found} view=${view} />`
-      : html`<${OfService} key="${found?.id}/${task}" service=${found} task=${task} view=${view} />`;
+  const body = {
+    node: html`<${OfNode} key=${found?.id} host=${found} view=${view} />`,
+    service: html`<${OfService} key="${found?.id}/${task}" service=${found} task=${task} view=${view} />`,
+    volume: html`<${OfVolume} key=${found?.id} volume=${found} sizes=${sizes} />`,
+  }[kind];
   return html`
     <dialog ref=${dialog} aria-labelledby="chosen" oncancel=${closeDetails}
       onMouseDown=${onBackdrop}>
@@ -66,7 +68,8 @@ export function Details({ choice: { kind, name, task }, connection }) {
 function OfService({ service, task, view }) {
   const { id, name, image, mode, stack, ports, running, wanted, schedule, why, tone } = service;
   const [record, usage] = [useRecord("service", id), view.usage.get(id)];
-  const [tab, setTab] = useParameter("tab");
+  const [chosenTab, setTab] = useParameter("tab");
+  const tab = chosenTab in TABS && chosenTab ? chosenTab : record?.mayReadLogs ? "" : "tasks";
   // A task is chosen for its logs.
   useLayoutEffect(() => void (task && setTab("")), []);
   const facts = [
@@ -83,7 +86,8 @@ function OfService({ service, task, view }) {
     ["Traffic", html`<${TrafficLine} name=${name} rates=${view.rates} />`],
     ["Image", image],
   ];
-  const tabs = Object.entries(TABS).map(([value, title]) => html`
+  const allowed = Object.entries(TABS).filter(([value]) => value || record?.mayReadLogs);
+  const tabs = allowed.map(([value, title]) => html`
     <button data-tab=${title} aria-pressed=${value === tab} onClick=${() => setTab(value)}>${title}</button>
   `);
   const logs = html`
@@ -99,7 +103,7 @@ function OfService({ service, task, view }) {
       <${Facts} facts=${facts} />
       <${Charts} id=${id} view=${view} />
     </div>
-    <nav class="tabs">${tabs}</nav>
+    <nav class="tabs">${record && tabs}</nav>
     ${Part ? html`<div class="part">${record && html`<${Part} record=${record} />`}</div>` : logs}
   `;
 }
@@ -137,17 +141,6 @@ function OfNode({ host, view }) {
  */
 function figure(number) {
   return typeof number === "number" ? whole(number) : UNKNOWN;
-}
-
-/**
- * @param {{facts: [string, unknown][]}} props Those without a value are left out.
- * @returns {Markup}
- */
-function Facts({ facts }) {
-  const rows = facts
-    .filter(([, value]) => value)
-    .map(([term, value]) => html`<div key=${term}><dt>${term}</dt><dd>${value}</dd></div>`);
-  return html`<dl class="facts">${rows}</dl>`;
 }
 
 /**

@@ -5,7 +5,8 @@ const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumFraction
 const FIGURE = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
-const UNITS = ["B/s", "kB/s", "MB/s", "GB/s", "TB/s"];
+const DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+const UNITS = ["B", "kB", "MB", "GB", "TB"];
 const BINARY = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 /** Stands for a figure that is not measured. */
@@ -32,6 +33,16 @@ export function count(number, noun) {
  * @returns {string}
  */
 export function speed(bytes) {
+  return `${diskSize(bytes)}/s`;
+}
+
+/**
+ * An amount in decimal units such as "1.5 GB", or a dash if it is unknown.
+ * @param {number | null} bytes
+ * @returns {string}
+ */
+export function diskSize(bytes) {
+  if (bytes === null) return UNKNOWN;
   let [value, unit] = [Math.round(bytes), 0];
   for (; value >= 999.5 && unit < UNITS.length - 1; unit += 1) value /= 1000;
   return `${FIGURE.format(value)} ${UNITS[unit]}`;
@@ -76,6 +87,26 @@ function clock(time) {
 export function moment(time) {
   const isToday = new Date(time).toDateString() === new Date().toDateString();
   return isToday || !clock(time) ? clock(time) : `${DAY.format(time)} ${clock(time)}`;
+}
+
+/**
+ * The date and the time of day.
+ * @param {number | string} time in ms since 1970, or in RFC 3339
+ * @returns {string}
+ */
+export function date(time) {
+  return DATE.format(new Date(time));
+}
+
+/**
+ * A time such as "3 h ago" or "in 5 days".
+ * @param {number | string} time
+ * @param {number} now
+ * @returns {string}
+ */
+export function relative(time, now) {
+  const ahead = new Date(time).getTime() - now;
+  return ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`;
 }
 
 /**

@@ -1,71 +1,154 @@
-// Floating IPs and volumes: trouble first, with a limit on the number of rows.
+// The views of volumes, routes and floating IPs: tables with trouble first.
 
-import { moment, whole } from "./format.js";
-import { Rest, State } from "./parts.js";
+import { linkTo, linkToNode, linkToVolume } from "./address.js";
+import { date, relative, whole } from "./format.js";
+import { Rest, Search, State, matcher, useNow } from "./parts.js";
 import { html, useState } from "./vendor/preact.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
-/** @import { Address, Volume } from "./view.js" */
+/** @import { Address, Route, View, Volume } from "./view.js" */
+
+/**
+ * The cell of an item under each header. The first column names it, and its state follows.
+ * @template T
+ * @typedef {Record<string, (item: T) => unknown>} Columns
+ */
 
 /** The number of rows at first, and of those that each click adds. */
-const ROWS = 20;
+const ROWS = 50;
 
 /**
- * @param {{addresses: Map<string, Address>}} props
- * @returns {Markup}
+ * Names with commas between them; null if there are none.
+ * @param {string[]} names
+ * @param {(name: string) => string} target
+ * @returns {Markup[] | null}
  */
-export function Addresses({ addresses }) {
-  /** @param {Address} address */
-  const facts = ({ holders, announce, services }) => [
-    holders.length > 0 ? `on ${holders.join(", ")}` : "no holder",
-    `announced by ${announce}`,
-    services.length > 0 && `own ports of ${services.join(", ")}`,
-  ];
-  return html`<${List} kind="address" title="Floating IPs" items=${addresses} facts=${facts} />`;
+export function links(names, target) {
+  if (names.length === 0) return null;
+  return names.map((name, i) => html`${i > 0 && ", "}<a href=${target(name)}>${name}</a>`);
 }
 
 /**
- * @param {{volumes: Map<string, Volume>}} props
+ * A time relative to now, with the date as its tooltip.
+ * @param {{time: number | string}} props
  * @returns {Markup}
  */
-export function Volumes({ volumes }) {
-  /** @param {Volume} volume */
-  const facts = ({ policy, nodes, others, services, size, backup }) => [
-    nodes.length > 0 && `on ${nodes.join(", ")}`,
-    size,
-    `policy ${policy}`,
-    services.length > 0 && `used by ${services.join(", ")}`,
-    others.length > 0 && `other copies on ${others.join(", ")}`,
-    backup === null ? "no backup" : `last backup ${moment(backup)}`,
-  ];
-  return html`<${List} kind="volume" title="Volumes" items=${volumes} facts=${facts} />`;
+export function When({ time }) {
+  return html`<span title=${date(time)}>${relative(time, useNow(10_000))}</span>`;
 }
 
 /**
- * Nothing if there are no items.
- * @template {Address | Volume} T
- * @param {{kind: string, title: string, items: Map<string, T>, facts: (item: T) => unknown[]}} props
- * @returns {Markup | null}
+ * The facts of a volume, for its row and its details.
+ * @param {Map<string, string>} sizes The measured ones.
+ * @returns {Columns<Volume>}
  */
-function List({ kind, title, items, facts }) {
+export function volumeFacts(sizes) {
+  return {
+    Node: ({ nodes }) => links(nodes, linkToNode),
+    Size: ({ name, size }) => sizes.get(name) ?? size,
+    Policy: ({ policy }) => policy,
+    "Used by": ({ services }) => links(services, linkTo),
+    "Last backup": ({ backup, repository }) => {
+      return backup ? html`<${When} time=${backup} />` : repository ? "none yet" : "not set up";
+    },
+    "Next backup": ({ next }) => next && html`<${When} time=${next} />`,
+    Repository: ({ repository }) => repository,
+  };
+}
+
+/**
+ * @param {{view: View, sizes: Map<string, string>}} props
+ * @returns {Markup}
+ */
+export function Volumes({ view, sizes }) {
+  /** @type {Columns<Volume>} */
+  const columns = { Name: ({ name }) => links([name], linkToVolume), ...volumeFacts(sizes) };
+  return html`<${Table} kind="volume" title="Volumes" items=${view.volumes} columns=${columns}
+    empty="No service mounts a volume." />`;
+}
+
+/**
+ * @param {{view: View}} props
+ * @returns {Markup}
+ */
+export function Routes({ view }) {
+  const services = new Map([...view.services.values()].map((service) => [service.name, service]));
+  /** @type {Columns<Route>} */
+  const columns = {
+    URL: ({ name }) => {
+      const url = `https://${name}`;
+      return name.startsWith("*") ? url : html`<a href=${url} target="_blank" rel="noreferrer">${url}</a>`;
+    },
+    Service: ({ service, port }) => html`${links([service], linkTo)}:${port}`,
+    Tasks: ({ service }) => {
+      const found = services.get(service);
+      return found && html`<${State} tone=${found.tone} word="${found.running}/${found.wanted}" />`;
+    },
+    Certificate: ({ certificate, expires }) => (expires ? certificate : "none yet"),
+    Expires: ({ expires }) => expires && html`<${When} time=${expires} />`,
+    Middlewares: ({ middlewares }) => middlewares.join(", "),
+  };
+  const empty = html`To serve HTTPS, run <code>orchctl http enable</code>, and give a service a label
+    such as <code>orch.http.80.hosts=example.com</code>.`;
+  return html`<${Table} kind="route" title="Routes" items=${view.routes} columns=${columns} empty=${empty} />`;
+}
+
+/**
+ * @param {{view: View}} props
+ * @returns {Markup}
+ */
+export function Addresses({ view }) {
+  /** @type {Columns<Address>} */
+  const columns = {
+    Address: ({ name }) => name,
+    "Held by": ({ holders }) => links(holders, linkToNode) ?? "no node",
+    "Announced by": ({ announce }) => announce,
+    "Dedicated ports of": ({ services }) => links(services, linkTo),
+  };
+  const empty = html`Add an address that survives the loss of a node with <code>orchctl address create</code>.`;
+  return html`<${Table} kind="address" title="Floating IPs" items=${view.addresses} columns=${columns}
+    empty=${empty} />`;
+}
+
+/**
+ * Columns without any value are left out. On a phone, each row is a card with its own labels.
+ * @template {Address | Route | Volume} T
+ * @param {{kind: string, title: string, items: Map<string, T>, columns: Columns<T>, empty: unknown}} props
+ * @returns {Markup}
+ */
+function Table({ kind, title, items, columns, empty }) {
   const [limit, setLimit] = useState(ROWS);
-  if (items.size === 0) return null;
-  const rows = [...items.values()].slice(0, limit).map((item) => {
-    const { id, name, tone, state, why } = item;
-    return html`
-      <li key=${id} class="${kind} ${tone}" data-name=${name}>
-        <b class="cut" title=${name}>${name}</b>
-        <${State} tone=${tone} word=${state} />
-        <small>${facts(item).filter(Boolean).join(" · ")}</small>
-        ${why && html`<span class="why">${why}</span>`}
-      </li>
-    `;
-  });
+  const [filter, setFilter] = useState("");
+  const [all, matches] = [[...items.values()], matcher(filter)];
+  const found = all.filter((item) => matches(Object.values(item).join(" ")));
+  const [[first, nameOf], ...others] = Object.entries(columns);
+  const filled = others.filter(([, cell]) => all.some(cell));
+  const rows = found.slice(0, limit).map((item) => html`
+    <tbody key=${item.id} class="${kind} ${item.tone}" data-name=${item.name}>
+      <tr>
+        <th scope="row">${nameOf(item)}</th>
+        <td><${State} tone=${item.tone} word=${item.state} /></td>
+        ${filled.map(([header, cell]) => html`<td data-label=${header}>${cell(item) || null}</td>`)}
+      </tr>
+      ${item.why && html`<tr><td class="why" colspan=${filled.length + 2}>${item.why}</td></tr>`}
+    </tbody>
+  `);
+  const headers = [first, "State", ...filled.map(([header]) => header)];
+  const table = html`
+    <table>
+      <thead><tr>${headers.map((header) => html`<th scope="col">${header}</th>`)}</tr></thead>
+      ${rows}
+    </table>
+  `;
+  const nothing = html`<p class="empty">${all.length > 0 ? "Nothing matches the filter." : empty}</p>`;
   return html`
-    <section class="inventory" aria-labelledby="${kind}-list">
-      <header><h2 id="${kind}-list">${title} <small>${whole(items.size)}</small></h2></header>
-      <ul class="card">${rows}</ul>
-      <${Rest} shown=${limit} total=${items.size} noun="rows"
+    <section class="inventory" aria-labelledby="inventory">
+      <header>
+        <h2 id="inventory">${title} <small>${whole(found.length)}</small></h2>
+        <${Search} label="Filter the rows" shortcut="/" value=${filter} onChange=${setFilter} />
+      </header>
+      <div class="card">${rows.length > 0 ? table : nothing}</div>
+      <${Rest} shown=${limit} total=${found.length} noun="rows"
         hint="Those with problems are listed first." onMore=${() => setLimit(limit + ROWS)} />
     </section>
   `;

@@ -1,13 +1,15 @@
 // Puts the page together. All text reaches the document through Preact as text nodes or values of
 // attributes, so names and log lines never become HTML.
 
-import { useChoice } from "./address.js";
+import { useChoice, useParameter } from "./address.js";
 import { useConnection } from "./connection.js";
 import { Details } from "./details.js";
 import { Events } from "./events.js";
 import { Hosts } from "./hosts.js";
-import { Addresses, Volumes } from "./inventory.js";
+import { Addresses, Routes, Volumes } from "./inventory.js";
 import { ServiceMap } from "./map.js";
+import { useNow } from "./parts.js";
+import { useResponse } from "./record.js";
 import { Services } from "./services.js";
 import { Bar, Door, Stale, Summary } from "./summary.js";
 import { useTab } from "./tab.js";
@@ -15,29 +17,47 @@ import { html, render } from "./vendor/preact.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
 
+/** The views beside the overview, by their value in the address. */
+const VIEWS = new Map(Object.entries({ volumes: Volumes, routes: Routes, addresses: Addresses }));
+/** How often the nodes measure the volumes while these are shown. */
+const MEASURE_MS = 300_000;
+
+/**
+ * The measured sizes of volumes, by name.
+ * @param {boolean} isWanted
+ * @returns {Map<string, string>}
+ */
+function useSizes(isWanted) {
+  const period = String(Math.floor(useNow(MEASURE_MS) / MEASURE_MS));
+  const { value } = useResponse(isWanted && !document.hidden ? "volume-sizes" : null, period);
+  return new Map(Object.entries(value ?? {}));
+}
+
 /** @returns {Markup} */
 function Page() {
   const connection = useConnection();
   const choice = useChoice();
   useTab(connection);
   const { view, phase } = connection;
+  const [shown, show] = useParameter("view");
+  const sizes = useSizes(phase === "live" && (shown === "volumes" || choice?.kind === "volume"));
   if (!view.summary) return html`<${Door} connection=${connection} />`;
   const isOld = phase === "broken";
+  const Chosen = VIEWS.get(shown);
+  const overview = html`
+    <${Summary} summary=${view.summary} view=${view} />
+    <${Hosts} view=${view} />
+    <${Services} view=${view} />
+    <${Events} events=${view.events} />
+    <${ServiceMap} view=${view} />
+  `;
   return html`
     ${isOld && html`<${Stale} connection=${connection} />`}
     <div class="page ${isOld ? "old" : ""}">
-      <${Bar} manager=${view.summary.manager} isOld=${isOld} />
-      <main>
-        <${Summary} summary=${view.summary} view=${view} />
-        <${Hosts} view=${view} />
-        <${Services} view=${view} />
-        <${Events} events=${view.events} />
-        <${ServiceMap} view=${view} />
-        <${Addresses} addresses=${view.addresses} />
-        <${Volumes} volumes=${view.volumes} />
-      </main>
+      <${Bar} view=${view} isOld=${isOld} shown=${Chosen ? shown : ""} onShow=${show} />
+      <main>${Chosen ? html`<${Chosen} view=${view} sizes=${sizes} />` : overview}</main>
     </div>
-    ${choice && html`<${Details} choice=${choice} connection=${connection} />`}
+    ${choice && html`<${Details} choice=${choice} connection=${connection} sizes=${sizes} />`}
   `;
 }
 

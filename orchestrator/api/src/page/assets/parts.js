@@ -2,7 +2,7 @@
 
 import { linkTo } from "./address.js";
 import { short, speed, whole } from "./format.js";
-import { html, useEffect, useRef } from "./vendor/preact.js";
+import { html, useEffect, useRef, useState } from "./vendor/preact.js";
 import { NO_TRAFFIC, SAMPLES } from "./view.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
@@ -147,4 +147,29 @@ export function Search({ label, value, onChange, shortcut }) {
       autocapitalize="off" autocomplete="off" spellcheck=${false}
       onInput=${() => onChange(field.current?.value ?? "")} />
   `;
+}
+
+/**
+ * @param {{facts: [string, unknown][]}} props Those without a value are left out.
+ * @returns {Markup}
+ */
+export function Facts({ facts }) {
+  const rows = facts
+    .filter(([, value]) => value)
+    .map(([term, value]) => html`<div key=${term}><dt>${term}</dt><dd>${value}</dd></div>`);
+  return html`<dl class="facts">${rows}</dl>`;
+}
+
+/**
+ * The current time. The caller is drawn again after each period.
+ * @param {number} milliseconds
+ * @returns {number}
+ */
+export function useNow(milliseconds) {
+  const [, setTick] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setTick(Date.now()), milliseconds);
+    return () => clearInterval(timer);
+  }, [milliseconds]);
+  return Date.now();
 }

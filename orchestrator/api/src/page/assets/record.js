@@ -1,9 +1,9 @@
-// What orchd says about one service or node on request: its settings, and its tasks.
+// What orchd says about one object on request, such as its settings and its tasks.
 
 import { linkTo, linkToNode } from "./address.js";
 import { cpus, moment, size } from "./format.js";
 import { Rest, State } from "./parts.js";
-import { get, pause, useVisible } from "./stream.js";
+import { get, messageOf, pause, useVisible } from "./stream.js";
 import { html, useEffect, useState } from "./vendor/preact.js";
 
 /** @import { Markup } from "./vendor/preact.js" */
@@ -30,6 +30,8 @@ import { html, useEffect, useState } from "./vendor/preact.js";
  * @property {TaskRow[]} tasks
  * @property {number} total
  * @property {string[]} actions What the login can do to the object now.
+ * @property {{[action: string]: string[]}} effects What some of them would do.
+ * @property {boolean} mayReadLogs
  * @property {string[]} warnings What a drain would leave behind.
  * @property {number} revision
  * @property {number | null} replicas
@@ -39,12 +41,14 @@ const REFRESH_MS = 3000;
 
 /**
  * The record of an object, which is kept current; null until it has arrived.
- * @param {"service" | "node"} kind
+ * @template [T=Record]
+ * @param {"service" | "node" | "volume"} kind
  * @param {string} id
- * @returns {Record | null}
+ * @param {string} [version] When it changes, the record is read at once.
+ * @returns {T | null}
  */
-export function useRecord(kind, id) {
-  const [record, setRecord] = useState(/** @type {Record | null} */ (null));
+export function useRecord(kind, id, version) {
+  const [record, setRecord] = useState(/** @type {T | null} */ (null));
   const visible = useVisible();
   useEffect(() => {
     const stop = new AbortController();
@@ -58,8 +62,29 @@ export function useRecord(kind, id) {
     };
     follow();
     return () => stop.abort();
-  }, [kind, id, visible]);
+  }, [kind, id, version, visible]);
   return record;
+}
+
+/**
+ * The response to a request that is too costly to repeat, unless `version` changes.
+ * @template T
+ * @param {string | null} path Nothing is asked for while it is null.
+ * @param {string} [version]
+ * @returns {{value: T | null, error: string}}
+ */
+export function useResponse(path, version) {
+  const [result, setResult] = useState({ value: /** @type {T | null} */ (null), error: "" });
+  useEffect(() => {
+    if (path === null) return;
+    const stop = new AbortController();
+    get(path, stop.signal).then((response) => response.json()).then(
+      (value) => setResult({ value, error: "" }),
+      (thrown) => stop.signal.aborted || setResult({ value: null, error: messageOf(thrown) }),
+    );
+    return () => stop.abort();
+  }, [path, version]);
+  return result;
 }
 
 /**

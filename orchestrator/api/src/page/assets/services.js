@@ -100,16 +100,21 @@ export function Services({ view }) {
     const isOpen = opened.has(name) || filter.trim() !== "";
     const others = [...opened].filter((other) => other !== name);
     const toggle = () => setOpen((opened.has(name) ? others : [...others, name]).join(","));
-    const shown = isOpen ? services : services.filter((of) => of.tone === "bad").slice(0, TROUBLED);
+    const troubled = services.filter((service) => service.tone === "bad");
+    const shown = isOpen ? services : troubled.slice(0, TROUBLED);
+    const hidden = troubled.length - shown.length;
+    const more = html`
+      <li key="more ${name}"><button class="more bad" onClick=${toggle}>${count(hidden, "more problem")}</button></li>
+    `;
     const head = html`<${StackRow} key="stack ${name}" stack=${group} view=${view}
       isOpen=${isOpen} onToggle=${toggle} />`;
-    return [head, ...shown.map(row)];
+    return [head, ...shown.map(row), ...(hidden > 0 ? [more] : [])];
   });
   const total = `${filter.trim() && `${whole(found.length)} of `}${whole(view.services.size)}`;
   const empty =
     view.services.size > 0
       ? "No service matches the filter."
-      : html`<span>Add the first one with <code>orchctl service create</code>.</span>`;
+      : html`<span>Add the first one with <code>orchctl compose up</code>.</span>`;
   return html`
     <section class="services" aria-labelledby="services">
       <header>
@@ -117,13 +122,24 @@ export function Services({ view }) {
         <${Order} order=${order} onChange=${setOrder} />
         <${Search} label="Filter the services" shortcut="/" value=${filter} onChange=${setFilter} />
       </header>
-      <ul class="card">
-        ${rows.length > 0 ? rows.slice(0, limit) : html`<li class="empty">${empty}</li>`}
-      </ul>
+      <div class="card">
+        ${rows.length > 0 && html`<${Headers} />`}
+        <ul>${rows.length > 0 ? rows.slice(0, limit) : html`<li class="empty">${empty}</li>`}</ul>
+      </div>
       <${Rest} shown=${limit} total=${rows.length} noun="rows" hint="Use the filter to find others."
         onMore=${limit < MOST_ROWS ? () => setLimit(limit + ROWS) : undefined} />
       ${view.silent.length > 0 && html`<${Silent} hosts=${view.silent} />`}
     </section>
+  `;
+}
+
+/** @returns {Markup} */
+function Headers() {
+  return html`
+    <div class="headers" aria-hidden="true">
+      <span>Name</span><span>State</span><span>Tasks</span>
+      <span>CPU</span><span>Memory</span><span>Traffic</span>
+    </div>
   `;
 }
 

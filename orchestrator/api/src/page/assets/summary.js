@@ -1,25 +1,50 @@
 // The top of the page: the one sentence about the cluster, and the state of the connection.
 
-import { duration, moment, speed, whole } from "./format.js";
-import { Mark } from "./parts.js";
-import { html, useEffect, useState } from "./vendor/preact.js";
+import { count, duration, moment, speed, whole } from "./format.js";
+import { Mark, useNow } from "./parts.js";
+import { html, useState } from "./vendor/preact.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Markup } from "./vendor/preact.js" */
 /** @import { Summary as Sentence, View } from "./view.js" */
 
 /** A sentence with more characters is set smaller. */
-const LONG = 60;
+const LONG = 45;
+/** Further warnings need a click, so that the services stay in sight. */
+const WARNINGS = 3;
 
 /**
- * @param {{manager: string, isOld: boolean}} props
+ * The links to the views, with a mark on those that have a problem.
+ * @param {{view: View, isOld: boolean, shown: string, onShow: (name: string) => void}} props
  * @returns {Markup}
  */
-export function Bar({ manager, isOld }) {
+export function Bar({ view, isOld, shown, onShow }) {
+  /** @type {(name: string, title: string, items: Iterable<{tone: string} | null>) => Markup} */
+  const link = (name, title, items) => {
+    /** @type {(event: MouseEvent) => void} */
+    const onClick = (event) => {
+      if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+      event.preventDefault();
+      if (name !== shown) history.pushState(null, "");
+      onShow(name);
+    };
+    const hasProblem = [...items].some((item) => item?.tone === "bad");
+    return html`
+      <a href="?view=${name}" data-view=${title} aria-current=${name === shown} onClick=${onClick}>
+        ${title}${hasProblem && html`<${Mark} tone="bad" /><span class="unseen"> with problems</span>`}
+      </a>
+    `;
+  };
   return html`
     <header class="bar">
       <b>orchd</b>
-      <span class="cut">seen from ${manager}</span>
+      <nav aria-label="Views">
+        ${link("", "Overview", [view.summary, ...view.hosts.values()])}
+        ${link("volumes", "Volumes", view.volumes.values())}
+        ${link("routes", "Routes", view.routes.values())}
+        ${link("addresses", "Addresses", view.addresses.values())}
+      </nav>
+      <span class="cut">seen from ${view.summary?.manager}</span>
       <span class="pulse ${isOld ? "idle" : "good"}">${isOld ? "not live" : "live"}</span>
     </header>
   `;
@@ -32,6 +57,9 @@ export function Bar({ manager, isOld }) {
 export function Summary({ summary: { tone, sentence, warnings }, view }) {
   // In "2 of 14 services have problems. web is down: ...", the reason gets a line of its own.
   const [, head = sentence, reason] = /^(\d[^:]*?\.)( .+)$/s.exec(sentence) ?? [];
+  const [isOpen, setOpen] = useState(false);
+  const shown = isOpen ? warnings : warnings.slice(0, WARNINGS);
+  const rest = count(warnings.length - shown.length, "more warning");
   return html`
     <section class="summary ${tone}">
       <${Mark} tone=${tone} />
@@ -40,7 +68,8 @@ export function Summary({ summary: { tone, sentence, warnings }, view }) {
           ${head}${reason && html`<span>${reason}</span>`}
         </h1>
         <ul class="warnings">
-          ${warnings.map((text) => html`<li class="busy"><b>Warning</b> ${text}</li>`)}
+          ${shown.map((text) => html`<li class="busy"><b>Warning</b> ${text}</li>`)}
+          ${shown.length < warnings.length && html`<li><button onClick=${() => setOpen(true)}>${rest}</button></li>`}
         </ul>
       </div>
       <${Totals} view=${view} />
@@ -59,7 +88,7 @@ function Totals({ view }) {
   for (const rate of view.rates.at(-1)?.values() ?? []) bytes += rate.bytes;
   return html`
     <dl class="totals">
-      <div><dt>hosts ready</dt><dd>${whole(ready)}/${whole(view.hosts.size)}</dd></div>
+      <div><dt>nodes ready</dt><dd>${whole(ready)}/${whole(view.hosts.size)}</dd></div>
       <div><dt>tasks running</dt><dd>${whole(running)}</dd></div>
       <div><dt>traffic</dt><dd>${view.rates.length > 0 ? speed(bytes) : "–"}</dd></div>
     </dl>
@@ -72,11 +101,7 @@ function Totals({ view }) {
  * @returns {Markup}
  */
 export function Stale({ connection: { lastLine, trouble } }) {
-  const [now, setNow] = useState(Date.now);
-  useEffect(() => {
-    const timer = setInterval(() => setNow(Date.now()), 1000);
-    return () => clearInterval(timer);
-  }, []);
+  const now = useNow(1000);
   // The age is outside of the alert, which a screen reader would otherwise repeat every second.
   return html`
     <div class="stale">

@@ -88,7 +88,7 @@ function Line({ values, top }) {
 }
 
 /**
- * A figure above its small curve, for the row of a service or stack.
+ * A figure above its small curve, for the row of a service or stack. Blank if it is unknown.
  * @param {{resource: Resource, usage?: Usage, curve?: Curve}} props
  * @returns {Markup}
  */
@@ -96,10 +96,10 @@ export function Figure({ resource, usage, curve }) {
   const { title, used, least, show } = RESOURCES[resource];
   const values = history(resource, usage, curve);
   const top = Math.max(least, ...values.map((value) => value ?? 0));
-  const hasUnit = resource === "cpu" && typeof usage?.[used] === "number";
+  if (typeof usage?.[used] !== "number") return html`<span class="used ${resource}" />`;
   return html`
     <span class="used ${resource}" title=${title}>
-      <span>${show(usage?.[used])}${hasUnit && html`<small> CPU</small>`}</span>
+      <span>${show(usage?.[used])}${resource === "cpu" && html`<small> CPU</small>`}</span>
       <${Line} values=${values} top=${top} />
     </span>
   `;

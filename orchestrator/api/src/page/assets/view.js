@@ -112,6 +112,22 @@
  * @property {string[]} services
  * @property {string | null} size
  * @property {number | null} backup The time of the last one.
+ * @property {string | null} next The time of the next one.
+ * @property {string} repository The name of its secret; empty if there is none.
+ */
+
+/**
+ * @typedef {object} Route
+ * @property {string} id
+ * @property {string} name `HOST[/PATH]`
+ * @property {string} state
+ * @property {Tone} tone
+ * @property {string} why
+ * @property {string} service
+ * @property {number} port
+ * @property {string[]} middlewares
+ * @property {string} certificate
+ * @property {string | null} expires
  */
 
 /**
@@ -123,6 +139,7 @@
  * @property {Map<string, Service>} services
  * @property {Map<string, Address>} addresses
  * @property {Map<string, Volume>} volumes
+ * @property {Map<string, Route>} routes
  * @property {Map<string, ClusterEvent>} events
  * @property {Map<string, Usage>} usage By the ID of a node or service, in no order.
  * @property {Map<string, Curve>} curves The same.
@@ -146,6 +163,7 @@ export const EMPTY = {
   services: new Map(),
   addresses: new Map(),
   volumes: new Map(),
+  routes: new Map(),
   events: new Map(),
   usage: new Map(),
   curves: new Map(),
@@ -210,6 +228,7 @@ export function apply(view, change) {
     services: merge(old.services, change, "service/", troubleFirst),
     addresses: merge(old.addresses, change, "address/", troubleFirst),
     volumes: merge(old.volumes, change, "volume/", troubleFirst),
+    routes: merge(old.routes, change, "route/", troubleFirst),
     events: merge(old.events, change, "event/", (a, b) => Number(b.id) - Number(a.id)),
     usage: merge(old.usage, change, "usage/"),
     curves: merge(old.curves, change, "curve/"),
