@@ -127,7 +127,7 @@ function Table({ kind, title, items, columns, empty }) {
     <tbody key=${item.id} class="${kind} ${item.tone}" data-name=${item.name}>
       <tr>
         <th scope="row">${nameOf(item)}</th>
-        <td><${State} tone=${item.tone} word=${item.state} /></td>
+        <td data-label="State"><${State} tone=${item.tone} word=${item.state} /></td>
         ${filled.map(([header, cell]) => html`<td data-label=${header}>${cell(item) || null}</td>`)}
       </tr>
       ${item.why && html`<tr><td class="why" colspan=${filled.length + 2}>${item.why}</td></tr>`}
