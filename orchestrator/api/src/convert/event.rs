@@ -149,11 +149,7 @@ fn node(change: &Changed<'_, Node>) -> Option<Attributes> {
         .changed("state", state(old), state(new))
         .changed("availability", availability(old), availability(new))
         .changed("role", role(old), role(new));
-    let is_event = attributes.0.len() > 1 || old.spec != new.spec;
-    is_event.then(|| match new.canary() {
-        Some(_) => attributes.with("canary", true),
-        None => attributes,
-    })
+    (attributes.0.len() > 1 || old.spec != new.spec).then_some(attributes)
 }
 
 fn floating_ip(
@@ -191,7 +187,11 @@ fn service(change: &Changed<'_, Service>) -> Option<Attributes> {
         .changed("replicas", replicas(old), replicas(new))
         .changed("image", image(old), image(new))
         .changed("updatestate", update(old), update(new));
-    (attributes.0.len() > 1 || old.spec != new.spec).then_some(attributes)
+    let is_event = attributes.0.len() > 1 || old.spec != new.spec;
+    is_event.then(|| match new.canary() {
+        Some(_) => attributes.with("canary", true),
+        None => attributes,
+    })
 }
 
 fn task(state: &State, change: &Changed<'_, Task>) -> Option<Attributes> {

@@ -13,6 +13,7 @@ use orch_core::control::{self, Command, VolumeCommand};
 use orch_core::objects::Operation;
 use orch_core::objects::operation::Work;
 use orch_core::objects::options::volumes::Consistency;
+use orch_core::objects::token::Role;
 use orch_core::store::{Entropy, State as Store, Tx};
 use orch_core::volume_lifecycle::{RestoreRequest, users_by_volume};
 use orchd_cluster::manager::now;
@@ -27,8 +28,6 @@ use crate::error::ApiError;
 use crate::handlers::volumes::{collect, snapshots};
 use crate::redact::mask_error;
 use crate::wire::extract::{JsonBody, Params, Path};
-
-const SNAPSHOTS: &str = "GET /volumes/{name}/snapshots";
 
 pub fn router(api: Api) -> Router {
     Router::new()
@@ -108,7 +107,7 @@ async fn details(
         ..outcome
     });
     let mut details = Details {
-        may_list: may_call(&caller, SNAPSHOTS),
+        may_list: may_call(&caller, "GET /volumes/{name}/snapshots"),
         may_restore: may_call(&caller, "POST /volumes/{name}/restore"),
         revision: state.volume(&name).map_or(0, |record| record.meta.version),
         history: history.collect(),
@@ -148,13 +147,13 @@ fn backup_effects(operation: Operation) -> Vec<String> {
     vec![format!("Saves {names} to {}.", method.repository), tasks]
 }
 
-/// The sizes as `orchctl volume ls` measures them. That is work for every node, so logins that may
-/// only look get none, and show the last reported ones.
+/// The sizes as `orchctl volume ls` measures them. That is work for every node, so viewers get
+/// none, and see the last reported ones.
 async fn sizes(
     State(api): State<Api>,
     caller: Caller,
 ) -> Result<Json<BTreeMap<String, String>>, ApiError> {
-    if !may_call(&caller, SNAPSHOTS) {
+    if !caller.identity().role().includes(Role::Deployer) {
         return Ok(Json(BTreeMap::new()));
     }
     let manager = api.manager()?;

@@ -26,7 +26,7 @@ pub(super) const ROUTES: &[Route] = &[
         Operator,
         "volume.snapshots",
     ),
-    change("POST /volumes/{name}/backup", Operator, "volume.backup"),
+    change("POST /volumes/{name}/backup", Deployer, "volume.backup"),
     read("GET /volumes/{name}/restore", Operator, "volume.restore"),
     change("POST /volumes/{name}/restore", Operator, "volume.restore"),
 ];
