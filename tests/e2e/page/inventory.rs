@@ -63,6 +63,7 @@ impl Visit<'_> {
             ),
             ("orchctl volume ls --format json", r#""BackupAt":"2"#),
             ("orchctl plan lose n2 --format json", r#"{"Steps":[{"#),
+            ("orchctl doctor --format json || true", r#""Result":"ok""#),
             ("orchctl api status --format json", r#""Enabled":false"#),
             (
                 "orchctl policy check --format json shop web:80",
@@ -100,6 +101,7 @@ impl Visit<'_> {
         let audit = "audit --caller ui --result ok --object uploads";
         stage.orchctl_until(self.page.host, audit, "both are audited", |log| {
             contains(log, &["volume.backup", "volume.restore"])
-        })
+        })?;
+        Ok(())
     }
 }
