@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 33] = [
+const PAGES: [&str; 34] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -44,6 +44,7 @@ const PAGES: [&str; 33] = [
     "service-discovery.md",
     "rolling-updates.md",
     "volumes.md",
+    "volume-reference.md",
     "volume-backups.md",
     "databases.md",
     "disasters.md",
@@ -71,6 +72,8 @@ const LOST_HOSTS: &str = "lost-hosts.md";
 const BACKUP: &str = "backup-and-restore.md";
 /// The page for readers who move from a Docker Swarm to orchd.
 const MOVING: &str = "moving-from-swarm.md";
+/// This page needs Traefik, so `cargo xtask test proxies` plays it.
+const PRODUCTION: &str = "production.md";
 /// These pages are tested by the scenario in `schedules.rs`.
 pub const OF_SCHEDULES: [&str; 2] = ["scheduled-jobs.md", "rebalancing.md"];
 /// Words by which commands that only read are recognized. Such a command is repeated, because the
@@ -177,7 +180,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     let played: BTreeSet<&str> = PAGES
         .into_iter()
         .chain(OF_SCHEDULES)
-        .chain([LOST_HOSTS, BACKUP, MOVING])
+        .chain([LOST_HOSTS, BACKUP, MOVING, PRODUCTION])
         .collect();
     let mut typed = String::new();
     let mut sentences = String::new();

@@ -8,6 +8,8 @@ mod changes;
 mod http;
 mod https;
 mod load;
+#[path = "../e2e/guide/page.rs"]
+mod page;
 
 use anyhow::Result;
 use orch_lab::lab::{Lab, Options};

@@ -4,6 +4,7 @@ mod certificates;
 mod changes;
 mod client;
 mod middlewares;
+mod production;
 mod reboot;
 mod routes;
 
