@@ -71,6 +71,7 @@ async fn lead(shared: &Arc<Shared>) {
             continue;
         }
         let pause = jobs.follow(shared, &seen);
+        let pause = Upkeep::due(&seen).map_or(pause, |due| pause.min(due.since(now())));
         let is_relevant = |state: &State| {
             let before = std::mem::replace(&mut seen, state.clone());
             orch_core::http::has_changed(&before, state)

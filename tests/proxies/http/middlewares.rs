@@ -97,6 +97,10 @@ pub fn check(stage: &Stage) -> Result<()> {
         )
         .map(drop)
     }))?;
+    // Go's regular expressions lack this flag.
+    let rejected = "replacePathRegex regex=(?x)a replacement=b";
+    orchctl(stage, &format!("http middleware set tried {rejected}"))?;
+    responds(stage, "https://guarded.lab.test", &["HTTP/2 503"])?;
     let refusal = stage.refused(stage.host(1)?, "http middleware rm tried")?;
     stage.says("a middleware in use stays", &refusal, &["guarded"])
 }

@@ -21,7 +21,7 @@ use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::convert::https::Renewals;
 use crate::error::ApiError;
-use crate::wire::extract::{JsonBody, Path};
+use crate::wire::extract::{JsonBody, Params, Path};
 
 pub fn routes() -> Router<Api> {
     Router::new()
@@ -156,11 +156,13 @@ async fn remove(
     State(api): State<Api>,
     caller: Caller,
     Path(name): Path,
+    params: Params,
 ) -> Result<StatusCode, ApiError> {
+    let (name, force) = (parse_name(&name)?, params.flag("force"));
     run(
         &api,
         &caller,
-        HttpCommand::RemoveCertificate(parse_name(&name)?),
+        HttpCommand::RemoveCertificate { name, force },
     )
     .await
 }

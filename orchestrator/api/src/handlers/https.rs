@@ -118,6 +118,10 @@ async fn set_middleware(
         ApiError::bad_request("invalid middleware: expected Type, and Options as a map of strings")
     })?;
     let middleware = Middleware::parse(&spec.kind, &spec.options).map_err(ApiError::bad_request)?;
+    if let Some(serde_json::Value::String(pattern)) = middleware.options().get("regex") {
+        regex::Regex::new(pattern)
+            .map_err(|error| ApiError::bad_request(format!("middleware {name}: {error}")))?;
+    }
     run(
         &api,
         &caller,

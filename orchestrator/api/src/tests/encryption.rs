@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::nonsense::{Asked, Host};
 
 /// A manager whose node has the level that encryption needs, and a working tunnel.
-async fn upgraded_host() -> Host {
+pub(super) async fn upgraded_host() -> Host {
     let host = Host::start().await;
     let node = NodeId::from_random(MANAGER);
     let description = NodeDescription {

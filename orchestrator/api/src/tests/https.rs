@@ -4,8 +4,9 @@ use orch_core::objects::token::Scope;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
+use super::encryption::upgraded_host;
 use super::nonsense::{Asked, Host};
-use super::roles::{Client, enabled};
+use super::roles::{Client, with_remote_api};
 
 /// An EAB key and a password hash.
 const SECRET: &str = "swordfishswordfishAA";
@@ -37,9 +38,9 @@ async fn create_route(host: &Host, stack: &str) {
 
 #[tokio::test]
 async fn callers_see_their_own_stacks_and_nobody_sees_a_secret() {
-    let (host, api) = enabled().await;
+    let (host, api) = with_remote_api(upgraded_host().await).await;
     let admin = Client::with(&host, &api, "admin", json!({"Role": "admin"})).await;
-    let login = json!({"Type": "basicAuth", "Options": {"users": format!("a:${SECRET}")}});
+    let login = json!({"Type": "basicAuth", "Options": {"users": format!("a:$1${SECRET}")}});
     for (request, body) in [
         ("POST /orch/http", settings()),
         ("POST /orch/http/middlewares/login", login),
@@ -90,7 +91,7 @@ async fn callers_see_their_own_stacks_and_nobody_sees_a_secret() {
 
 #[tokio::test]
 async fn certificate_is_pending_only_while_the_leader_can_work_on_it() {
-    let ((host, _), path) = (enabled().await, "/orch/certificates/A.test.");
+    let (host, path) = (upgraded_host().await, "/orch/certificates/A.test.");
     host.want("POST", "/orch/http", settings()).await;
     host.want("POST", path, json!({"Issuer": "http"})).await;
     assert_eq!(
@@ -105,7 +106,7 @@ async fn certificate_is_pending_only_while_the_leader_can_work_on_it() {
 
 #[tokio::test]
 async fn secret_without_a_certificate_is_refused_at_once() {
-    let (host, _) = enabled().await;
+    let host = upgraded_host().await;
     host.want(
         "POST",
         "/secrets/create",

@@ -99,7 +99,10 @@ impl Client {
 }
 
 pub(super) async fn enabled() -> (Host, Api) {
-    let host = Host::start().await;
+    with_remote_api(Host::start().await).await
+}
+
+pub(super) async fn with_remote_api(host: Host) -> (Host, Api) {
     let next = Box::new(orch_core::objects::token::RemoteApi {
         is_enabled: true,
         port: 0,

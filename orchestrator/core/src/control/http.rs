@@ -1,6 +1,6 @@
 //! What operators change about the HTTP proxy, its middlewares and its certificates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_common::labels::http::NAME;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,12 @@ pub enum HttpCommand {
     /// Ends the wait for a renewal or a retry.
     RenewCertificate(HostName),
     /// Removes a certificate with its key.
-    RemoveCertificate(HostName),
+    RemoveCertificate {
+        /// Its name.
+        name: HostName,
+        /// Whether routes may be left without a valid certificate.
+        force: bool,
+    },
 }
 
 pub(super) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlError> {
@@ -92,7 +97,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlEr
             }
             tx.put(certificate);
         }
-        HttpCommand::RemoveCertificate(name) => remove_certificate(tx, name)?,
+        HttpCommand::RemoveCertificate { name, force } => remove_certificate(tx, &name, force)?,
     }
     if tx.http() != Some(&settings) {
         tx.put(settings);
@@ -205,16 +210,30 @@ fn set_certificate(tx: &mut Tx<'_>, name: HostName, issuer: Issuer) -> Result<()
     Ok(())
 }
 
-fn remove_certificate(tx: &mut Tx<'_>, name: HostName) -> Result<(), ControlError> {
+fn remove_certificate(tx: &mut Tx<'_>, name: &HostName, force: bool) -> Result<(), ControlError> {
     let is_wanted = certificates::wanted(tx)
         .iter()
-        .any(|wanted| wanted.name == name);
-    if find(tx, &name)?.is_automatic && is_wanted {
+        .any(|wanted| wanted.name == *name);
+    if find(tx, name)?.is_automatic && is_wanted {
         return Err(ControlError::FailedPrecondition(format!(
             "certificate {name} is in use by a route, and would be ordered again: to replace it, \
              run \"orchctl certificate renew {name}\""
         )));
     }
-    tx.remove(ObjectKey::Certificate(name));
-    Ok(())
+    let before = secured_hosts(tx);
+    tx.remove(ObjectKey::Certificate(name.clone()));
+    match before.difference(&secured_hosts(tx)).next() {
+        Some(host) if !force => Err(ControlError::FailedPrecondition(format!(
+            "certificate {name} is the only valid one of the route {host}: create another one \
+             first, or add --force"
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The routed names that have a valid certificate.
+fn secured_hosts(tx: &Tx<'_>) -> BTreeSet<HostName> {
+    let mut hosts = certificates::by_host(tx);
+    hosts.retain(|_, certificate| certificate.is_some_and(Certificate::is_valid));
+    hosts.into_keys().cloned().collect()
 }

@@ -339,6 +339,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(super::policy::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))
         .chain(routes::warnings(state, spec))
+        .chain(routes::traefik_warnings(state, spec))
         .chain(volume_warnings(spec))
         .chain(hosts.into_iter().flatten())
         .collect()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::routes;
-use crate::objects::http::certificate::{Issuer, Source};
+use crate::objects::http::certificate::{Issued, Issuer, Source};
 use crate::objects::{Certificate, FileKind, HostName};
 use crate::store::{ObjectKey, State, Tx};
 use crate::time::Timestamp;
@@ -34,20 +34,38 @@ pub fn by_host(state: &State) -> BTreeMap<&HostName, Option<&Certificate>> {
         // A name keeps its automatic certificate until a wildcard can really replace it.
         let best = covering
             .chain(exact)
-            .min_by_key(|certificate| certificate.issued.is_none());
+            .min_by_key(|certificate| (!certificate.is_valid(), certificate.issued.is_none()));
         best.map(AsRef::as_ref)
     };
     let hosts = routes::all(state).map(|route| &route.location.host);
     hosts.map(|host| (host, choose(host))).collect()
 }
 
-/// The certificates that are renewed and served: those of users, and those that a route needs.
+/// The certificates that are renewed: those of users, and those that a route needs.
 pub fn wanted(state: &State) -> Vec<&Certificate> {
     let used = by_host(state).into_values().flatten();
     let used = BTreeSet::from_iter(used.map(|certificate| &certificate.name));
     let all = state.certificates().map(AsRef::as_ref);
     all.filter(|certificate| !certificate.is_automatic || used.contains(&certificate.name))
         .collect()
+}
+
+/// The certificates that proxies get. Traefik chooses by name alone, so an expired one must not
+/// compete with a valid one.
+pub(super) fn served(state: &State) -> Vec<&Certificate> {
+    let (mut valid, mut expired): (Vec<_>, Vec<_>) = wanted(state)
+        .into_iter()
+        .partition(|certificate| certificate.is_valid());
+    let covers_any = |one: &Certificate, other: &Certificate| {
+        let mut names = other.issued.iter().flat_map(|issued| &issued.leaf.names);
+        names.any(|name| one.covers(name))
+    };
+    expired.retain(|old| {
+        let overlaps = |new: &&Certificate| covers_any(old, new) || covers_any(new, old);
+        old.issued.is_some() && !valid.iter().any(overlaps)
+    });
+    valid.append(&mut expired);
+    valid
 }
 
 /// Where an issuer's certificates come from now, or what is missing for that.
@@ -67,11 +85,12 @@ pub fn source(state: &State, issuer: &Issuer) -> Result<Source, String> {
     }
 }
 
-/// The automatic certificates to add and to remove.
+/// The automatic certificates to add and to remove, and the expiries to record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Upkeep {
     missing: Vec<HostName>,
     obsolete: Vec<HostName>,
+    updated: Vec<Certificate>,
 }
 
 impl Upkeep {
@@ -94,12 +113,35 @@ impl Upkeep {
                 && expiry.is_none_or(|expiry| expiry <= now)
                 && certificate.meta.updated_at + KEEP_FAILURES <= now
         });
+        // A leader whose clock was ahead may have recorded an expiry too early.
+        let updated = state.certificates().filter_map(|certificate| {
+            let issued = certificate.issued.as_ref()?;
+            let is_expired = issued.leaf.not_after <= now;
+            (is_expired != issued.is_expired).then(|| Certificate {
+                issued: Some(Issued {
+                    is_expired,
+                    ..issued.clone()
+                }),
+                ..Certificate::clone(certificate)
+            })
+        });
         Self {
+            updated: updated.collect(),
             missing: hosts.into_keys().cloned().collect(),
             obsolete: obsolete
                 .map(|certificate| certificate.name.clone())
                 .collect(),
         }
+    }
+
+    /// When the next certificate expires.
+    pub fn due(state: &State) -> Option<Timestamp> {
+        let valid = state
+            .certificates()
+            .filter(|certificate| certificate.is_valid());
+        valid
+            .filter_map(|certificate| Some(certificate.issued.as_ref()?.leaf.not_after))
+            .min()
     }
 
     /// Whether there is nothing to do.
@@ -109,7 +151,14 @@ impl Upkeep {
 
     /// Does what the transaction's state needs.
     pub fn apply(tx: &mut Tx<'_>) {
-        let Self { missing, obsolete } = Self::of(tx, tx.now());
+        let Self {
+            missing,
+            obsolete,
+            updated,
+        } = Self::of(tx, tx.now());
+        for certificate in updated {
+            tx.put(certificate);
+        }
         for name in missing {
             tx.put(Certificate {
                 is_automatic: true,

@@ -62,7 +62,7 @@ impl ProxyConfig {
             };
             Some((route.location.to_string(), assigned))
         });
-        let certificates = certificates::wanted(state)
+        let certificates = certificates::served(state)
             .into_iter()
             .filter_map(|certificate| {
                 Some((

@@ -166,6 +166,7 @@ fn issued(leaf: Leaf, source: &Source, now: Timestamp) -> Issued {
         renew_at: (!matches!(source, Source::Secret(_))).then_some(renew_at),
         check_at: matches!(source, Source::Acme(_)).then_some(earliest),
         source: source.clone(),
+        is_expired: leaf.not_after <= now,
         leaf,
     }
 }

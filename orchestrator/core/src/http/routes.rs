@@ -167,3 +167,37 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     });
     shadowed.collect()
 }
+
+/// Warnings about `traefik.*` labels that the proxy reads, but cannot serve.
+pub(crate) fn traefik_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let is_enabled = traefik_labels(&spec.labels).any(|(label, value)| {
+        label.eq_ignore_ascii_case("traefik.enable") && value.eq_ignore_ascii_case("true")
+    });
+    let network = state
+        .proxy_network()
+        .filter(|_| is_enabled && state.follows_traefik_labels());
+    let Some(network) = network else {
+        return Vec::new();
+    };
+    let elsewhere = traefik_labels(&spec.labels).filter(|(label, value)| {
+        label.to_lowercase().ends_with(".entrypoints")
+            && !value.split(',').any(|name| name.trim() == "websecure")
+    });
+    let mut warnings = Vec::from_iter(elsewhere.map(|(label, _)| {
+        format!("label {label}: the HTTP proxy serves only the entry point websecure by default")
+    }));
+    let proxies = state.services_in(Some(&network.id));
+    let mut reached = proxies.flat_map(|proxy| proxy.spec.networks());
+    if !reached.any(|config| {
+        spec.networks()
+            .iter()
+            .any(|own| own.target == config.target)
+    }) {
+        warnings.push(format!(
+            "service {} has traefik.* labels, but shares no network with the HTTP proxy: add the \
+             one of \"http enable --traefik-labels\"",
+            spec.name
+        ));
+    }
+    warnings
+}

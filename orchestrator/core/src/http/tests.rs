@@ -90,6 +90,7 @@ impl Scene {
         let result = self
             .bench
             .write(|tx| control::run(tx, command, &Group::default()));
+        self.bench.step();
         self.bench.simulate_nodes();
         self.tidy();
         let state = &self.bench.state;
@@ -297,7 +298,12 @@ fn middleware_is_checked_and_its_text_is_no_template() {
         ("basicauth", "user", "", "use users"),
         ("basicAuth", "users", "ann:secret", "htpasswd"),
         ("basicAuth", "realm", "shop", "needs users"),
+        ("basicAuth", "users", "ann:$6$salt$hash", "htpasswd"),
         ("rateLimit", "average", "many", "a number"),
+        ("ipAllowList", "sourceRange", "10.0.01.0/24", "CIDRs"),
+        ("ipAllowList", "sourceRange", "10.0.0.0/08", "CIDRs"),
+        ("forwardAuth", "address", "auth:9091", "URL"),
+        ("compress", "excludedContentTypes", "a/b c/d", "media"),
     ] {
         assert!(
             parse(kind, key, value).unwrap_err().contains(words),
@@ -325,6 +331,10 @@ fn middleware_is_checked_and_its_text_is_no_template() {
         .unwrap();
     scene.run(create(web)).unwrap();
     assert!(!scene.file().contains("{{"));
+    let routers = scene.http()["routers"].take();
+    let (route, fallback) = (&routers["route-a.test"], &routers["fallback-route-a.test"]);
+    assert_eq!(route["rule"], fallback["rule"]);
+    assert!(route["priority"].as_i64() > fallback["priority"].as_i64());
     assert_eq!(
         scene.http()["middlewares"]["mark"]["headers"],
         json!({"customResponseHeaders": {"x-mark": text}})
@@ -381,6 +391,35 @@ fn wildcard_takes_over_only_once_it_is_issued_and_spares_later_names_an_order() 
     scene.work(issued);
     assert_eq!(scene.served(), ["*.test"]);
     assert_eq!(scene.bench.state.certificates().count(), 2);
+}
+
+#[test]
+fn expired_certificate_gives_way_and_the_last_valid_one_is_removed_only_by_force() {
+    let mut scene = Scene::new();
+    for name in ["a.test", "*.test"] {
+        let (name, issuer) = (name.parse().unwrap(), Issuer::Cluster);
+        let command = HttpCommand::SetCertificate { name, issuer };
+        scene.run(Command::Http(command)).unwrap();
+        scene.work(issued);
+        scene.bench.now = scene.bench.now + 50 * DAY;
+    }
+    scene.route("a", "a.test").unwrap();
+    assert_eq!(scene.served(), ["*.test"]);
+    let remove = |force| {
+        let name = "*.test".parse().unwrap();
+        Command::Http(HttpCommand::RemoveCertificate { name, force })
+    };
+    assert!(scene.run(remove(false)).unwrap_err().contains("--force"));
+    scene.run(remove(true)).unwrap();
+    assert_eq!(scene.served(), ["a.test"]);
+}
+
+#[test]
+fn traefik_labels_that_the_proxy_cannot_serve_cause_warnings() {
+    let entry_points = ("traefik.http.routers.old.entryPoints", "web");
+    let old = spec("old", &[("traefik.enable", "true"), entry_points]);
+    let warnings = control::spec_warnings(&Scene::new().bench.state, &old).concat();
+    assert!(warnings.contains("websecure") && warnings.contains("shares no network"));
 }
 
 #[test]

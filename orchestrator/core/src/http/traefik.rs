@@ -14,13 +14,14 @@ use crate::objects::HostName;
 use crate::objects::http::middleware::Middleware;
 use crate::objects::net::Gateway;
 
-/// The priorities of routers. Within a name, the length of the path is added.
+/// The priorities of routers. Within a name, twice the length of the path is added.
 const WILDCARD: i64 = MAX_LABEL_PRIORITY + 1000;
 const EXACT: i64 = WILDCARD + 1000;
 const REDIRECT: i64 = EXACT + 1000;
 const CHALLENGE: i64 = REDIRECT + 1;
 /// Names of orchd's own entries. Users' middlewares cannot begin with `orch-`.
 const NODE: &str = "orch-node";
+const UNAVAILABLE: &str = "orch-unavailable";
 const RETRY: &str = "orch-retry";
 
 /// For each port of the gateway that has backends, a number that changes with them.
@@ -97,7 +98,10 @@ fn own_entries(node: SocketAddr) -> Value {
                 "service": "ping@internal",
             },
         },
-        "services": {NODE: {"loadBalancer": {"servers": [{"url": format!("http://{node}")}]}}},
+        "services": {
+            NODE: {"loadBalancer": {"servers": [{"url": format!("http://{node}")}]}},
+            UNAVAILABLE: {"loadBalancer": {"passHostHeader": true}},
+        },
         "middlewares": {
             "orch-https": {"redirectScheme": {"scheme": "https", "permanent": true}},
             // Only requests of which no byte was sent are repeated.
@@ -138,14 +142,21 @@ fn add_router(http: &mut Value, route: &ProxyRoute, service: &str) {
     if !path.is_empty() {
         rule += &format!(" && (Path(`{path}`) || PathPrefix(`{path}/`))");
     }
-    let mut entry = router(&rule, priority(host) + path.len() as i64, service);
+    let name = router_name(&route.location.to_string());
+    let priority = priority(host) + 2 * path.len() as i64;
+    if !route.middlewares.is_empty() {
+        // Traefik drops a router whose middleware it cannot build. A shorter route must not get
+        // the requests then, because it may lack the middleware that protects them.
+        http["routers"][format!("fallback-{name}")] = router(&rule, priority - 1, UNAVAILABLE);
+    }
+    let mut entry = router(&rule, priority, service);
     entry["middlewares"] = route
         .middlewares
         .iter()
         .map(String::as_str)
         .chain([RETRY])
         .collect();
-    http["routers"][router_name(&route.location.to_string())] = entry;
+    http["routers"][name] = entry;
 }
 
 /// Traefik ignores the case of names, but paths differ by it. No location has a `!`.

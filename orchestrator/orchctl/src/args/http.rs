@@ -138,6 +138,9 @@ pub enum CertificateCommand {
     /// Remove certificates and their keys
     #[command(visible_alias = "remove")]
     Rm {
+        /// Remove a certificate even if a route has no other
+        #[arg(short, long)]
+        force: bool,
         /// The certificates
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,

@@ -85,6 +85,34 @@ pub fn is_proxy(spec: &ServiceSpec) -> bool {
     spec.task_template.container_spec.labels.contains_key(PROXY)
 }
 
+/// The image, flags, labels and constraints in which a proxy differs from a new one.
+pub fn custom_settings(spec: &ServiceSpec) -> Vec<String> {
+    let settings = |spec: &ServiceSpec| {
+        let (container, placement) = (
+            &spec.task_template.container_spec,
+            &spec.task_template.placement,
+        );
+        let image = container.image.split('@').next().unwrap_or_default();
+        let mut all = vec![format!("image {image}")];
+        all.extend(container.args.iter().map(|flag| format!("flag {flag}")));
+        all.extend(
+            spec.labels
+                .iter()
+                .map(|(key, value)| format!("label {key}={value}")),
+        );
+        all.extend(
+            placement
+                .constraints
+                .iter()
+                .map(|rule| format!("constraint {rule}")),
+        );
+        all
+    };
+    let (mut custom, defaults) = (settings(spec), settings(&new()));
+    custom.retain(|setting| !defaults.contains(setting));
+    custom
+}
+
 /// Whether it reads `traefik.*` labels.
 pub fn follows_labels(spec: &ServiceSpec) -> bool {
     spec.task_template
@@ -216,6 +244,10 @@ mod tests {
         ignore_labels(&mut spec);
         detach(&mut spec, "id");
         assert_eq!(spec, edited);
+        assert_eq!(
+            custom_settings(&spec),
+            ["flag --accesslog", "constraint node.labels.edge==1"]
+        );
     }
 
     #[test]

@@ -89,6 +89,8 @@ pub struct Issued {
     pub renew_at: Option<Timestamp>,
     /// When the CA is next asked for renewal information (ARI), unless it has none.
     pub check_at: Option<Timestamp>,
+    /// Whether it has expired. This is stored because assignments depend only on the state.
+    pub is_expired: bool,
 }
 
 /// An ACME order. It is committed before it is finalized, so that the next leader continues it.
@@ -128,6 +130,13 @@ impl Certificate {
             failure: None,
             rejections: Vec::new(),
         }
+    }
+
+    /// Whether it is issued and has not expired.
+    pub fn is_valid(&self) -> bool {
+        self.issued
+            .as_ref()
+            .is_some_and(|issued| !issued.is_expired)
     }
 
     /// Whether it is valid for a name, or will be once it is issued.

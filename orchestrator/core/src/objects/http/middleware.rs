@@ -12,16 +12,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 const MAX_BYTES: usize = 16 << 10;
+/// How the password hashes begin that Traefik can check.
+const HASHES: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$1$", "{SHA}"];
 
 /// The type of an option.
 #[derive(Clone, Copy, PartialEq)]
 enum Type {
     Text,
+    Url,
     Flag,
     Number,
     Time,
     /// Separated by commas, as in Traefik's labels.
     List,
+    MediaTypes,
     Ranges,
     Users,
     /// The key continues with the name of a header.
@@ -32,7 +36,7 @@ enum Type {
 type Kind = (&'static str, usize, &'static [(&'static str, Type)]);
 
 const KINDS: &[Kind] = {
-    use Type::{Flag, Header, List, Number, Ranges, Text, Time, Users};
+    use Type::{Flag, Header, List, MediaTypes, Number, Ranges, Text, Time, Url, Users};
     &[
         ("addPrefix", 1, &[("prefix", Text)]),
         (
@@ -50,7 +54,7 @@ const KINDS: &[Kind] = {
             "compress",
             0,
             &[
-                ("excludedContentTypes", List),
+                ("excludedContentTypes", MediaTypes),
                 ("minResponseBodyBytes", Number),
             ],
         ),
@@ -58,7 +62,7 @@ const KINDS: &[Kind] = {
             "forwardAuth",
             1,
             &[
-                ("address", Text),
+                ("address", Url),
                 ("trustForwardHeader", Flag),
                 ("authRequestHeaders", List),
                 ("authResponseHeaders", List),
@@ -191,6 +195,22 @@ fn option_names(options: &[(&str, Type)]) -> String {
     Vec::from_iter(options.iter().map(name)).join(", ")
 }
 
+fn is_media_type(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._".contains(&byte);
+    let is_token = |token: &str| !token.is_empty() && token.bytes().all(is_allowed);
+    text.split_once('/')
+        .is_some_and(|(kind, subtype)| is_token(kind) && is_token(subtype))
+}
+
+/// Traefik rejects numbers with leading zeros, which [`IpNet`] accepts.
+fn is_range(text: &str) -> bool {
+    let Some((address, length)) = text.split_once('/') else {
+        return text.parse::<IpAddr>().is_ok();
+    };
+    let has_length = |range: IpNet| range.prefix_len().to_string() == length;
+    address.parse::<IpAddr>().is_ok() && text.parse().is_ok_and(has_length)
+}
+
 impl Type {
     fn parse(self, text: &str) -> Option<Value> {
         let is_printable = |text: &str| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
@@ -205,6 +225,9 @@ impl Type {
         match self {
             Self::Text if text.is_empty() => None,
             Self::Text | Self::Header => is_printable(text).then(|| json!(text)),
+            Self::Url => Self::Text
+                .parse(text)
+                .filter(|_| text.starts_with("http://") || text.starts_with("https://")),
             Self::Flag => text
                 .to_ascii_lowercase()
                 .parse::<bool>()
@@ -220,12 +243,11 @@ impl Type {
                 orch_units::parse_duration(text)?.as_millis()
             ))),
             Self::List => list(|_| true),
-            Self::Ranges => {
-                list(|item| item.parse::<IpNet>().is_ok() || item.parse::<IpAddr>().is_ok())
-            }
+            Self::MediaTypes => list(is_media_type),
+            Self::Ranges => list(is_range),
             Self::Users => list(|item| {
                 let (_, hash) = item.split_once(':').unwrap_or_default();
-                hash.starts_with(['$', '{']) && !hash.contains(':')
+                HASHES.iter().any(|prefix| hash.starts_with(prefix)) && !hash.contains(':')
             }),
         }
     }
@@ -233,6 +255,8 @@ impl Type {
     fn expected(self) -> &'static str {
         match self {
             Self::Text | Self::Header => "a line of ASCII text",
+            Self::Url => "a URL that begins with http:// or https://",
+            Self::MediaTypes => "a list of media types such as image/png",
             Self::Flag => "true or false",
             Self::Number => "a number",
             Self::Time => "a duration such as 1m",

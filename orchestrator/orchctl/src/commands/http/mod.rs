@@ -74,7 +74,7 @@ async fn middleware(client: &Client, command: MiddlewareCommand) -> Result<()> {
             )
             .await
         }
-        MiddlewareCommand::Rm { names } => remove(client, MIDDLEWARES, &names).await,
+        MiddlewareCommand::Rm { names } => remove(client, MIDDLEWARES, &names, false).await,
     }
 }
 
@@ -121,7 +121,9 @@ pub async fn certificate(client: &Client, command: CertificateCommand) -> Result
             let row = |certificate: &_| view::certificate_row(certificate, Timestamp::now());
             return list(client, CERTIFICATES, &view::CERTIFICATES, &flags, row).await;
         }
-        CertificateCommand::Rm { names } => return remove(client, CERTIFICATES, &names).await,
+        CertificateCommand::Rm { force, names } => {
+            return remove(client, CERTIFICATES, &names, force).await;
+        }
     };
     call.done().await?;
     if !detach {
@@ -173,9 +175,10 @@ async fn list<T: DeserializeOwned>(
     Ok(output::list(&text)?)
 }
 
-async fn remove(client: &Client, collection: &str, names: &[String]) -> Result<()> {
+async fn remove(client: &Client, collection: &str, names: &[String], force: bool) -> Result<()> {
     let remove = async |name: &str| {
-        client.delete(&path(collection, name)).done().await?;
+        let call = client.delete(&path(collection, name));
+        call.query("force", &force.to_string()).done().await?;
         Ok(name.to_owned())
     };
     each(names, remove).await

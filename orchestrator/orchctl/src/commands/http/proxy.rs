@@ -62,11 +62,18 @@ pub async fn enable(client: &Client, args: &HttpEnable) -> Result<()> {
 pub async fn disable(client: &Client) -> Result<()> {
     let before: Http = client.get_orch("/http").json().await?;
     let found = find_service(client).await?;
-    if let Some((deployed, _)) = found.filter(|(_, spec)| proxy::is_proxy(spec)) {
+    if let Some((deployed, spec)) = found.filter(|(_, spec)| proxy::is_proxy(spec)) {
         client
             .delete(&format!("/services/{}", segment(&deployed.id)))
             .done()
             .await?;
+        let settings = proxy::custom_settings(&spec);
+        if !settings.is_empty() {
+            output::diagnostic(&format!(
+                "\"http enable\" will not restore these settings of the proxy:\n  {}",
+                settings.join("\n  ")
+            ));
+        }
     }
     if before.enabled {
         client.delete("/orch/http").done().await?;
