@@ -23,9 +23,13 @@ fn bypass(spec: &ServiceSpec) -> Option<String> {
     } else {
         return None;
     };
+    let risk = match spec.labels.contains_key(CANARY) {
+        true => ". Otherwise only a health check keeps a broken canary from being promoted",
+        false => "",
+    };
     Some(format!(
         "{clients} bypasses the virtual IP of service {}, so it treats all tasks alike and \
-         ignores {}: {fix}",
+         ignores {}: {fix}{risk}",
         spec.name,
         options.join(" and ")
     ))

@@ -134,6 +134,9 @@ fn check_shared_labels(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), Co
     if ports.any(|port| address(stable, port) != address(new, port)) {
         return Err(shared("published ports", new));
     }
+    if changes_route(stable, new) {
+        return Err(shared("port and protocol in the routes", new));
+    }
     let is_redirected = |(key, old): (&String, &String)| {
         key.starts_with("traefik.")
             && key.to_lowercase().contains(".loadbalancer.server.")
@@ -143,6 +146,16 @@ fn check_shared_labels(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), Co
         true => Err(shared("Traefik port and scheme", new)),
         false => Ok(()),
     }
+}
+
+/// Whether a location that both specs route leads to another port or protocol.
+fn changes_route(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
+    stable.options().http.iter().any(|(old_port, old)| {
+        new.options().http.iter().any(|(port, route)| {
+            (port, route.is_h2c) != (old_port, old.is_h2c)
+                && !route.locations.is_disjoint(&old.locations)
+        })
+    })
 }
 
 /// The ports on which a canary is failing, given the `ejected` ports of it and of each serving

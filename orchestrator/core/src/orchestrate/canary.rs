@@ -14,7 +14,7 @@ use super::{failover, restart, update};
 use crate::alarm::{Alarm, Clockwork};
 use crate::ids::ServiceId;
 use crate::objects::node::NodeState;
-use crate::objects::service::{UpdateState, UpdateStatus};
+use crate::objects::service::{EndpointMode, UpdateState, UpdateStatus};
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -211,7 +211,13 @@ fn progress(
         return (false, "starting the canary".to_owned());
     };
     let percent = service.spec.options().canary_percent.unwrap_or_default();
-    let share = format!("the canary gets {percent}% of new connections");
+    let share = match service.spec.endpoint.mode {
+        EndpointMode::Vip => format!("the canary gets {percent}% of new connections"),
+        EndpointMode::DnsRoundRobin => format!(
+            "the canary gets {percent}% of new connections at published ports, and DNS lists it \
+             like any other task"
+        ),
+    };
     if let Some(end) = start.awaited(monitor(&config(service)), tx.now()) {
         alarm.set(end);
         return (false, share);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
 
-use orch_core::network::policy::{Domain, Identity, Owner, Peer};
+use orch_core::network::policy::{Domain, Identity, Owner, Peer, Traffic};
 use orch_core::network::suggest::{Observation, Observations, Query};
 use orch_core::objects::options::policy::MAX_RULES;
 use orch_ebpf_common::policy::{Id, OBSERVED_ENTRIES, Observed, ObservedKey, Verdict};
@@ -41,15 +41,16 @@ impl Observer {
         let peers = self.peers();
         let (now, mut connections) = (kernel::monotonic().as_secs(), Vec::new());
         for (key, value) in &entries {
+            let traffic = traffic(key.protocol, key.port.get());
             let servers = match key.server {
-                Id::NONE => self.outside(key.client, key.address.into()),
+                Id::NONE => self.outside(key.client, key.address.into(), traffic),
                 server => Vec::from_iter(peers.get(&server).cloned()),
             };
             connections.extend(servers.into_iter().filter_map(|server| {
                 Some(Observation {
                     client: peers.get(&key.client)?.clone(),
                     server,
-                    traffic: traffic(key.protocol, key.port.get()),
+                    traffic,
                     is_denied: key.verdict == Verdict::Denied as u8,
                     count: value.count,
                     seconds: now.saturating_sub(value.first),
@@ -81,7 +82,7 @@ impl Observer {
             let client = open.client.peer();
             let servers = match open.server {
                 Some(server) => vec![server.peer()],
-                None => self.outside(id_of(&client), open.key.destination.into()),
+                None => self.outside(id_of(&client), open.key.destination.into(), open.traffic()),
             };
             let observation = |server| Observation {
                 client: client.clone(),
@@ -129,7 +130,7 @@ impl Observer {
     }
 
     /// The names by which a service has found an address, and the address if these do not allow it.
-    fn outside(&self, client: Id, address: IpAddr) -> Vec<Peer> {
+    fn outside(&self, client: Id, address: IpAddr, traffic: Traffic) -> Vec<Peer> {
         let names = self.history.names(client, &DnsAnswer::Address(address));
         let mut peers = Vec::from_iter(
             names
@@ -137,7 +138,12 @@ impl Observer {
                 .take(MAX_RULES)
                 .filter_map(|name| peer_for(name)),
         );
-        if peers.is_empty() || is_reserved(&self.survey.desired, &self.own_addresses, address) {
+        // Programs know a DNS server by its address, even if it also has a name.
+        let is_name_server = matches!(traffic, Traffic::Port(_, 53));
+        if peers.is_empty()
+            || is_name_server
+            || is_reserved(&self.survey.desired, &self.own_addresses, address)
+        {
             peers.push(Peer::Range(address.into()));
         }
         peers

@@ -9,7 +9,7 @@ use http::StatusCode;
 use orch_api_types::orch;
 use orch_api_types::text::short_list;
 use orch_core::network::policy::{Finding, Identity, Server, Traffic, resolve};
-use orch_core::network::{self, DesiredNetwork, Vni};
+use orch_core::network::{self, DesiredNetwork, Protocol, Vni};
 use orch_core::store::State as Store;
 use orch_dataplane::trace::Transport;
 
@@ -42,6 +42,9 @@ pub async fn check(
     let (name, mut warnings) = (target.dns_name(), Vec::from_iter(lagging(&state)));
     let verdict = if let Ok(address) = name.parse() {
         check.address(address)
+    } else if is_route(&state, from, &target) {
+        let reason = "a route leads there; only its middlewares restrict the clients";
+        (true, vec![reason.to_owned()])
     } else if let Some(verdict) = check.cluster_name(&name) {
         verdict
     } else if let Some(server) = End::find(&state, check.client.identity.stack(), &target.name) {
@@ -60,6 +63,20 @@ pub async fn check(
         reasons,
         warnings,
     }))
+}
+
+/// Whether the client is the HTTP proxy, and the target a routed port.
+fn is_route(state: &Store, client: &str, target: &Target) -> bool {
+    let ends = (
+        state.service_by_name(client),
+        state.service_by_name(&target.name),
+    );
+    let ((Some(client), Some(server)), Transport::Port(Protocol::Tcp, port)) =
+        (ends, target.transport)
+    else {
+        return false;
+    };
+    client.spec.task.container.options().http_proxy && server.endpoint.routes.contains_key(&port)
 }
 
 /// A service, or the containers that are not tasks.
@@ -161,6 +178,9 @@ impl Check {
             self.judge(Server::Outside(None, &|domain| domain.matches(name)));
         if let Some(refusal) = desired.query_refusal(client, name) {
             reasons.push(refusal);
+            warnings.push(format!(
+                "{name} is allowed once a CNAME or SRV record of a listed name has led to it"
+            ));
             return (false, reasons);
         }
         if reasons.is_empty() {

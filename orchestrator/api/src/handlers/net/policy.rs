@@ -183,6 +183,10 @@ fn audited<'a>(state: &'a Store, stack: &str) -> Result<(Named<'a>, Vec<String>)
             .clone()
             .is_some_and(|policy| policy.is_audit)
     });
+    if audited.is_empty() && others.is_empty() && state.service_by_name(stack).is_some() {
+        let message = format!("{stack} is a service, but a policy is suggested only for a stack");
+        return Err(ApiError::new(StatusCode::NOT_FOUND, message));
+    }
     if audited.is_empty() {
         return Err(ApiError::new(
             StatusCode::NOT_FOUND,

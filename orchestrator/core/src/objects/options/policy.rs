@@ -128,11 +128,31 @@ impl Policy {
     pub fn is_stricter_than(&self, before: &Self) -> bool {
         let is_narrower = |new: &Option<Vec<Rule>>, old: &Option<Vec<Rule>>| match (new, old) {
             (None, _) => false,
-            (Some(new), Some(old)) if !before.is_audit => !old.iter().all(|it| new.contains(it)),
+            (Some(new), Some(old)) if !before.is_audit => !old
+                .iter()
+                .all(|rule| new.iter().any(|wider| wider.includes(rule))),
             (Some(_), _) => true,
         };
         !self.is_audit
             && (is_narrower(&self.from, &before.from) || is_narrower(&self.to, &before.to))
+    }
+}
+
+impl Rule {
+    /// Whether it has the peer and all ports of `other`.
+    fn includes(&self, other: &Self) -> bool {
+        let is_included = |ports: &Ports| self.ports.iter().any(|own| own.includes(*ports));
+        let has_ports = !other.ports.is_empty() && other.ports.iter().all(is_included);
+        self.peer == other.peer && (self.ports.is_empty() || has_ports)
+    }
+}
+
+impl Ports {
+    fn includes(self, other: Self) -> bool {
+        let (Self::Range(own, first, last), Self::Range(protocol, from, to)) = (self, other) else {
+            return self == other;
+        };
+        own == protocol && first <= from && to <= last
     }
 }
 

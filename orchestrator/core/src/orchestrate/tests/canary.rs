@@ -320,8 +320,9 @@ fn clients_that_bypass_the_virtual_ip_cause_a_warning() {
 #[test]
 fn canary_is_refused_if_its_labels_would_cut_the_stable_tasks_off() {
     const PORT: &str = "traefik.http.services.web.loadBalancer.server.port";
+    const HOSTS: &str = "orch.http.80.hosts";
     const ADDRESS: &str = "orch.endpoint.publish.80/tcp.address";
-    let mut stable = with_labels(web(1), &[(TO, "db1 6379"), (PORT, "80")]);
+    let mut stable = with_labels(web(1), &[(TO, "db1 6379"), (PORT, "80"), (HOSTS, "a.test")]);
     stable.task.container.dns.nameservers = vec![[192, 0, 2, 53].into()];
     let (mut bench, id) = Bench::running(stable.clone());
     let with = |key, value| with_labels(stable.clone(), &[(key, value)]);
@@ -332,6 +333,15 @@ fn canary_is_refused_if_its_labels_would_cut_the_stable_tasks_off() {
         (with(FROM, "proxy"), "restrict the network policy"),
         (with(PORT, "81"), "Traefik port"),
         (with(ADDRESS, "192.0.2.1"), "published ports"),
+        (with("orch.http.80.protocol", "h2c"), "routes"),
+        (
+            with_labels(with(HOSTS, "b.test"), &[("orch.http.81.hosts", "a.test")]),
+            "routes",
+        ),
+        (
+            with(TO, "db1 6379/udp 6380-6381"),
+            "restrict the network policy",
+        ),
         (other_dns, "DNS servers"),
     ] {
         new.task.force_update = 1;
@@ -348,7 +358,8 @@ fn policy_is_widened_for_the_canary_and_restricted_after_its_promotion() {
     let allow = |rules: &'static str| {
         move |spec: &mut ServiceSpec| drop(spec.labels.insert(TO.into(), rules.into()))
     };
-    let mut web = Rollout::held(with_labels(web(2), &[(TO, "db1")]));
+    let mut web = Rollout::held(with_labels(web(2), &[(TO, "db1 80")]));
+    web.update(allow("db1 80-81"));
     web.update(allow("db1, db3"));
     web.update(allow("db1, db2"));
     assert!(web.bench.update(&web.id, allow("db2")).is_err());
