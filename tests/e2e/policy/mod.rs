@@ -225,7 +225,7 @@ impl Shop<'_> {
             &verdicts,
             &[
                 "web:7000 is allowed",
-                "own address in shop_default",
+                "own address in network shop_default",
                 "orch.only of proxy denies",
             ],
         )

@@ -27,7 +27,7 @@ pub use backup_schedule::{
     AFTER_RESTORE, STILL_LOCKED, backup_schedule, keep_repository_file, missing_artifacts,
     short_snapshot, swarm_snapshot,
 };
-pub use ban::{BANS, ban_rows};
+pub use ban::{ban_listing, ban_rows};
 pub use context::{CONTEXTS, context_rows};
 pub use doctor::doctor;
 pub use failure::in_short;

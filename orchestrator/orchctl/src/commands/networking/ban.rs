@@ -54,8 +54,9 @@ pub async fn run(client: &Client, command: BanCommand) -> Result<()> {
             owner,
         } => {
             let bans: Vec<Ban> = client.get_orch("/bans").json().await?;
+            let listing = view::ban_listing(&bans);
             let rows = view::ban_rows(bans, owner.as_deref(), Timestamp::now());
-            Ok(output::list(&view::BANS.render(
+            Ok(output::list(&listing.render(
                 &rows,
                 format.as_deref(),
                 quiet,

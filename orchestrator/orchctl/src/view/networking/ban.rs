@@ -7,8 +7,7 @@ use crate::format::{Column, Listing, Row};
 use crate::view::access::expiry;
 use crate::view::volume::ago;
 
-/// The columns of `ban ls`.
-pub const BANS: Listing = Listing {
+const BANS: Listing = Listing {
     columns: &[
         Column::new("Range", "RANGE"),
         Column::new("Banned", "BANNED"),
@@ -20,6 +19,16 @@ pub const BANS: Listing = Listing {
     quiet: "{{.Range}}",
     raw: "range: {{.Range}}\nexpires: {{.Expires}}\n",
 };
+
+/// The columns of `ban ls`. The table has the owners only if they are in use.
+pub fn ban_listing(bans: &[Ban]) -> Listing {
+    let mut owners = bans.iter().flat_map(|ban| &ban.owners);
+    let table = match owners.all(|owner| owner.name == "manual") {
+        true => BANS.table.trim_end_matches("\t{{.Owners}}"),
+        false => BANS.table,
+    };
+    Listing { table, ..BANS }
+}
 
 /// One row for each range, or for each one that `owner` has banned.
 pub fn ban_rows(bans: Vec<Ban>, owner: Option<&str>, now: Timestamp) -> Vec<Row> {
