@@ -137,6 +137,8 @@ pub mod container {
     pub const HEALTH: &str = "orch.health";
     /// Names that lead to the task's own address in its `/etc/hosts`, separated by commas.
     pub const OWN_NAMES: &str = "orch.own-names";
+    /// Ports that the engine lists as exposed: `PORT[-PORT][/PROTOCOL]`, separated by commas.
+    pub const EXPOSE: &str = "orch.expose";
     /// With the value `NAME`, the DNS name `NAME-SLOT` leads to the task.
     pub const REPLICA_NAME: &str = "orch.replica-name";
     /// The role of the socket that a container gets where it mounts the engine's.

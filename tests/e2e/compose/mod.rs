@@ -6,6 +6,7 @@ mod first_write;
 mod generated;
 mod images;
 mod imports;
+mod kept;
 mod laptop;
 mod policy;
 mod refusals;

@@ -60,7 +60,7 @@ pub async fn list(
     Ok(Json(found))
 }
 
-/// `DELETE`: removes those of the stack's volumes that are in `names=A,B`.
+/// `DELETE`: removes the stack's volumes and the anonymous ones that are in `names=A,B`.
 pub async fn remove(
     State(api): State<Api>,
     caller: Caller,
@@ -213,7 +213,10 @@ pub async fn remove_here(
 ) -> Result<Json<StackVolumes>, ApiError> {
     let (names, engine, mut removed) = (names(&params), api.engine(), StackVolumes::default());
     for volume in engine.volumes().await.map_err(io::Error::other)? {
-        if belongs_to(&volume, &stack) && names.contains(volume.name.as_str()) {
+        // One that a project has adopted from Docker Compose has no owner.
+        let is_anonymous =
+            volume.name.len() == 64 && volume.name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if (is_anonymous || belongs_to(&volume, &stack)) && names.contains(volume.name.as_str()) {
             match engine.remove_volume(&volume.name).await {
                 Ok(()) => removed.volumes.push(NodeVolume {
                     name: volume.name,

@@ -13,7 +13,7 @@ use crate::level::{Level, below};
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
 use crate::objects::options::container::{
-    API_ROLE, ATTACHED, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, REPLICA_NAME,
+    API_ROLE, ATTACHED, ENGINE_SOCKET, EXPOSE, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, REPLICA_NAME,
 };
 use crate::objects::options::cron::has_options;
 use crate::objects::options::endpoint::RETIRED;
@@ -153,6 +153,7 @@ const FEATURES: &[Feature] = &[
     fifth("a backup schedule", |_, command| {
         matches!(command, Command::Backup(_))
     }),
+    fifth(EXPOSE, |_, command| has_container_label(command, EXPOSE)),
     fifth(HEALTH, |_, command| has_container_label(command, HEALTH)),
     fifth(OWN_NAMES, |_, command| {
         has_container_label(command, OWN_NAMES)

@@ -49,7 +49,7 @@ pub fn switches<'a>(
 }
 
 /// Names both copies of a switch, and the commands that resolve it.
-pub fn describe_switch(claim: &VolumeClaim) -> Option<String> {
+pub fn describe_switch(state: &State, claim: &VolumeClaim) -> Option<String> {
     let ClaimKey {
         service,
         slot,
@@ -58,9 +58,13 @@ pub fn describe_switch(claim: &VolumeClaim) -> Option<String> {
     let left: Vec<&str> = claim.left_behind().map(|copy| &*copy.hostname).collect();
     let (first, left, node) = (left.first()?, left.join(", "), &claim.current.hostname);
     let kind = if claim.is_reused { "an older" } else { "a new" };
+    let back = match state.volume(volume).and_then(|tracked| tracked.owner()) {
+        Some(_) => format!("adopt {volume} --node {first}"),
+        None => format!("revert {service}.{slot} {first}"),
+    };
     Some(format!(
         "{service}.{slot} started on {kind} copy of volume {volume} on {node}, and left its data \
-         on {left}: return with \"orchctl volume revert {service}.{slot} {first}\", or stay with \
+         on {left}: return with \"orchctl volume {back}\", or stay with \
          \"orchctl volume accept {service}.{slot}\""
     ))
 }

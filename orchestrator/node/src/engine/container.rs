@@ -206,6 +206,11 @@ pub fn new_container(
         endpoints_config: Some(HashMap::from([(network, settings)])),
     });
     let body = ContainerCreateBody {
+        exposed_ports: spec
+            .labels
+            .check()
+            .ok()
+            .and_then(|options| filled(&options.exposed_ports())),
         host_config: Some(host_config),
         networking_config,
         ..container_config(task, &name, node)

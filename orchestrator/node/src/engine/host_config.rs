@@ -107,6 +107,7 @@ fn with_options(spec: &ContainerSpec, config: HostConfig) -> Result<HostConfig, 
         // In `new_container`.
         attached: _,
         own_names: _,
+        exposed: _,
         // The managers publish it.
         replica_name: _,
         // The agent decides that.

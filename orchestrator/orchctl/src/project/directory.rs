@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use orch_api_types::Labels;
 use orch_api_types::orch::NodeVolume;
 use orch_common::labels::files::FILES;
@@ -11,11 +11,14 @@ use orch_common::labels::files::FILES_MODE as MODE;
 use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
 use orch_content::pack::SINGLE_FILE;
+use serde::{Deserialize, Serialize};
 
 /// Label of a volume: see [`Version::content`].
 const CONTENT: &str = "orchctl.compose.content";
 /// Label of a volume: [`Version::plain`], if that differs from the archive.
 const PLAIN: &str = "orchctl.compose.plain";
+/// Label of a volume: [`Version::inventory`] as JSON.
+const INVENTORY: &str = "orchctl.compose.inventory";
 
 /// A directory or file that services mount by a relative path.
 #[derive(Debug, Clone)]
@@ -78,9 +81,37 @@ pub struct Version {
     pub content: Option<Digest>,
     /// Whether it is a single file.
     pub is_file: bool,
+    /// What it contains. A missing path and version 0.4.0 have none.
+    pub inventory: Option<Inventory>,
+}
+
+/// Tells files that were deleted from those that a checkout has never had.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// Identifies the checkout that it was read from.
+    pub checkout: u64,
+    /// The number of files, without placeholders.
+    pub files: usize,
+    /// How many of them Git does not track.
+    pub untracked: usize,
+    /// [`Version::is_file`], for a volume that no service mounts.
+    pub is_file: bool,
 }
 
 impl Version {
+    fn labeled(labels: &Labels) -> Option<Self> {
+        let inventory: Option<Inventory> = labels
+            .get(INVENTORY)
+            .and_then(|text| serde_json::from_str(text).ok());
+        Some(Self {
+            archive: labels.get(FILES)?.parse().ok()?,
+            plain: labels.get(PLAIN).or(labels.get(FILES))?.parse().ok()?,
+            content: labels.get(CONTENT).and_then(|digest| digest.parse().ok()),
+            is_file: inventory.is_some_and(|inventory| inventory.is_file),
+            inventory,
+        })
+    }
+
     /// Whether they differ at most in `.git`, and in the owner and umask of their checkouts.
     pub fn has_same_files(self, other: Self) -> bool {
         self.plain == other.plain || (self.content.is_some() && self.content == other.content)
@@ -109,6 +140,8 @@ pub struct Facts<'a> {
     pub empty: Digest,
     /// What a deployed service mounts.
     pub running: Option<Shipment>,
+    /// What a service mounted before `down`.
+    pub recorded: Option<Version>,
     /// Its writable volumes.
     pub copies: Vec<&'a NodeVolume>,
     /// The current time, if the user asks to sync it.
@@ -117,6 +150,100 @@ pub struct Facts<'a> {
     pub is_exact: bool,
     /// Whether no node has the archive of `running`, which another checkout cannot reproduce.
     pub is_lost: bool,
+}
+
+impl Facts<'_> {
+    /// The versions that its volume is known to have got, the latest first.
+    pub fn shipped(&self) -> impl Iterator<Item = Version> {
+        let running = self.running.filter(|running| !running.only_keeps_volume());
+        let recorded = self.recorded.filter(|_| !self.copies.is_empty());
+        let initial = self
+            .copies
+            .iter()
+            .filter_map(|copy| Version::labeled(&copy.labels));
+        running
+            .map(|running| running.version)
+            .into_iter()
+            .chain(recorded)
+            .chain(initial)
+    }
+
+    /// Whether the cluster may have files of it that came from a checkout.
+    pub fn has_shipped_files(&self) -> bool {
+        let has_files = |version: Version| match version.inventory {
+            Some(inventory) => inventory.files > 0,
+            None => version.archive != self.empty,
+        };
+        match self.running {
+            Some(running) => running.only_keeps_volume() || has_files(running.version),
+            None if self.copies.is_empty() => false,
+            None => self.recorded.is_none() || self.shipped().any(has_files),
+        }
+    }
+
+    /// The local inventory and the latest shipped one, if that is from another checkout.
+    fn checkouts(&self) -> Option<(Inventory, Inventory)> {
+        let (local, shipped) = (
+            self.local.as_ref().ok()?.0.inventory?,
+            self.shipped().next()?.inventory?,
+        );
+        (local.checkout != shipped.checkout).then_some((local, shipped))
+    }
+
+    /// Whether this machine has nothing of what the cluster has. Only a directory that cannot be
+    /// data can be emptied, and only by the checkout that has filled it.
+    fn is_absent(&self, may_be_data: bool) -> bool {
+        let Ok((local, true)) = self.local else {
+            return false;
+        };
+        match local.archive == self.empty {
+            true => self.running.is_some() || self.has_shipped_files(),
+            false => self.has_shipped_files() && (may_be_data || self.checkouts().is_some()),
+        }
+    }
+
+    /// How many files at least only another checkout has.
+    fn lacking_files(&self) -> usize {
+        self.checkouts().map_or(0, |(local, shipped)| {
+            let untracked = shipped.untracked.saturating_sub(local.untracked);
+            untracked.min(shipped.files.saturating_sub(local.files))
+        })
+    }
+
+    /// The local version, or the deployed one if that counts as the same.
+    fn local_version(&self) -> Result<(Version, bool)> {
+        let (local, is_empty) = self.local.clone().map_err(|error| anyhow!(error))?;
+        let is_same = |running: &Version| match self.is_exact {
+            _ if self.is_lost => local.archive == running.archive,
+            true => local.plain == running.plain,
+            false => local.has_same_files(*running),
+        };
+        let running = self.running.map(|running| running.version);
+        Ok((running.filter(is_same).unwrap_or(local), is_empty))
+    }
+
+    /// Mounts the existing volume as it is. The cluster may no longer have its archive, and a node
+    /// without a copy must not start from files that the data has long outgrown.
+    fn keep_volume(&self) -> Shipment {
+        let local = self.local.iter().map(|(version, _)| *version);
+        let is_file = self
+            .shipped()
+            .take(1)
+            .chain(local)
+            .any(|version| version.is_file);
+        Shipment {
+            version: Version {
+                archive: self.empty,
+                plain: self.empty,
+                content: None,
+                is_file,
+                inventory: None,
+            },
+            mode: Mode::Data,
+            sync: 0,
+            is_data: true,
+        }
+    }
 }
 
 /// A directory as users write it.
@@ -158,16 +285,11 @@ impl Directory {
 
     /// Decides what its mounts say from now on.
     pub fn decide(&self, facts: &Facts<'_>) -> Result<Shipment> {
-        let local = facts.local.clone().map_err(|error| anyhow!(error));
-        let is_same = |local: Version, running: Version| match facts.is_exact {
-            _ if facts.is_lost => local.archive == running.archive,
-            true => local.plain == running.plain,
-            false => local.has_same_files(running),
+        let is_absent = facts.is_absent(self.may_be_data());
+        let local = match facts.running {
+            Some(running) if is_absent && facts.sync.is_none() => Ok((running.version, true)),
+            Some(_) | None => facts.local_version(),
         };
-        let local = local.map(|(version, is_empty)| match facts.running {
-            Some(running) if is_same(version, running.version) => (running.version, is_empty),
-            Some(_) | None => (version, is_empty),
-        });
         let changed = || facts.copies.iter().filter(|copy| !copy.unchanged);
         let is_written = changed().any(|copy| !copy.only_metadata_changed);
         let running = facts
@@ -180,7 +302,14 @@ impl Directory {
             sync,
             is_data: false,
         };
+        // No deployed archive has its files. Declared files have a copy on each node instead.
+        let is_one_copy = self.stated != Some(Kind::Files);
+        let needs_volume = is_absent
+            && facts
+                .running
+                .map_or(is_one_copy, |running| running.only_keeps_volume());
         let mode = match self.stated {
+            _ if needs_volume && facts.sync.is_none() => Mode::Data,
             Some(Kind::Files) | None if !self.is_writable && changed().count() == 0 => {
                 return Ok(files(Mode::ReadOnly, local?.0));
             }
@@ -199,21 +328,20 @@ impl Directory {
                 ..data(local?.0)
             });
         }
-        Ok(match running {
+        Ok(match (running, local) {
             // The same labels as before, so that no task is replaced.
-            Some(running) if is_written || mode == Mode::Data => data(running.version),
-            // A node without a copy must not start from files that the data has long outgrown.
-            None if is_written => match local {
-                Ok((version, _)) if version.is_file => data(version),
-                Ok(_) | Err(_) => data(Version {
-                    archive: facts.empty,
-                    plain: facts.empty,
-                    content: None,
-                    is_file: false,
-                }),
+            (Some(running), _) if is_written && running.only_keeps_volume() => Shipment {
+                is_data: true,
+                ..running
             },
-            Some(_) | None => {
+            (Some(running), _) if is_written || mode == Mode::Data => data(running.version),
+            (None, Ok((version, false))) if is_written && version.is_file => data(version),
+            (None, _) if is_written || needs_volume => facts.keep_volume(),
+            (_, local) => {
                 let (version, is_empty) = local?;
+                if mode == Mode::Auto && !is_absent {
+                    self.ensure_complete(facts)?;
+                }
                 Shipment {
                     is_data: is_empty || mode == Mode::Data,
                     ..data(version)
@@ -221,9 +349,25 @@ impl Directory {
             }
         })
     }
+
+    fn ensure_complete(&self, facts: &Facts<'_>) -> Result<()> {
+        ensure!(
+            facts.lacking_files() == 0,
+            "{} lacks files that another checkout has deployed, and that are not in Git. To keep \
+             them, list it under x-orch.data; to delete them, and always deploy the local files, \
+             list it under x-orch.files",
+            self.path.display()
+        );
+        Ok(())
+    }
 }
 
 impl Shipment {
+    /// Whether its version says nothing about the files in its volume.
+    pub fn only_keeps_volume(&self) -> bool {
+        self.mode == Mode::Data && self.version.content.is_none()
+    }
+
     /// The labels of its volume.
     pub(super) fn labels(&self) -> Labels {
         let mode = MODES
@@ -240,6 +384,12 @@ impl Shipment {
                 .content
                 .map(|digest| (CONTENT.to_owned(), digest.to_string())),
         );
+        if let Some(inventory) = self.version.inventory {
+            labels.insert(
+                INVENTORY.to_owned(),
+                serde_json::json!(inventory).to_string(),
+            );
+        }
         if self.version.plain != self.version.archive {
             labels.insert(PLAIN.to_owned(), self.version.plain.to_string());
         }
@@ -252,10 +402,8 @@ impl Shipment {
         let mode = labels.get(MODE)?;
         Some(Self {
             version: Version {
-                archive: labels.get(FILES)?.parse().ok()?,
-                plain: labels.get(PLAIN).or(labels.get(FILES))?.parse().ok()?,
-                content: labels.get(CONTENT).and_then(|digest| digest.parse().ok()),
                 is_file: mount.volume_options.subpath == SINGLE_FILE,
+                ..Version::labeled(labels)?
             },
             mode: MODES.iter().find(|(_, name)| name == mode)?.0,
             sync: labels

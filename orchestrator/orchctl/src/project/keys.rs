@@ -121,6 +121,7 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
         has_image_key: image.is_string(),
         is_built,
         lowest_port: lowest_port(&keys),
+        exposed: exposed(&keys).collect(),
         keys,
         ..Service::default()
     };
@@ -134,11 +135,20 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
     service
 }
 
+fn exposed(keys: &Value) -> impl Iterator<Item = String> {
+    let targets = items(&keys["ports"]).map(|port| {
+        let protocol = port["protocol"].as_str().unwrap_or("tcp");
+        format!("{}/{protocol}", port["target"])
+    });
+    // Some files have `expose: ["80:80"]`.
+    let listed = items(&keys["expose"]).filter_map(|port| text(port).rsplit(':').next());
+    listed.map(str::to_lowercase).chain(targets)
+}
+
 fn lowest_port(keys: &Value) -> Option<u16> {
-    let exposed =
-        items(&keys["expose"]).filter_map(|port| text(port).split(['/', '-']).next()?.parse().ok());
-    let targets = items(&keys["ports"]).filter_map(|port| port["target"].as_u64()?.try_into().ok());
-    exposed.chain(targets).min()
+    exposed(keys)
+        .filter_map(|port| port.split(['/', '-']).next()?.parse().ok())
+        .min()
 }
 
 impl Service {

@@ -10,6 +10,7 @@
 //!
 //! Pure: files, images and the cluster's state come from the caller.
 
+mod abandoned;
 pub mod directory;
 mod keys;
 mod links;
@@ -34,13 +35,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 pub use orch_common::labels::container::NO_NETWORK;
-use orch_common::labels::container::{HEALTH, OWN_NAMES, REPLICA_NAME};
+use orch_common::labels::container::{EXPOSE, HEALTH, OWN_NAMES, REPLICA_NAME};
 use orch_compose::{Document, Node, Options, Source};
 use serde_json::{Map, Value, json};
 
 pub use keys::PullPolicy;
 pub use mounts::normalized;
 pub use nested::{Local, Surroundings};
+pub use placement::data_apart;
 pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, OVERLAID, is_anonymous_of};
 
 use directory::{Directory, Shipment};
@@ -62,7 +64,7 @@ pub const PROJECT: &str = "com.docker.compose.project";
 /// differs from its [`stack_key`].
 pub const SERVICE: &str = "com.docker.compose.service";
 
-/// By service: the mounts of writable directories that it had when it was removed.
+/// By service: the mounts that it had when it was removed, except those of read-only files.
 pub type FormerMounts = BTreeMap<String, Vec<orch_api_types::Mount>>;
 
 /// A project, as Docker Compose has loaded it.
@@ -103,6 +105,8 @@ pub struct Service {
     mounts: Vec<Mount>,
     /// The lowest port in `expose` and `ports`.
     lowest_port: Option<u16>,
+    /// All of those, as `PORT[-PORT][/PROTOCOL]`.
+    exposed: BTreeSet<String>,
     /// The names under which it finds itself.
     own_names: Vec<String>,
     /// `PROJECT-SERVICE`, unless its container has another name.
@@ -356,6 +360,10 @@ impl Service {
         labels[SERVICE] = json!(name);
         if labels[REPLICA_NAME].is_null() {
             labels[REPLICA_NAME] = json!(self.replica_name);
+        }
+        // Only proxies read them, and with the label a change of `ports` replaces the tasks.
+        if labels[EXPOSE].is_null() && self.has_routes() && !self.exposed.is_empty() {
+            labels[EXPOSE] = json!(Vec::from_iter(self.exposed.iter().cloned()).join(","));
         }
         if labels[HEALTH].is_null() {
             labels[HEALTH] = json!("report");

@@ -339,13 +339,19 @@ impl Project {
     fn read_moves(&mut self, moves: &Node) -> Result<()> {
         let invalid =
             || anyhow!("{EXTENSION}.moved must be a map from paths to their former paths");
-        for (path, former) in moves.as_map().ok_or_else(invalid)? {
+        let moves = moves.as_map().ok_or_else(invalid)?;
+        let formers = moves.values().filter_map(Node::as_text);
+        let formers = BTreeSet::from_iter(formers.map(|former| normalized(Path::new(former))));
+        for (path, former) in moves {
             let former = normalized(Path::new(former.as_text().ok_or_else(invalid)?));
             match self.directories.get_mut(&normalized(Path::new(path))) {
                 Some(directory) => directory.former = Some(former),
                 None => {
                     self.unmounted_moves
                         .insert(normalized(Path::new(path)), former);
+                    if formers.contains(&normalized(Path::new(path))) {
+                        continue;
+                    }
                     self.warnings.push(format!(
                         "{EXTENSION}.moved has {path}, which no enabled service mounts"
                     ));

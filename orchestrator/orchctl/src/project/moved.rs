@@ -15,6 +15,32 @@ fn below<'a>(inner: &'a Path, outer: &Path) -> Option<&'a Path> {
 }
 
 impl Project {
+    /// Shortens `{c: b, b: a}` to `{c: a}`, unless `b` is mounted or its own volume is in use: then
+    /// two directories were renamed, and not one twice.
+    pub(super) fn follow_renames(&mut self, found: &Surroundings<'_>) {
+        let removed = found
+            .removed
+            .iter()
+            .filter(|(name, _)| !found.deployed.contains_key(*name));
+        let used = Vec::from_iter(found.mounts().chain(removed.flat_map(|(_, mounts)| mounts)));
+        for step in Vec::from_iter(self.unmounted_moves.keys().cloned()) {
+            let (origin, volume) = (self.unmounted_moves[&step].clone(), self.volume_of(&step));
+            let is_step = origin != step && self.moves().any(|(_, former)| *former == step);
+            if !is_step || used.iter().any(|mount| mount.source == volume) {
+                continue;
+            }
+            self.unmounted_moves.remove(&step);
+            let mounted = self
+                .directories
+                .values_mut()
+                .filter_map(|known| known.former.as_mut());
+            let formers = mounted.chain(self.unmounted_moves.values_mut());
+            for former in formers.filter(|former| **former == step) {
+                former.clone_from(&origin);
+            }
+        }
+    }
+
     /// Mounts a subpath of an outer volume for each directory whose former path lives there.
     pub(super) fn follow_moved_subpaths(&mut self, found: &Surroundings<'_>) {
         let keys = self.directories.keys();

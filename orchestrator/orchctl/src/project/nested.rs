@@ -129,6 +129,7 @@ impl Project {
     /// is not certain where a path's data is.
     pub fn nest(&mut self, found: &Surroundings<'_>) -> Result<()> {
         let mut errors = Vec::new();
+        self.follow_renames(found);
         if !found.is_below_level_5 {
             self.follow_moved_subpaths(found);
             self.recall(found)?;

@@ -7,13 +7,15 @@ use orch_common::labels::placement::GROUP;
 use orch_common::labels::volumes::BACKUP;
 
 use super::directory::{Mode, Shipment};
+use super::proxies::is_route;
 use super::{ANONYMOUS, DIRECTORY};
 
 /// What ties a service to a node, and its data.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Ties<'a> {
     is_global: bool,
-    has_group: bool,
+    /// Why it is in a placement group, apart from its `data`.
+    group: Option<String>,
     constraints: &'a [String],
     /// Its writable volumes and directories, as the Compose file calls them.
     data: BTreeSet<&'a str>,
@@ -26,9 +28,12 @@ impl<'a> Ties<'a> {
         let mounts = spec.task_template.container_spec.mounts.iter();
         Self {
             is_global: spec.mode.global.is_some() || spec.mode.global_job.is_some(),
-            has_group: spec.labels.contains_key(GROUP),
+            group: group_cause(spec),
             constraints: &spec.task_template.placement.constraints,
-            data: mounts.filter_map(data_name).collect(),
+            data: mounts
+                .filter(|mount| !mount.read_only)
+                .filter_map(data_name)
+                .collect(),
             has_backup: spec.labels.contains_key(BACKUP),
         }
     }
@@ -42,11 +47,27 @@ impl<'a> Ties<'a> {
             } => Some("deploy.mode: global".to_owned()),
             _ if !data.is_empty() => Some(format!("volumes: {data}")),
             _ if !self.constraints.is_empty() => Some(self.constraints.join(", ")),
-            _ => self
-                .has_group
-                .then(|| "its proxy, or the volumes that it reads".to_owned()),
+            _ => self.group.clone(),
         }
     }
+}
+
+fn group_cause(spec: &ServiceSpec) -> Option<String> {
+    let (group, container) = (spec.labels.get(GROUP)?, &spec.task_template.container_spec);
+    let volumes = Vec::from_iter(container.mounts.iter().filter_map(data_name));
+    let mut sources = container.mounts.iter().map(|mount| &mount.source);
+    let is_virtual_host = |variable: &String| variable.starts_with("VIRTUAL_HOST=");
+    Some(if !volumes.is_empty() {
+        format!("volumes: {}", volumes.join(", "))
+    } else if let Some(socket) = sources.find(|source| source.ends_with("docker.sock")) {
+        format!("volumes: {socket}, which shows only the containers of one node")
+    } else if let Some(label) = container.labels.keys().find(|key| is_route(key)) {
+        format!("labels: {label}, beside its proxy")
+    } else if container.env.iter().any(is_virtual_host) {
+        "environment: VIRTUAL_HOST, beside its proxy".to_owned()
+    } else {
+        format!("{GROUP}: {group}")
+    })
 }
 
 fn data_name(mount: &Mount) -> Option<&str> {
@@ -58,7 +79,7 @@ fn data_name(mount: &Mount) -> Option<&str> {
         None if labels.contains_key(ANONYMOUS) => &mount.target,
         None => &mount.source,
     };
-    (mount.kind == "volume" && !mount.read_only && !is_files).then_some(name)
+    (mount.kind == "volume" && !is_files).then_some(name)
 }
 
 /// A few lines about these services. `bound` says why some of them stay on the node `home`.

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use orch_api_types::ServiceSpec;
+use orch_api_types::orch::NodeVolume;
 use orch_common::labels::placement::GROUP;
 use serde_json::{Value, json};
 
-use super::directory::Mode;
+use super::directory::{Mode, Shipment};
 use super::mounts::{Mount, Source};
 use super::{Plan, Project, items, push, text};
 
@@ -52,11 +54,43 @@ impl Placement {
 }
 
 /// Whether a mount of a host's path means the same on every node.
-fn is_on_every_node(path: &Path, read_only: bool) -> bool {
+pub(super) fn is_on_every_node(path: &Path, read_only: bool) -> bool {
     path.ends_with("docker.sock")
         || path == Path::new("/etc/ssl/certs")
         || ON_EVERY_NODE.iter().any(|common| path.starts_with(common))
         || (read_only && path == Path::new("/"))
+}
+
+/// A refusal for each volume that is on another node than the other data of its placement group.
+pub fn data_apart<'a>(
+    specs: impl Iterator<Item = &'a ServiceSpec>,
+    volumes: &[NodeVolume],
+) -> BTreeSet<String> {
+    let (mut homes, mut refusals) = (BTreeMap::new(), BTreeSet::new());
+    for (group, spec) in specs.filter_map(|spec| Some((spec.labels.get(GROUP)?, spec))) {
+        for mount in &spec.task_template.container_spec.mounts {
+            let name = mount.source.replace("{{.Task.Slot}}", "1");
+            let may_be_data = Shipment::of(mount)
+                .is_some_and(|files| matches!(files.mode, Mode::Auto | Mode::Data));
+            let copies = volumes
+                .iter()
+                .filter(|copy| copy.name == name && !copy.superseded);
+            let binding = copies.filter(|copy| !copy.untracked || (may_be_data && !copy.unchanged));
+            let [copy] = Vec::from_iter(binding)[..] else {
+                continue;
+            };
+            let first = *homes.entry(group).or_insert(copy);
+            let (other, home, node) = (&first.name, &first.node, &copy.node);
+            if node != home {
+                refusals.insert(format!(
+                    "the services with the volumes {other} (on {home}) and {name} (on {node}) must \
+                     share a node: run \"orchctl volume move {name} --to {home}\" first. If a \
+                     deployed constraint prevents that, run \"orchctl compose down\" before it"
+                ));
+            }
+        }
+    }
+    refusals
 }
 
 impl Project {

@@ -12,6 +12,11 @@ use super::{Project, Service, entries, text};
 const PROXIES: [&str; 4] = ["traefik", "nginx-proxy", "docker-gen", "caddy-docker-proxy"];
 const TRAEFIK: &str = "traefik.";
 
+/// Whether a proxy reads the label with this key.
+pub(super) fn is_route(key: &str) -> bool {
+    key.starts_with(TRAEFIK) || key.starts_with("caddy")
+}
+
 impl Service {
     fn mounts_socket(&self) -> bool {
         let mut sources = self.mounts.iter().map(|mount| &mount.source);
@@ -31,10 +36,9 @@ impl Service {
         settings.contains("providers.swarm") || settings.contains("swarmmode")
     }
 
-    fn has_routes(&self) -> bool {
+    pub(super) fn has_routes(&self) -> bool {
         let mut labels = entries(&self.keys["labels"]).map(|(key, _)| key);
-        labels.any(|key| key.starts_with(TRAEFIK) || key.starts_with("caddy"))
-            || self.keys["environment"].get("VIRTUAL_HOST").is_some()
+        labels.any(|key| is_route(key)) || self.keys["environment"].get("VIRTUAL_HOST").is_some()
     }
 
     /// Copies `traefik.*` from `labels` to `deploy.labels`, unless those have their own. `name` is

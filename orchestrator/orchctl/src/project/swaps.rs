@@ -105,7 +105,7 @@ impl Project {
 }
 
 /// The refusal if either mount may have a subpath.
-fn refusal_of_parts(
+pub(super) fn refusal_of_parts(
     service: &str,
     (key, subpath): (&Path, Option<&Path>),
     (former, former_subpath): (&String, &str),

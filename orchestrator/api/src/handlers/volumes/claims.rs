@@ -15,7 +15,7 @@ use crate::wire::extract::{Params, Path};
 pub fn switches(state: &Store, service: &Service) -> Vec<String> {
     let claims = volume_binding::switches(state, service);
     claims
-        .filter_map(|claim| volume_binding::describe_switch(claim))
+        .filter_map(|claim| volume_binding::describe_switch(state, claim))
         .collect()
 }
 

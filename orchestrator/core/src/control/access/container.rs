@@ -249,6 +249,7 @@ fn check_options(labels: &Parsed<ContainerOptions>) -> Verdict {
         no_network: _,
         only_reports_health: _,
         own_names: _,
+        exposed: _,
         // Checked with the service's networks.
         replica_name: _,
     } = parsed.map_err(|error| ControlError::invalid(error.to_string()))?;

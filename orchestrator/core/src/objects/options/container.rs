@@ -3,9 +3,12 @@
 //! Options that give a container more access to its host than Swarm gives to every service need
 //! that host's permission (`orchd --allow-privileges`).
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
 pub use orch_common::labels::container::{
-    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, PRIVILEGED,
-    REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
+    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, EXPOSE, GPUS, HEALTH, NO_NETWORK, OWN_NAMES,
+    PRIVILEGED, REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
 };
 
 use super::{Errors, Labels, OptionError, Parse, http, options_of};
@@ -34,6 +37,8 @@ pub struct ContainerOptions {
     pub only_reports_health: bool,
     /// See [`OWN_NAMES`].
     pub own_names: Vec<String>,
+    /// See [`EXPOSE`]; ports with their protocol.
+    pub exposed: Vec<(RangeInclusive<u16>, &'static str)>,
     /// See [`REPLICA_NAME`].
     pub replica_name: Option<String>,
     /// See [`API_ROLE`].
@@ -135,6 +140,7 @@ impl ContainerOptions {
                     let size = orch_units::parse_size(value.trim()).filter(|size| *size > 0);
                     options.shm_size = Some(size.ok_or_else(|| refuse("a size such as 64m"))?);
                 }
+                EXPOSE => options.exposed = parse_ports(list()).map_err(refuse)?,
                 SECURITY_OPT => options.security = list().map(str::to_owned).collect(),
                 _ if label.starts_with(http::PREFIX) => {
                     let label = label.clone();
@@ -148,6 +154,14 @@ impl ContainerOptions {
             }
         }
         Ok(options)
+    }
+
+    /// Each exposed port, as `PORT/PROTOCOL`.
+    pub fn exposed_ports(&self) -> Vec<String> {
+        let ranges = self.exposed.iter().cloned();
+        let ports = ranges
+            .flat_map(|(ports, protocol)| ports.map(move |port| format!("{port}/{protocol}")));
+        Vec::from_iter(BTreeSet::from_iter(ports))
     }
 
     /// Whether a host must allow these options.
@@ -170,6 +184,26 @@ fn is_for_all(option: &str) -> bool {
 fn is_host_name(name: &str) -> bool {
     name.bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// The error says what is expected.
+fn parse_ports<'a>(
+    items: impl Iterator<Item = &'a str>,
+) -> Result<Vec<(RangeInclusive<u16>, &'static str)>, &'static str> {
+    const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
+    let parse = |text: &str| {
+        let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        let ports = first.parse::<u16>().ok()?..=last.parse().ok()?;
+        let protocol = PROTOCOLS.into_iter().find(|known| *known == protocol)?;
+        (!ports.is_empty() && !ports.contains(&0)).then_some((ports, protocol))
+    };
+    let ranges: Option<Vec<_>> = items.map(parse).collect();
+    let ranges = ranges.ok_or("a list of PORT[-PORT][/PROTOCOL]")?;
+    let count: usize = ranges.iter().map(|(ports, _)| ports.len()).sum();
+    (count <= PROTOCOLS.len() * usize::from(u16::MAX))
+        .then_some(ranges)
+        .ok_or("a list without repeated ports")
 }
 
 fn parse_gpus(text: &str) -> Option<Gpus> {
@@ -242,6 +276,13 @@ mod tests {
             parsed(OWN_NAMES, "db, a.b").unwrap().own_names,
             ["db", "a.b"]
         );
+        let exposed = parsed(EXPOSE, "80, 80/tcp,53-54/udp")
+            .unwrap()
+            .exposed_ports();
+        assert_eq!(exposed, ["53/udp", "54/udp", "80/tcp"]);
+        for invalid in ["0", "9-8", "80/http", "65536"] {
+            assert!(parsed(EXPOSE, invalid).is_err(), "{invalid}");
+        }
         assert!(parsed(HEALTH, "kill").is_err() && parsed(OWN_NAMES, "db:10.0.0.1").is_err());
         assert_eq!(parsed("app", "web"), Ok(ContainerOptions::default()));
         let wants = |value| parsed(SECURITY_OPT, value).unwrap().need_permission();

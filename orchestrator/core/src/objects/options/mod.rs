@@ -31,8 +31,8 @@ use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 use constraint::InvalidConstraint;
 use container::{
-    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, PRIVILEGED,
-    REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
+    API_ROLE, ATTACHED, DEVICES, ENGINE_SOCKET, EXPOSE, GPUS, HEALTH, NO_NETWORK, OWN_NAMES,
+    PRIVILEGED, REPLICA_NAME, SECURITY_OPT, SHM_SIZE,
 };
 use node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 pub use parsed::Parsed;
@@ -94,7 +94,7 @@ pub enum OptionError {
     #[error(
         "label {label} is not known; a container's labels under \"orch.\" are: {PRIVILEGED}, \
          {DEVICES}, {SHM_SIZE}, {SECURITY_OPT}, {ENGINE_SOCKET}, {GPUS}, {ATTACHED}, \
-         {NO_NETWORK}, {API_ROLE}, {HEALTH}, {OWN_NAMES}, {REPLICA_NAME}, orch.http.proxy"
+         {NO_NETWORK}, {API_ROLE}, {HEALTH}, {OWN_NAMES}, {REPLICA_NAME}, {EXPOSE}, orch.http.proxy"
     )]
     UnknownOfContainer {
         /// The label's key.

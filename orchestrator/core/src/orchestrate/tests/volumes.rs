@@ -31,7 +31,7 @@ fn switches(bench: &Bench, id: &ServiceId) -> Vec<String> {
     let service = bench.service(id);
     let claims = volume_binding::switches(&bench.state, &service);
     claims
-        .filter_map(|claim| volume_binding::describe_switch(claim))
+        .filter_map(|claim| volume_binding::describe_switch(&bench.state, claim))
         .collect()
 }
 

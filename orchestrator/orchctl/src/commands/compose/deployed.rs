@@ -9,8 +9,8 @@ use orch_api_types::orch::{StackVolumes, Versions};
 use serde_json::json;
 
 use super::files::Deployed;
-use super::host::REPORT_TIMEOUT;
-use super::{Cluster, is_available, removed};
+use super::host::{self, REPORT_TIMEOUT};
+use super::{Cluster, is_available, lifecycle, removed};
 use crate::client::segment;
 use crate::commands::stack::started::tasks;
 use crate::commands::{image, lookup};
@@ -18,6 +18,26 @@ use crate::model::Service;
 use crate::project::{ANONYMOUS, GENERATION, ONE_OFF, Project, is_anonymous_of, normalized};
 
 pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolumes> {
+    volumes_with(cluster, project, &BTreeMap::new()).await
+}
+
+/// Lets the scheduler know of the latest writes, before tasks are placed.
+pub async fn report_writes(cluster: &Cluster, project: &str) -> Result<()> {
+    // Also those of jobs and one-off tasks that have ended.
+    let call = cluster
+        .client
+        .get_orch(&format!("/stacks/{}/volumes", segment(project)));
+    call.query("report", "1").done().await?;
+    let services = lifecycle::in_order(cluster.services(project).await?);
+    removed::await_tracking(&cluster.client, &services).await;
+    Ok(())
+}
+
+async fn volumes_with(
+    cluster: &Cluster,
+    project: &Project,
+    adopted: &BTreeMap<String, String>,
+) -> Result<StackVolumes> {
     // Outer directories too: the last report of a node with many volumes can only confirm a name.
     let keys = project.directories.keys().flat_map(|key| key.ancestors());
     let directories = BTreeSet::from_iter(keys.map(|key| project.volume_of(&normalized(key))));
@@ -25,11 +45,9 @@ pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolume
         project
             .volumes()
             .map(|(name, _)| name.to_owned())
-            .chain(directories),
+            .chain(directories)
+            .chain(adopted.keys().cloned()),
     );
-    if names.is_empty() {
-        return Ok(StackVolumes::default());
-    }
     let call = cluster
         .client
         .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
@@ -51,6 +69,7 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
         .filter(is_available);
     let mut deployed = Deployed {
         archives: stored.map(|artifact| artifact.id).collect(),
+        adopted: host::ever_adopted(&cluster.client, &project.name).await?,
         removed: removed::mounts(&cluster.client, &project.name).await?,
         services: services
             .map(|(name, service)| (name, service.spec))
@@ -66,7 +85,9 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
     let in_use: BTreeSet<String> = mounts.map(|mount| mount.source.clone()).collect();
     let deadline = Instant::now() + REPORT_TIMEOUT;
     loop {
-        deployed.volumes = volumes(cluster, project).await?.volumes;
+        deployed.volumes = volumes_with(cluster, project, &deployed.adopted)
+            .await?
+            .volumes;
         let mut declared = deployed
             .volumes
             .iter()
@@ -150,6 +171,10 @@ impl Deployed {
                     .iter()
                     .filter(|volume| volume.labels.contains_key(ANONYMOUS));
                 let has_predecessor = renewed.contains(name)
+                    || self
+                        .volumes
+                        .iter()
+                        .any(|volume| self.adopted.get(&volume.name) == Some(name))
                     || left.any(|volume| is_anonymous_of(&volume.name, &project.name, name));
                 return has_predecessor.then(|| format!("{:x}", now.as_millisecond()));
             };

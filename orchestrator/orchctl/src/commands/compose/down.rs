@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use orch_api_types::orch::StackVolumes;
 
 use super::tool::Tool;
-use super::{Cluster, lifecycle, removed};
+use super::{Cluster, host, lifecycle, removed};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::segment;
 use crate::commands::stack::started::task::until_stopped;
@@ -113,7 +113,9 @@ fn mounts(service: &Service, volume: &str) -> bool {
         .to_owned()
         + "{{.Task.Slot}}";
     let mut mounts = service.spec.task_template.container_spec.mounts.iter();
-    mounts.any(|mount| mount.source.contains(&template))
+    mounts.any(|mount| {
+        mount.source.contains(&template) || mount.source.contains(&format!("}}}}{volume}{{{{"))
+    })
 }
 
 async fn remove_project(
@@ -171,9 +173,17 @@ async fn anonymous_volumes(
         .volumes
         .into_iter()
         .filter(|volume| volume.labels.contains_key(ANONYMOUS));
+    let deployed = cluster.services(project).await?.into_iter();
+    let specs = deployed
+        .map(|(name, service)| (name, service.spec))
+        .collect();
+    let mut adopted = host::ever_adopted(&cluster.client, project).await?;
+    adopted.extend(host::owners(&host::taken_over(&specs)));
+    adopted.retain(|_, owner| services.is_empty() || services.contains(owner));
     Ok(anonymous
         .map(|volume| volume.name)
         .filter(|name| is_chosen(name))
+        .chain(adopted.into_keys())
         .collect())
 }
 

@@ -11,14 +11,13 @@ use orch_api_types::orch::NodeVolume;
 use orch_content::pack::Tree;
 use orch_content::{Blob, Digest};
 
+use super::inventory::{self, is_placeholder};
+use super::notices::Notice;
 use crate::client::Client;
 use crate::commands::image;
-use crate::project::directory::{Directory, Facts, Kind, Mode, Shipment, Version, shown};
+use crate::project::directory::{Directory, Facts, Mode, Shipment, Version, shown};
 use crate::project::{FormerMounts, Local, Project, Surroundings, normalized};
 use crate::{input, output};
-
-/// Files that only keep an empty directory in version control.
-const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// What the cluster has of a project.
 #[derive(Default)]
@@ -29,6 +28,8 @@ pub struct Deployed {
     pub mounted: BTreeSet<(String, String)>,
     /// What its services mounted before `down`.
     pub removed: FormerMounts,
+    /// The anonymous volumes that it has ever taken over from Compose, each with its service.
+    pub adopted: BTreeMap<String, String>,
     /// The archives that some node has.
     pub archives: BTreeSet<Digest>,
     /// Its volumes on all nodes.
@@ -54,10 +55,15 @@ impl Deployed {
             let is_local = Some(shipment.version.plain) == local;
             (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
         });
+        let removed = self.removed.values().flatten();
+        let recorded = removed
+            .filter(|mount| mount.source == volume)
+            .find_map(Shipment::of);
         Facts {
             local: Ok((empty, true)),
             empty: empty.archive,
             running,
+            recorded: recorded.map(|recorded| recorded.version),
             is_lost: running
                 .is_some_and(|running| !self.archives.contains(&running.version.archive)),
             copies: self
@@ -104,8 +110,8 @@ pub struct Files {
     pub imports: BTreeSet<PathBuf>,
     /// A refusal for each directory that cannot be read, or whose copies have diverged.
     pub problems: Vec<String>,
-    /// The data whose local directory has other files.
-    differing: BTreeSet<PathBuf>,
+    /// What users must know about some of them.
+    pub notices: BTreeMap<PathBuf, Notice>,
 }
 
 impl Files {
@@ -159,11 +165,10 @@ impl Files {
                 }
                 Ok(shipment) => shipment,
             };
-            if !facts.local.is_ok_and(|(version, is_empty)| {
-                is_empty || version.has_same_files(shipment.version)
-            }) {
-                files.differing.insert(key.clone());
-            }
+            let notice = Notice::of(directory, &facts, shipment);
+            files
+                .notices
+                .extend(notice.map(|notice| (key.clone(), notice)));
             if shipment.is_data && needed.contains(key) && !synced.contains(key) {
                 files
                     .problems
@@ -210,14 +215,22 @@ impl Files {
         let checkout = path.ancestors().nth(depth.count());
         let checkout = checkout.and_then(|checkout| checkout.metadata().ok());
         let checkout = checkout.filter(|_| path.exists());
-        let content = checkout.map(|checkout| tree.fingerprint(&checkout));
+        let content = checkout.as_ref().map(|checkout| tree.fingerprint(checkout));
         let content = content.transpose()?;
         let is_same = |version: &&Version| content.is_some() && version.content == content;
         if let Some(version) = known.iter().find(is_same) {
             self.archives.entry(version.archive).or_insert((tree, None));
             return Ok((*version, is_empty));
         }
-        Ok((self.add(tree, content, keeps_times)?, is_empty))
+        let inventory = checkout.map(|checkout| inventory::take(&tree, path, &checkout, is_empty));
+        let version = self.add(tree, content, keeps_times)?;
+        Ok((
+            Version {
+                inventory,
+                ..version
+            },
+            is_empty,
+        ))
     }
 
     fn add(
@@ -240,6 +253,7 @@ impl Files {
             plain,
             content,
             is_file,
+            inventory: None,
         })
     }
 
@@ -295,46 +309,6 @@ impl Files {
         }
         Ok(pushed)
     }
-
-    /// Says where each data directory lives, and which local files were left out.
-    pub fn describe_data(
-        &self,
-        project: &Project,
-        needed: &BTreeSet<PathBuf>,
-        volumes: &[NodeVolume],
-    ) {
-        for (key, _) in self
-            .shipments
-            .iter()
-            .filter(|(key, shipment)| shipment.is_data && needed.contains(*key))
-        {
-            let (path, volume) = (shown(key), project.volume_of(key));
-            let place = place_of(&volume, volumes);
-            output::diagnostic(&format!(
-                "{path} is data: it lives in the volume {volume}{place}"
-            ));
-            if self.differing.contains(key) && project.directories[key].stated != Some(Kind::Data) {
-                output::diagnostic(&format!(
-                    "The local files of {path} were not copied into it. To do that once, add --sync {path}; \
-                     to do it always, add \"x-orch: {{files: [{path}]}}\" to the Compose file"
-                ));
-            }
-        }
-    }
-}
-
-/// Where a volume's data is, as the end of a sentence.
-fn place_of(volume: &str, volumes: &[NodeVolume]) -> String {
-    let copies = volumes
-        .iter()
-        .filter(|copy| copy.name == volume && !copy.superseded);
-    let is_unwritten = copies.clone().all(|copy| copy.unchanged);
-    let written = copies.filter(|copy| !copy.unchanged || is_unwritten);
-    match Vec::from_iter(written.map(|copy| copy.node.as_str())).as_slice() {
-        [] => String::new(),
-        [node] => format!(" on node {node}"),
-        nodes => format!(", with separate copies on the nodes {}", nodes.join(", ")),
-    }
 }
 
 /// Makes linked paths, and those inside other directories, the same data in all their mounts.
@@ -360,10 +334,6 @@ fn find_local(path: &Path) -> Local {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Local::Missing,
         Err(_) => Local::Other,
     }
-}
-
-fn is_placeholder(file: &Path) -> bool {
-    PLACEHOLDERS.iter().any(|name| file.ends_with(name))
 }
 
 /// Why a directory cannot be read, and what to do.
@@ -419,30 +389,19 @@ fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> R
         .filter(|(key, _)| needed.contains(*key));
     let found = directories
         .find(|(key, directory)| **key == normalized(typed) || directory.path == absolute);
-    Ok(found
-        .with_context(|| {
-            format!(
-                "--sync {}: none of these services mounts that path",
-                typed.display()
-            )
-        })?
-        .0)
+    let typed = typed.display();
+    let (key, directory) = found
+        .with_context(|| format!("--sync {typed}: none of these services mounts that path"))?;
+    ensure!(
+        !matches!(find_local(&directory.path), Local::Missing | Local::Empty),
+        "--sync {typed}: this machine has no files there"
+    );
+    Ok(key)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn data_lives_in_the_current_copy() {
-        let copies = [("n3", true), ("n2", false)].map(|(node, superseded)| NodeVolume {
-            name: "v".to_owned(),
-            node: node.to_owned(),
-            superseded,
-            ..NodeVolume::default()
-        });
-        assert_eq!(place_of("v", &copies), " on node n2");
-    }
 
     #[test]
     fn directory_has_diverged_only_if_tasks_run_on_several_written_copies() {

@@ -11,10 +11,13 @@ use crate::client::{Client, segment};
 use crate::model::{Network, Node};
 use crate::output;
 use crate::project::{ANONYMOUS, ONE_OFF, PROJECT};
+use crate::stack::NAMESPACE;
 
 /// Label of the config that remembers a project's home node. It is not part of the stack, so it
 /// outlives `down`, as the data on that node does.
 const HOME: &str = "orch.compose.node";
+/// Prefix of further labels of that config: an adopted volume's name, with its service as value.
+const ADOPTED: &str = "orchctl.compose.adopted.";
 /// Nodes report their volumes every 10 s.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -114,10 +117,12 @@ fn is_anonymous(name: &str) -> bool {
 }
 
 /// Reads the templates of the form `{{if eq .Task.Slot "1"}}NAME{{else}}...{{end}}`.
-fn taken_over(deployed: &BTreeMap<String, ServiceSpec>) -> Adopted {
+pub fn taken_over(deployed: &BTreeMap<String, ServiceSpec>) -> Adopted {
     let mut adopted = Adopted::new();
     for (service, spec) in deployed {
         let mounts = spec.task_template.container_spec.mounts.iter();
+        // A deployer's sources begin with its stack's name, whatever follows.
+        let mounts = mounts.filter(|mount| mount.source.starts_with("{{if "));
         for mount in mounts.filter(|mount| mount.volume_options.labels.contains_key(ANONYMOUS)) {
             let branches = mount
                 .source
@@ -136,17 +141,53 @@ fn taken_over(deployed: &BTreeMap<String, ServiceSpec>) -> Adopted {
     adopted
 }
 
+/// The names of these volumes, each with its service.
+pub fn owners(adopted: &Adopted) -> impl Iterator<Item = (String, String)> {
+    adopted.iter().flat_map(|((service, _), replicas)| {
+        replicas
+            .values()
+            .map(|name| (name.clone(), service.clone()))
+    })
+}
+
+/// The [`owners`] of all that a project has adopted. Those volumes have no label of the project.
+pub async fn ever_adopted(client: &Client, project: &str) -> Result<BTreeMap<String, String>> {
+    let call = client.get(&format!("/configs/{}_home", segment(project)));
+    let config: Value = match call.json().await {
+        Err(error) if error.is_not_found() || error.is_forbidden() => Value::Null,
+        found => found?,
+    };
+    // A deployer can write the configs of its stack, and must not choose what an operator deletes.
+    let labels = config["Spec"]["Labels"]
+        .as_object()
+        .filter(|labels| !labels.contains_key(NAMESPACE));
+    let owner = |(key, service): (&String, &Value)| {
+        Some((
+            key.strip_prefix(ADOPTED)?.to_owned(),
+            service.as_str()?.to_owned(),
+        ))
+    };
+    Ok(labels.into_iter().flatten().filter_map(owner).collect())
+}
+
+fn with_adopted(mut config: Value, adopted: &Adopted) -> Value {
+    for (volume, service) in owners(adopted) {
+        config["Spec"]["Labels"][format!("{ADOPTED}{volume}")] = json!(service);
+    }
+    config
+}
+
 /// The node for the services of a project that depend on one host.
 pub struct Home {
     pub node: Node,
-    /// The config that is still to be created.
+    /// The config that is still to be created or updated.
     record: Option<Value>,
 }
 
 impl Home {
     /// The node that was chosen before. Otherwise the manager, where the project may have run,
-    /// unless it takes no tasks and `has_run_here` is false.
-    pub async fn choose(client: &Client, project: &str, has_run_here: bool) -> Result<Self> {
+    /// unless it takes no tasks and has no `adopted` volumes.
+    pub async fn choose(client: &Client, project: &str, adopted: &Adopted) -> Result<Self> {
         let (name, mut nodes) = (
             format!("{project}_home"),
             client.get("/nodes").json::<Vec<Node>>().await?,
@@ -164,7 +205,9 @@ impl Home {
                     "the node with the host paths of project {project} has left the cluster: to start \
                      on another one without that data, run \"orchctl config rm {name}\""
                 ))?;
-                return Ok(Self { node, record: None });
+                let record =
+                    Some(with_adopted(config.clone(), adopted)).filter(|new| *new != config);
+                return Ok(Self { node, record });
             }
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error.into()),
@@ -175,20 +218,26 @@ impl Home {
                 info["Swarm"]["NodeID"] == node.id,
                 node.spec.availability == "active" && node.status.state == "ready",
             );
-            (is_active || (is_here && has_run_here), is_here)
+            (is_active || (is_here && !adopted.is_empty()), is_here)
         });
         let node = nodes.pop().context("the cluster has no nodes")?;
-        let record = json!({"Name": name, "Labels": {HOME: node.id}, "Data": "Cg=="});
+        let spec = json!({"Name": name, "Labels": {HOME: node.id}, "Data": "Cg=="});
         Ok(Self {
             node,
-            record: Some(record),
+            record: Some(with_adopted(json!({"Spec": spec}), adopted)),
         })
     }
 
     /// Stores the choice, if it is new.
     pub async fn remember(&self, client: &Client) -> Result<()> {
         if let Some(record) = &self.record {
-            client.post("/configs/create").body(record)?.done().await?;
+            let call = match record["ID"].as_str() {
+                Some(id) => client
+                    .post(&format!("/configs/{}/update", segment(id)))
+                    .query("version", &record["Version"]["Index"].to_string()),
+                None => client.post("/configs/create"),
+            };
+            call.body(&record["Spec"])?.done().await?;
         }
         Ok(())
     }

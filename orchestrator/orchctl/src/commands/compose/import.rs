@@ -20,8 +20,8 @@ use super::host::REPORT_TIMEOUT;
 use super::{Cluster, deployed, down};
 use crate::client::{Files, credentials, segment};
 use crate::commands::fail_with;
-use crate::commands::stack::remove_one;
 use crate::commands::stack::started::task::{until, until_stopped};
+use crate::commands::stack::{KEPT, remove_one};
 use crate::model::Created;
 use crate::project::directory::{Directory, shown};
 use crate::project::{DIRECTORY, ONE_OFF, OVERLAID, PROJECT, Project, cluster_name};
@@ -34,7 +34,7 @@ const INCOMPLETE: &str = "orchctl.compose.incomplete";
 /// Where the job mounts the volume, below its root.
 const TARGET: &str = "orchctl-import";
 
-/// The name of the job, and of the marker. That is not part of the stack, so it outlives `down`.
+/// The name of the job, and of the marker, which outlives `down`.
 fn name(project: &str) -> String {
     cluster_name(project, "orchctl-import")
 }
@@ -126,7 +126,8 @@ pub async fn run(
 
 /// Creates the marker, and returns its ID. Its name is unique, so only one command succeeds.
 async fn mark(cluster: &Cluster, project: &Project, volume: &str) -> Result<String> {
-    let labels = json!({PROJECT: project.name, INCOMPLETE: volume});
+    let labels =
+        json!({NAMESPACE: project.name, PROJECT: project.name, KEPT: "", INCOMPLETE: volume});
     let marker = json!({"Name": name(&project.name), "Labels": labels, "Data": "Cg=="});
     let call = cluster.client.post("/configs/create").body(&marker)?;
     match call.json::<Created>().await {

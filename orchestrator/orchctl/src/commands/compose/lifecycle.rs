@@ -188,6 +188,7 @@ async fn start_with(
         &cluster.client,
         format!("/services/{}", segment(&service.id)),
     );
+    removed::await_tracking(client, std::slice::from_ref(service)).await;
     let before = Before::of(client, Some(&client.get(&path).json().await?)).await?;
     cluster.change(&service.id, change).await?;
     client.post_orch(&format!("{path}/start")).done().await?;

@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use super::host::REPORT_TIMEOUT;
 use crate::client::{Client, segment};
+use crate::commands::stack::KEPT;
 use crate::commands::stack::started::tasks;
 use crate::model::Service;
 use crate::output;
 use crate::project::directory::{Mode, Shipment};
-use crate::project::{DIRECTORY, FormerMounts, ONE_OFF, PROJECT, cluster_name};
+use crate::project::{FormerMounts, ONE_OFF, PROJECT, cluster_name};
 use crate::stack::NAMESPACE;
 
-/// Label of a config: [`FormerMounts`] as JSON. The config is not part of the stack, so it outlives
-/// `down`, as the data does.
+/// Label of a config: [`FormerMounts`] as JSON. The config outlives `down`, as the data does.
 const MOUNTS: &str = "orchctl.compose.mounts";
 
 async fn record(client: &Client, project: &str) -> Result<Option<Value>> {
@@ -56,16 +56,35 @@ async fn store(client: &Client, project: &str, services: &BTreeMap<String, Servi
     let record = record(client, project).await?;
     let before = mounts_in(record.as_ref());
     let mut all = before.clone();
-    all.extend(
-        services
-            .iter()
-            .map(|(name, service)| (name.clone(), data_mounts(&service.spec))),
-    );
+    for (name, service) in services {
+        let mut mounts = data_mounts(&service.spec);
+        for mount in &mut mounts {
+            // All mounts of a volume record the latest version that has reached it.
+            let is_blank = Shipment::of(mount).is_some_and(|files| files.only_keeps_volume());
+            let labels = &mut mount.volume_options.labels;
+            for earlier in all
+                .values_mut()
+                .flatten()
+                .filter(|earlier| earlier.source == mount.source)
+            {
+                match is_blank {
+                    true => labels.clone_from(&earlier.volume_options.labels),
+                    false => earlier.volume_options.labels.clone_from(labels),
+                }
+            }
+        }
+        all.insert(name.clone(), mounts);
+    }
     all.retain(|_, mounts| !mounts.is_empty());
-    if all == before {
+    let has_directories = all
+        .values()
+        .flatten()
+        .any(|mount| Shipment::of(mount).is_some());
+    if all == before || (record.is_none() && !has_directories) {
         return Ok(());
     }
-    let labels = json!({PROJECT: project, MOUNTS: serde_json::to_string(&all)?});
+    let mounts = serde_json::to_string(&all)?;
+    let labels = json!({NAMESPACE: project, PROJECT: project, KEPT: "", MOUNTS: mounts});
     let spec =
         json!({"Name": cluster_name(project, "orchctl-mounts"), "Labels": labels, "Data": "Cg=="});
     let call = match &record {
@@ -80,23 +99,25 @@ async fn store(client: &Client, project: &str, services: &BTreeMap<String, Servi
     Ok(call.body(&spec)?.done().await?)
 }
 
+/// Without driver options, which may have passwords: viewers can read labels.
 fn data_mounts(spec: &ServiceSpec) -> Vec<Mount> {
-    let mut mounts = spec.task_template.container_spec.mounts.clone();
-    mounts.retain(|mount| {
-        !spec.labels.contains_key(ONE_OFF)
-            && Shipment::of(mount).is_some_and(|files| files.mode != Mode::ReadOnly)
+    let all = spec.task_template.container_spec.mounts.iter();
+    let kept = all.filter_map(|mount| match Shipment::of(mount) {
+        _ if spec.labels.contains_key(ONE_OFF) => None,
+        Some(files) => (files.mode != Mode::ReadOnly).then(|| mount.clone()),
+        None => Some(Mount {
+            source: mount.source.clone(),
+            target: mount.target.clone(),
+            read_only: mount.read_only,
+            ..Mount::default()
+        }),
     });
-    for mount in &mut mounts {
-        mount
-            .volume_options
-            .labels
-            .retain(|key, _| key == DIRECTORY);
-    }
-    mounts
+    kept.collect()
 }
 
 /// Waits until the directories that these services have just turned into data have their policy.
-/// The cluster applies that only while they have tasks. A failure must not keep them from stopping.
+/// The cluster applies that only while they have tasks, and until then starts new ones on any node.
+/// A failure must not keep them from stopping.
 pub async fn await_tracking(client: &Client, services: &[Service]) {
     if let Err(error) = until_tracked(client, services).await {
         output::diagnostic(&format!(

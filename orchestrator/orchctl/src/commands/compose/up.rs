@@ -15,15 +15,15 @@ use super::files::{self, Deployed, Files};
 use super::host::{self, Home};
 use super::images::{self, Build, Images, Wishes};
 use super::tool::Tool;
-use super::{Cluster, attached, check, deployed, import, read_stack, read_valid_part};
+use super::{Cluster, attached, check, deployed, import, read_stack, read_valid_part, removed};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::commands::stack::deploy::{Deployment, Options};
 use crate::commands::stack::started::Goal;
 use crate::commands::{http, image, stack::remove_one, warn};
 use crate::output;
-use crate::project::directory::shown;
+use crate::project::directory::{Mode, shown};
 use crate::project::outline::{self, Ties};
-use crate::project::{PinnedImage, Plan, Project, cluster_name};
+use crate::project::{PinnedImage, Plan, Project, cluster_name, data_apart};
 use crate::stack::Stack;
 
 /// The command that a project is prepared for.
@@ -72,6 +72,11 @@ pub async fn run(
     Files::confirm(&args.sync)?;
     prepared.send(cluster).await?;
     let started = attached::Since::now(cluster, &name).await?;
+    if args.remove_orphans && !prepared.orphans.is_empty() {
+        let mut orphans = cluster.services(&name).await?;
+        orphans.retain(|_, service| prepared.orphans.contains(&service.spec.name));
+        removed::remember(client, &name, &orphans).await;
+    }
     for orphan in prepared.orphans.iter().filter(|_| args.remove_orphans) {
         remove_one(client, ("service", "/services"), orphan, orphan).await?;
     }
@@ -154,9 +159,16 @@ impl<'a> Survey<'a> {
         problems.note(attached::Ending::of(project, args));
         let deployed = read_between_imports(cluster, project, problems).await?;
         problems.extend(deployed.missing_volumes(project));
+        let undefined = undefined_services(tool, project, &deployed)?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             let before = (&deployed.services, &deployed.removed);
-            problems.extend(project.swaps(selected, before, &deployed.volumes));
+            let mut swaps = project.swaps(selected, before, &deployed.volumes);
+            // Neither `restart` nor `run -v` takes a mount away.
+            if swaps.is_empty() && purpose != Purpose::Restart && args.volumes.is_empty() {
+                let orphans = (&undefined, args.remove_orphans);
+                swaps = project.abandoned(selected, before, orphans, &deployed.volumes);
+            }
+            problems.extend(swaps);
         }
         warn(&problems.note(project.check(selected)).unwrap_or_default());
         let directories = project.directories_of(selected);
@@ -175,11 +187,16 @@ impl<'a> Survey<'a> {
         let home = problems
             .note(choose_home(cluster, project, &mut plan).await)
             .flatten();
-        let orphans = orphans(tool, project, &deployed, args.remove_orphans)?;
+        let orphans = orphans(&undefined, project, &deployed, args.remove_orphans);
         let stack = read_valid_part(flags, (project, &plan), selected, problems);
         let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         if purpose != Purpose::Restart {
             if let Some(stack) = stack.map(check::without_images) {
+                // An older manager does not say which volumes are tracked.
+                if !deployed.is_below_level_5 {
+                    let specs = stack.services.iter().map(|service| &service.spec);
+                    problems.extend(data_apart(specs, &deployed.volumes));
+                }
                 let frees_ports = args.remove_orphans && !orphans.is_empty();
                 problems.note(check::run(cluster, project, &stack, frees_ports).await);
             }
@@ -278,6 +295,10 @@ impl Prepared {
         for directory in &self.files.imports {
             import::run(cluster, (&self.project, &self.stack), directory).await?;
         }
+        let mut shipments = self.files.shipments.values();
+        if shipments.any(|shipment| shipment.mode != Mode::ReadOnly) {
+            deployed::report_writes(cluster, &self.project.name).await?;
+        }
         Ok(())
     }
 
@@ -289,6 +310,7 @@ impl Prepared {
             .shipments
             .values()
             .any(|shipment| shipment.is_data)
+            || !self.files.notices.is_empty()
         {
             let found = deployed::volumes(cluster, &self.project).await?;
             self.files
@@ -368,7 +390,9 @@ fn deployed_images(project: &Project, deployed: &Deployed) -> BTreeMap<String, P
 /// A notice for each new service that does not get the anonymous volumes of its predecessor.
 fn empty_volumes(selected: &BTreeSet<String>, plan: &Plan, deployed: &Deployed) -> Vec<String> {
     let new = selected.iter().filter(|name| {
-        plan.generations.contains_key(*name) && !deployed.services.contains_key(*name)
+        plan.generations.contains_key(*name)
+            && !deployed.services.contains_key(*name)
+            && plan.adopted.keys().all(|(owner, _)| owner != *name)
     });
     new.map(|name| {
         format!(
@@ -411,34 +435,44 @@ async fn choose_home(
     if project.bound_to_host(plan).is_empty() {
         return Ok(None);
     }
-    let home = Home::choose(&cluster.client, &project.name, !plan.adopted.is_empty()).await?;
+    let home = Home::choose(&cluster.client, &project.name, &plan.adopted).await?;
     plan.home = Some(home.node.id.clone());
     Ok(Some(home))
 }
 
-/// The deployed services that the files do not define.
-fn orphans(
+/// The deployed and removed services that the files do not define, in any profile.
+fn undefined_services(
     tool: &Tool,
     project: &Project,
     deployed: &Deployed,
-    are_removed: bool,
-) -> Result<Vec<String>> {
-    let mut orphans = Vec::from_iter(
-        deployed
-            .services
-            .keys()
-            .filter(|name| !project.services.contains_key(*name)),
-    );
-    if !orphans.is_empty() {
+) -> Result<BTreeSet<String>> {
+    let known = deployed.services.keys().chain(deployed.removed.keys());
+    let mut names = BTreeSet::from_iter(known.cloned());
+    names.retain(|name| !project.services.contains_key(name));
+    if !names.is_empty() {
         let defined = tool.all_services()?;
-        orphans.retain(|name| !defined.contains(name));
+        names.retain(|name| !defined.contains(name));
     }
-    let orphans = Vec::from_iter(orphans.into_iter().map(|name| project.cluster_name(name)));
+    Ok(names)
+}
+
+/// The deployed ones among them, by their names in the cluster.
+fn orphans(
+    undefined: &BTreeSet<String>,
+    project: &Project,
+    deployed: &Deployed,
+    are_removed: bool,
+) -> Vec<String> {
+    let orphans = deployed
+        .services
+        .keys()
+        .filter(|name| undefined.contains(*name));
+    let orphans = Vec::from_iter(orphans.map(|name| project.cluster_name(name)));
     if !orphans.is_empty() && !are_removed {
         output::diagnostic(&format!(
             "Found orphan services ({}) for this project: remove them with --remove-orphans",
             orphans.join(", ")
         ));
     }
-    Ok(orphans)
+    orphans
 }

@@ -24,6 +24,8 @@ use crate::model::Task;
 use crate::stack::NAMESPACE;
 use crate::{output, view};
 
+/// Label of a config that describes a stack's data, and so outlives the stack as that does.
+pub(super) const KEPT: &str = "orchctl.compose.kept";
 /// Time between questions to the daemon whether a stack's tasks have ended.
 const POLL: Duration = Duration::from_millis(200);
 
@@ -127,6 +129,9 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
         ("network", "/networks"),
     ] {
         for (name, object) in objects(client, path, stack).await? {
+            if noun == "config" && object["Spec"]["Labels"][KEPT].is_string() {
+                continue;
+            }
             let id = object["ID"].as_str().or(object["Id"].as_str());
             let id = id.unwrap_or_default();
             any = true;

@@ -8,6 +8,7 @@ use super::directory::{Facts, Kind, Mode, Version};
 use super::*;
 
 mod compose_habits;
+mod kept_data;
 mod nested;
 mod routes;
 
@@ -17,6 +18,7 @@ fn version(number: u8) -> Version {
         plain: Digest([number; 32]),
         content: None,
         is_file: false,
+        inventory: None,
     }
 }
 
@@ -25,6 +27,7 @@ fn facts(number: u8) -> Facts<'static> {
         local: Ok((version(number), number == 0)),
         empty: version(0).archive,
         running: None,
+        recorded: None,
         copies: Vec::new(),
         sync: None,
         is_exact: false,

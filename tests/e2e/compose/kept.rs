@@ -1,0 +1,25 @@
+//! Data stays through other checkouts, edits and `down`.
+
+use anyhow::{Result, ensure};
+use orch_lab::lab::Options;
+
+use super::project;
+use crate::harness::in_lab_with_faults;
+
+#[test]
+fn data_outlasts_other_checkouts_edits_and_down() -> Result<()> {
+    in_lab_with_faults(Options::swarm(3), |stage| {
+        let host = stage.host(1)?;
+        let project = project(host, "kept")?;
+        let failures = ["checkouts", "deployer", "apart", "anonymous"].map(|case| {
+            let script = format!(". ./cases.sh; mkdir {case}; cd {case}; {case} </dev/null");
+            stage
+                .typed(host, &project, &script)
+                .err()
+                .map(|error| error.to_string())
+        });
+        let failures = Vec::from_iter(failures.into_iter().flatten());
+        ensure!(failures.is_empty(), failures.join("\n"));
+        Ok(())
+    })
+}
