@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
 
 use crate::datagram::{Addresses, Carries, Datagram};
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL};
+use crate::frames::{FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, REDIRECT, TASK_PORTS, VNI, World};
 
 const SERVICE_PORT: u16 = 6379;
@@ -140,10 +140,12 @@ impl Conversation {
             Way::Crossing => Addresses::V4,
             Way::Vip | Way::Published | Way::Egress => self.addresses(),
         };
+        // The node advertises its IPv4 address, so its other one may move.
+        let is_movable = self.protocol == Protocol::Tcp && server.ip() == Addresses::V6.node;
         let backends = [
             (at.client, TO_CLIENT),
             (at.local, TO_LOCAL),
-            (at.remote, TUNNEL),
+            (at.remote, if is_movable { MOVABLE } else { TUNNEL }),
         ];
         match self.way {
             Way::Egress => vec![((side(at.node, port), server), FROM_CLIENT)],
