@@ -10,7 +10,7 @@
 //! [`peers`] reaches the containers of other nodes, and relays images and files between them.
 //! [`cluster_backup`] saves both, with the state, in a restic repository. [`context`] is what all
 //! requests share.
-//! [`metrics`] and [`page`] have listeners of their own.
+//! [`metrics`] and [`page`] have listeners of their own. [`notify`] reports problems.
 
 mod accept;
 mod access;
@@ -23,6 +23,7 @@ mod error;
 mod handlers;
 mod listeners;
 mod metrics;
+mod notify;
 mod page;
 mod peers;
 mod redact;
@@ -92,6 +93,8 @@ async fn answer(
     );
     let backing_up = cluster_backup::save::follow(api.clone());
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(backing_up));
+    let notifying = notify::follow(api.clone());
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(notifying));
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);

@@ -5,6 +5,7 @@ mod encryption;
 mod https;
 mod networks;
 mod nonsense;
+mod problems;
 mod released;
 mod roles;
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::objects::service::{ServiceMode, UpdateState};
-use crate::objects::{Service, SlotId, Task};
+use crate::objects::{Cause, Service, SlotId, Task};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};
 use crate::time::Timestamp;
@@ -91,24 +91,27 @@ impl<'a> Health<'a> {
             error: error_of(&slots).or(live().any(|task| is_lost(task)).then_some(LOST_HOST)),
             last_failure: failures.map(|task| task.status.since).max(),
         };
+        let mut faulty = slots.clone();
+        faulty.retain(|_, tasks| !is_handing_over(state, tasks));
+        let has_fault = error_of(&faulty).is_some() || live().any(|task| is_lost(task));
         health.condition = match service.runs_once() {
             true if given_up > 0 => Condition::Failed,
             true if wanted == 0 => Condition::Done,
-            true => health.lacking().unwrap_or(Condition::Working),
+            true => health.lacking(has_fault).unwrap_or(Condition::Working),
             false if wanted == 0 && done > 0 => Condition::Done,
-            false => health.of_lasting(service),
+            false => health.of_lasting(service, has_fault),
         };
         health
     }
 
     /// The condition of a service whose tasks are meant to run all the time.
-    fn of_lasting(&self, service: &Service) -> Condition {
+    fn of_lasting(&self, service: &Service, has_fault: bool) -> Condition {
         let update = service.update_status.as_ref().map(|status| status.state);
         let is_paused = matches!(
             update,
             Some(UpdateState::Paused | UpdateState::RollbackPaused)
         );
-        match self.lacking() {
+        match self.lacking(has_fault) {
             _ if self.wanted == 0 => Condition::Stopped,
             Some(lacking) => lacking,
             None if is_paused && service.canary().is_none() => Condition::Paused,
@@ -119,8 +122,8 @@ impl<'a> Health<'a> {
     }
 
     /// The condition of a service that lacks tasks because of an error.
-    fn lacking(&self) -> Option<Condition> {
-        let lacks = self.running < self.wanted && self.error.is_some();
+    fn lacking(&self, has_fault: bool) -> Option<Condition> {
+        let lacks = self.running < self.wanted && has_fault;
         lacks.then_some(match self.running {
             0 => Condition::Down,
             _ => Condition::Degraded,
@@ -132,6 +135,21 @@ impl<'a> Health<'a> {
 pub fn is_on_lost_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
     node.is_some_and(|node| !node.may_serve())
+}
+
+/// Whether a slot's newest task only waits for a step of an update, a drain or a backup.
+fn is_handing_over(state: &State, newest_first: &[&Task]) -> bool {
+    let is_stopping = |task: &&Task| {
+        !task.is_wanted()
+            && task.status.state == TaskState::Running
+            && !task.status.cannot_stop
+            && !is_on_lost_node(state, task)
+    };
+    match newest_first.first().and_then(|task| task.status.cause) {
+        Some(Cause::WaitsForOperation | Cause::WaitsForRoom) => true,
+        Some(Cause::Unschedulable | Cause::WaitsForVolume) => newest_first.iter().any(is_stopping),
+        Some(_) | None => false,
+    }
 }
 
 fn count(items: impl Iterator) -> u64 {

@@ -30,11 +30,13 @@ pub mod level;
 mod marks;
 mod monitor;
 pub mod network;
+pub mod notify;
 pub mod objects;
 pub mod orchestrate;
 pub mod outage;
 pub mod plan;
 pub mod planted;
+pub mod problems;
 #[cfg(test)]
 mod properties;
 pub mod reach;

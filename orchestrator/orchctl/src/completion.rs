@@ -63,6 +63,7 @@ enum Kind {
     Image,
     Certificate,
     Middleware,
+Receiver,
 }
 
 impl Kind {
@@ -71,6 +72,8 @@ impl Kind {
             (_, "SERVICE" | "SERVICE|TASK" | "SERVICE[.SLOT]") => Self::Service,
             (_, "SERVICE=REPLICAS") => Self::Scaled,
             (_, "TASK") => Self::Task,
+            (_, "STACK|SERVICE|TASK") => Self::Service,
+(_, "RECEIVER") => Self::Receiver,
             (_, "NODE") => Self::Node,
             (_, "NETWORK") => Self::Network,
             ("secret", "NAME") | (_, "SECRET") => Self::Secret,
@@ -110,6 +113,7 @@ impl Kind {
             Self::Secret => words("/secrets", &named),
             Self::Config => words("/configs", &named),
             Self::Volume => words("/orch/volumes", &named),
+Self::Receiver => words("/orch/receivers", &named),
             Self::Token => words("/orch/tokens", &named),
             Self::Certificate => words("/orch/certificates", &named),
             Self::Middleware => words("/orch/http/middlewares", &named),

@@ -13,6 +13,7 @@ mod http;
 mod net;
 mod plan;
 mod policy;
+mod problem;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -38,10 +39,11 @@ pub use net::{
     Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,
     ServiceCounters, Tables, Trace,
 };
-pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, Stuck, Suitability};
+pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, StackService, Stuck, Suitability};
 pub use policy::{
     Ban, BanOwner, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned,
 };
+pub use problem::{Alert, Notification, Problem, Receiver, ReceiverSpec};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HttpRoute, TaskMemory};
+use super::{HttpRoute, Problem, TaskMemory};
 
 /// `GET /orch/why`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,20 @@ pub struct Reasons {
     pub memory: Option<TaskMemory>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<HttpRoute>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+    /// Only for a stack, whose name is then in `service`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<StackService>,
+}
+
+/// A service in the [`Reasons`] of its stack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StackService {
+    pub name: String,
+    pub running: u64,
+    pub wanted: u64,
 }
 
 /// The tasks that load balancers avoid, because connections to them have failed.

@@ -2,7 +2,7 @@
 
 use orch_api_types::text::short_list;
 use orch_core::control::{AddressCommand, Command, HttpCommand, TokenCommand, VolumeCommand};
-use orch_core::control::{Expiry, TokenUpdate};
+use orch_core::control::{Expiry, ReceiverCommand, TokenUpdate};
 use orch_core::ids::{FileId, NetworkId, NodeId, ServiceId};
 use orch_core::objects::http::settings::AcmeSettings;
 use orch_core::objects::{ServiceSpec, Token};
@@ -103,6 +103,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
             Some(name.clone())
         }
         Command::UpdateNode { id, .. } | Command::RemoveNode { id, .. } => node(id),
+        Command::Receiver(ReceiverCommand::Add(receiver)) => Some(receiver.name.clone()),
         Command::Address(AddressCommand::Create { address, .. }) => Some(address.to_string()),
         Command::Token(TokenCommand::Create(token)) => Some(token.name.clone()),
         Command::Token(TokenCommand::Update(update)) => {
@@ -113,6 +114,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         | Command::Address(_)
         | Command::Backup(_)
         | Command::Http(_)
+        | Command::Receiver(_)
         | Command::Token(_)
         | Command::UpdateCluster { .. } => None,
     })

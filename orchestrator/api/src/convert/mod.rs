@@ -28,6 +28,7 @@ pub mod mount;
 pub mod network;
 pub mod node;
 mod privileges;
+pub mod problem;
 pub mod registry;
 pub mod scalar;
 pub mod service;

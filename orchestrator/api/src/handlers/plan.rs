@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use orch_api_types::orch;
-use orch_core::control::{find_node, find_service, find_task};
+use orch_core::control::{find_node, find_service};
 use orch_core::health::is_on_lost_node;
 use orch_core::ids::{NodeId, ServiceId};
 use orch_core::objects::task::TaskOwner;
@@ -27,6 +27,7 @@ use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;
 use crate::handlers::net::ejections;
+use crate::handlers::problems::{self, Target};
 use crate::handlers::services;
 use crate::wire::extract::{JsonBody, Params};
 use crate::wire::version::ClientVersion;
@@ -46,21 +47,9 @@ pub async fn why(
     let usage = manager.usage().await;
     let state = usage.state().clone();
     let of = params.text("of");
-    let (service, only) = match find_service(&state, of) {
-        Ok(service) => (service, None),
-        Err(_) => {
-            let task = find_task(&state, of);
-            let task = task.map_err(|_| {
-                let words = format!("no such task or service: {of}");
-                ApiError::new(http::StatusCode::NOT_FOUND, words)
-            })?;
-            let id = task.service().ok_or_else(|| {
-                ApiError::bad_request(format!(
-                    "{of} is a standalone container, not a service task"
-                ))
-            })?;
-            (find_service(&state, id.as_str())?, Some(task))
-        }
+    let (service, only) = match problems::find(&state, caller.scope(), of)? {
+        Target::Service(service, only) => (service, only),
+        Target::Stack => return Ok(Json(problems::of_stack(&usage, of))),
     };
     caller.check_sees(of, &service.spec.labels)?;
     let mut tasks: Vec<&Task> = state
@@ -141,6 +130,8 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
         ejections: None,
         memory: Some(next_task(usage, service)),
         routes: https::routes(state, now(), |routed| routed.id == service.id),
+        problems: problems::of_service(state, service),
+        services: Vec::new(),
         is_job: service.runs_once(),
         lost_volumes: match exhausted.is_empty() {
             true => Vec::new(),

@@ -6,6 +6,7 @@ mod backup;
 mod cluster;
 mod host;
 mod https;
+mod problems;
 mod sheet;
 mod usage;
 mod volumes;
@@ -30,7 +31,7 @@ use crate::server::turns::Turns;
 use sheet::Sheet;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The routes at the address of the metrics.
 pub fn router(api: Api, token: Option<Token>) -> Router {
@@ -46,7 +47,8 @@ pub fn router(api: Api, token: Option<Token>) -> Router {
     }
 }
 
-async fn scrape(
+/// The metrics of this node.
+pub async fn scrape(
     State(api): State<Api>,
     turns: Turns,
     headers: HeaderMap,
@@ -60,6 +62,7 @@ async fn scrape(
     let _turn = turns.encoder().await;
     if let Some(usage) = usage {
         usage::describe(&usage, &mut sheet);
+        problems::describe(&usage, &mut sheet);
     }
     let mut registry = Registry::default();
     let help = "Time until the engine starts to respond to a request from orchd";

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use orch_core::objects::token::Scope;
+use orch_core::usage::Reports;
 use orchd_cluster::rpc::control::Control;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -30,6 +31,13 @@ pub struct Feed {
     /// JSON; empty at first.
     pub traffic: watch::Receiver<String>,
     _task: AbortOnDropHandle<()>,
+}
+
+/// The nodes' samples, and the parts of the view that show them.
+#[derive(Default)]
+struct Measured {
+    parts: View,
+    reports: Reports,
 }
 
 /// The feeds that are in use. Clones share them.
@@ -73,7 +81,7 @@ async fn follow(
     manager: &Control,
     recorded: &Recorded,
     scope: &Scope,
-    mut usage: watch::Receiver<Arc<View>>,
+    mut usage: watch::Receiver<Arc<Measured>>,
     views: watch::Sender<Arc<View>>,
 ) -> Option<()> {
     let (mut states, mut leadership) = (manager.manager().watch(), manager.manager().leadership());
@@ -88,14 +96,20 @@ async fn follow(
         let measured = Arc::clone(&usage.borrow_and_update());
         let scope = scope.clone();
         let making = move || {
-            let mut view = view::of(&state, &scope, leader, &orchd_node::host::name());
+            let mut view = view::of(
+                &state,
+                &measured.reports,
+                &scope,
+                leader,
+                &orchd_node::host::name(),
+            );
             view.extend(
                 journal
                     .lines()
                     .filter(|(_, line)| line.is_public || scope.has_stack(line.stack.as_deref()))
                     .map(|(number, line)| part("event", number, line)),
             );
-            view.extend(View::clone(&measured));
+            view.extend(measured.parts.clone());
             view
         };
         views.send_replace(Arc::new(tokio::task::spawn_blocking(making).await.ok()?));
@@ -115,10 +129,11 @@ async fn follow_usage(
     manager: &Control,
     recorded: &Recorded,
     scope: &Scope,
-    shown: watch::Sender<Arc<View>>,
+    shown: watch::Sender<Arc<Measured>>,
 ) {
     loop {
-        let (usage, began) = (summary_for(&manager.usage().await, scope), Instant::now());
+        let samples = manager.usage().await;
+        let (usage, began) = (summary_for(&samples, scope), Instant::now());
         let curves = Arc::clone(&recorded.curves.borrow());
         let nodes = usage.nodes.iter().map(|of| part("usage", &of.id, of));
         let services = usage.services.iter().map(|of| part("usage", &of.id, of));
@@ -129,8 +144,9 @@ async fn follow_usage(
             .chain(usage.services.iter().map(|of| &of.id));
         let curves = ids.filter_map(|id| Some(part("curve", id, curves.0.get(id)?)));
         let parts: View = nodes.chain(services).chain(curves).collect();
-        if parts != **shown.borrow() {
-            shown.send_replace(Arc::new(parts));
+        if parts != shown.borrow().parts {
+            let reports = samples.reports().clone();
+            shown.send_replace(Arc::new(Measured { parts, reports }));
         }
         tokio::time::sleep(USAGE_PAUSE.max(began.elapsed() * 10 * PAUSE_FACTOR)).await;
     }

@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::cluster_backup;
-use orch_core::control::{encryption_warnings, task_name};
+use orch_core::control::task_name;
 use orch_core::health::{Condition, Health};
 use orch_core::objects::node::{Availability, NodeState};
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::token::Scope;
 use orch_core::objects::{Node, Service, Task};
 use orch_core::orchestrate::cron::next_run;
+use orch_core::problems::{Kind, Problem, Subject, of_node};
 use orch_core::store::State;
+use orch_core::usage::Reports;
 use orchd_cluster::manager::now;
 use orchd_node::engine::labels::STACK;
 use serde_json::{Value, json};
 
+use super::problems::{Problems, reason};
 use crate::access::caller::stack_of_task;
 use crate::convert::scalar::millis;
 use crate::convert::words::{self, AVAILABILITIES, NODE_STATES, PROTOCOLS, ROLES};
@@ -25,14 +27,18 @@ use crate::convert::address;
 
 /// Tasks of a host that are shown.
 const TASKS: usize = 200;
-/// Troubled hosts that are named at the top.
-const WARNINGS: usize = 5;
 
 /// The parts of the page by their keys, each as JSON. A browser gets those that differ.
 pub type View = BTreeMap<String, String>;
 
 /// The parts for a state. `leader` is a raft id, and `manager` the name of this host.
-pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> View {
+pub fn of(
+    state: &State,
+    reports: &Reports,
+    scope: &Scope,
+    leader: Option<u64>,
+    manager: &str,
+) -> View {
     let services = state
         .services()
         .filter(|of| scope.has(&of.spec.labels))
@@ -42,42 +48,33 @@ pub fn of(state: &State, scope: &Scope, leader: Option<u64>, manager: &str) -> V
     if leader.is_none() {
         warnings.push("The swarm has no leader, so this view may be stale.".to_owned());
     }
-    let troubled = state
-        .nodes()
-        .filter_map(|node| Some((node.name(), trouble(node)?)));
-    warnings.extend(
-        troubled
-            .take(WARNINGS)
-            .map(|(host, why)| format!("Node {host}: {why}")),
-    );
-    warnings.extend(encryption_warnings(state).into_iter().take(WARNINGS));
-    let backups = cluster_backup::problem(state, now()).filter(|_| *scope == Scope::Cluster);
-    warnings.extend(backups.map(|problem| format!("Swarm backups: {problem}.")));
+    let problems = Problems::find(state, reports, scope);
+    let of_services = problems.worst(Subject::Service);
+    warnings.extend(problems.warnings());
     let mut addresses = Vec::from_iter(state.floating_ips().map(|ip| address::render(state, ip)));
     for address in &mut addresses {
         address
             .services
             .retain(|name| state.is_service_in(scope, name));
     }
-    let troubled = addresses
-        .iter()
-        .filter(|ip| !ip.problem.is_empty())
-        .take(WARNINGS);
-    warnings.extend(troubled.map(|ip| format!("Floating IP {}: {}", ip.address, ip.problem)));
-    warnings.extend(super::https::warnings(state, scope, now()).take(WARNINGS));
-    let (sentence, tone) = sentence(state, &services);
+    let headline = problems.headline(services.len());
+    let (sentence, tone) = headline.map_or_else(|| sentence(&services), |text| (text, "bad"));
     let tone = if leader.is_none() { "bad" } else { tone };
     let summary =
         json!({ "tone": tone, "sentence": sentence, "manager": manager, "warnings": warnings });
     let hosts = state.nodes().map(|node| {
         (
             format!("host/{}", node.id),
-            host(state, scope, node, leader),
+            host(state, scope, node, leader, reports),
         )
     });
-    let services = services
-        .iter()
-        .map(|(of, health)| (format!("service/{}", of.id), service(state, of, health)));
+    let services = services.iter().map(|(of, health)| {
+        let problem = of_services.get(of.spec.name.as_str()).copied();
+        (
+            format!("service/{}", of.id),
+            service(state, of, health, problem),
+        )
+    });
     let parts = [("summary".to_owned(), summary)]
         .into_iter()
         .chain(hosts)
@@ -106,48 +103,33 @@ fn floating_ip(ip: orch_api_types::orch::Address) -> (String, Value) {
     (format!("address/{}", ip.address), part)
 }
 
-/// The word and the tone of a condition, and what a sentence says about it.
-fn words_for(condition: Condition) -> (&'static str, &'static str, &'static str) {
+/// The word and the tone of a condition.
+fn words_for(condition: Condition) -> (&'static str, &'static str) {
     match condition {
-        Condition::Healthy => ("running", "good", "runs"),
-        Condition::Done => ("done", "good", "is done"),
-        Condition::Working => ("working", "good", "works"),
-        Condition::Stopped => ("stopped", "idle", "is stopped"),
-        Condition::Starting => ("starting", "busy", "is starting"),
-        Condition::Updating => ("updating", "busy", "is being updated"),
-        Condition::Paused => ("paused", "bad", "has a paused update"),
-        Condition::Degraded => ("degraded", "bad", "is missing tasks"),
-        Condition::Down => ("down", "bad", "is down"),
-        Condition::Failed => ("failed", "bad", "has failed"),
+        Condition::Healthy => ("running", "good"),
+        Condition::Done => ("done", "good"),
+        Condition::Working => ("working", "good"),
+        Condition::Stopped => ("stopped", "idle"),
+        Condition::Starting => ("starting", "busy"),
+        Condition::Updating => ("updating", "busy"),
+        Condition::Paused => ("paused", "bad"),
+        Condition::Degraded => ("degraded", "bad"),
+        Condition::Down => ("down", "bad"),
+        Condition::Failed => ("failed", "bad"),
     }
 }
 
-fn why(state: &State, service: &Service, health: &Health<'_>) -> Option<String> {
+/// What a service without a problem waits for.
+fn progress(service: &Service, health: &Health<'_>) -> Option<String> {
     let update = service
         .update_status
         .as_ref()
         .filter(|_| service.is_updating());
-    let update = update.map(|status| plain_error(&status.message, ""));
-    let why = health
+    let text = health
         .error
-        .map(|error| explain(state, service, error))
-        .or(update)
-        .filter(|why| !why.is_empty());
-    why.filter(|_| words_for(health.condition).1 != "good")
-}
-
-/// A task's error as `orchctl service ls` shows it, or the scheduler's with the unmet constraints.
-fn explain(state: &State, service: &Service, error: &str) -> String {
-    let task = &service.spec.task;
-    if !error.contains("scheduling constraints not satisfied") {
-        return plain_error(error, &task.container.image);
-    }
-    let constraints = &task.placement.constraints;
-    let unmet = constraints.iter().zip(&constraints.options().0);
-    let unmet = unmet
-        .filter(|(_, constraint)| state.nodes().any(|node| !constraint.holds(node)))
-        .map(|(expression, _)| expression.as_str());
-    format!("{error}: {}", unmet.collect::<Vec<_>>().join(", "))
+        .or(update.map(|status| status.message.as_str()))?;
+    (!text.is_empty() && words_for(health.condition).1 != "good")
+        .then(|| plain_error(text, &service.spec.task.container.image))
 }
 
 /// The next and the last run of a scheduled job.
@@ -167,23 +149,25 @@ fn schedule(state: &State, service: &Service, health: &Health<'_>) -> Option<Val
     Some(json!({ "next": next, "last": last, "success": success.map(millis) }))
 }
 
-/// Says whether all services run, and else which one does not and why.
-fn sentence(state: &State, services: &[(&Service, Health<'_>)]) -> (String, &'static str) {
+/// The headline while there is no problem.
+fn sentence(services: &[(&Service, Health<'_>)]) -> (String, &'static str) {
     let with = |tone: &'static str| {
         (services.iter()).filter(move |(_, health)| words_for(health.condition).1 == tone)
     };
-    for (tone, are) in [("bad", "have problems"), ("busy", "are changing")] {
-        let worst = with(tone).min_by_key(|(of, health)| (health.running > 0, &of.spec.name));
-        let Some((service, health)) = worst else {
-            continue;
+    let changing = with("busy").min_by_key(|(of, health)| (health.running > 0, &of.spec.name));
+    if let Some((service, health)) = changing {
+        let name = &service.spec.name;
+        let does = if health.condition == Condition::Updating {
+            "is being updated"
+        } else {
+            "is starting"
         };
-        let (name, does) = (&service.spec.name, words_for(health.condition).2);
-        let why = why(state, service, health).map_or(".".to_owned(), |why| format!(": {why}"));
-        let count = match with(tone).count() {
+        let why = progress(service, health).map_or(".".to_owned(), |why| format!(": {why}"));
+        let count = match with("busy").count() {
             1 => String::new(),
-            count => format!("{count} of {} services {are}. ", services.len()),
+            count => format!("{count} of {} services are changing. ", services.len()),
         };
-        return (format!("{count}{name} {does}{why}"), tone);
+        return (format!("{count}{name} {does}{why}"), "busy");
     }
     let sentence = match (with("good").count(), with("idle").count()) {
         (0, 0) => return ("There are no services yet.".to_owned(), "idle"),
@@ -196,9 +180,20 @@ fn sentence(state: &State, services: &[(&Service, Health<'_>)]) -> (String, &'st
     (sentence, "good")
 }
 
-fn service(state: &State, service: &Service, health: &Health<'_>) -> Value {
+fn service(
+    state: &State,
+    service: &Service,
+    health: &Health<'_>,
+    problem: Option<&Problem>,
+) -> Value {
     let spec = &service.spec;
-    let (word, tone, _) = words_for(health.condition);
+    let (word, tone) = match problem.map(|problem| problem.key.kind) {
+        Some(Kind::CrashLoop) => ("crashing", "bad"),
+        Some(Kind::Unhealthy) => ("unhealthy", "bad"),
+        Some(_) => (words_for(health.condition).0, "bad"),
+        None => words_for(health.condition),
+    };
+    let why = problem.map(|problem| reason(state, problem));
     let is_between_runs = service.runs.is_some() && health.condition == Condition::Done;
     let ports = service.endpoint.ports.iter().filter_map(|port| {
         let protocol = words::word(PROTOCOLS, port.protocol);
@@ -218,7 +213,7 @@ fn service(state: &State, service: &Service, health: &Health<'_>) -> Value {
         "wanted": health.wanted,
         "state": if is_between_runs { "scheduled" } else { word },
         "tone": tone,
-        "why": why(state, service, health),
+        "why": why.or_else(|| progress(service, health)),
         "schedule": schedule(state, service, health),
         "ports": ports.collect::<Vec<_>>(),
         "urls": super::https::urls(service),
@@ -232,24 +227,13 @@ fn state_of(node: &Node) -> &'static str {
     }
 }
 
-fn trouble(node: &Node) -> Option<String> {
-    if let Some(unfit) = node.current_fault() {
-        return Some(format!("{} ({})", state_of(node), unfit.cause));
-    }
-    if node.status.state != NodeState::Ready {
-        return Some(match node.status.message.as_str() {
-            "" => state_of(node).to_owned(),
-            message => format!("{} ({message})", state_of(node)),
-        });
-    }
-    let full_disk = node
-        .description
-        .as_ref()
-        .and_then(|host| host.full_disk.clone());
-    full_disk.or_else(|| node.certificate_refusal.clone())
-}
-
-fn host(state: &State, scope: &Scope, node: &Node, leader: Option<u64>) -> Value {
+fn host(
+    state: &State,
+    scope: &Scope,
+    node: &Node,
+    leader: Option<u64>,
+    reports: &Reports,
+) -> Value {
     let is_shown = |task: &&Task| {
         task.service().is_some()
             && scope.has_stack(stack_of_task(state, task))
@@ -275,7 +259,9 @@ fn host(state: &State, scope: &Scope, node: &Node, leader: Option<u64>) -> Value
         .manager
         .as_ref()
         .is_some_and(|manager| Some(manager.raft_id) == leader);
-    let trouble = trouble(node);
+    let trouble = of_node(node, reports)
+        .first()
+        .map(|problem| reason(state, problem));
     let tone = match (&trouble, node.spec.availability == Availability::Active) {
         (Some(_), _) => "bad",
         (None, true) => "good",
@@ -307,36 +293,24 @@ mod tests {
         let health = |(_, condition): &(&str, Condition)| Health {
             condition: *condition,
             wanted: 2,
-            running: u64::from(*condition != Condition::Down),
+            running: 1,
             starting: 0,
             waiting: 0,
-            error: Some("exit 1").filter(|_| words_for(*condition).1 == "bad"),
+            error: None,
             last_failure: None,
         };
         let all: Vec<_> = services.iter().zip(conditions.iter().map(health)).collect();
-        sentence(&State::default(), &all).0
+        sentence(&all).0
     }
 
     #[test]
-    fn sentence_names_the_worst_service_and_its_reason() {
-        use Condition::{Degraded, Done, Down, Healthy, Starting};
+    fn sentence_names_a_service_that_is_changing() {
+        use Condition::{Done, Healthy, Starting};
         assert_eq!(said(&[]), "There are no services yet.");
         assert_eq!(
             said(&[("a", Healthy), ("b", Done)]),
             "All 2 services are running."
         );
         assert_eq!(said(&[("a", Healthy), ("b", Starting)]), "b is starting.");
-        assert_eq!(said(&[("a", Starting), ("b", Down)]), "b is down: exit 1");
-        assert_eq!(
-            said(&[("a", Degraded), ("b", Down), ("c", Healthy)]),
-            "2 of 3 services have problems. b is down: exit 1"
-        );
-    }
-
-    #[test]
-    fn engine_error_is_shortened_and_escaped() {
-        let error = "failed to create shim task: exec: \"a\x1b\": executable file not found";
-        let shown = explain(&State::default(), &fixtures::service(1, "web"), error);
-        assert_eq!(shown, "command not found: a\\x1b");
     }
 }

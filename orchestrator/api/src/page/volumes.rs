@@ -3,8 +3,8 @@
 use orch_api_types::orch;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::token::Scope;
+use orch_core::problems::{self, Kind};
 use orch_core::store::State;
-use orch_core::volume_lifecycle::backup_deadline;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 
@@ -21,8 +21,16 @@ pub fn parts(state: &State, scope: &Scope) -> impl Iterator<Item = (String, Valu
 
 fn part(state: &State, volume: orch::Volume) -> Value {
     let record = state.volume(&volume.name);
-    let deadline = record.and_then(|record| backup_deadline(state, record));
-    let (word, tone, why) = if !volume.problem.is_empty() {
+    let problems = record.map(|record| problems::of_volume(state, record, now()));
+    let has = |kind| {
+        problems
+            .iter()
+            .flatten()
+            .any(|problem| problem.key.kind == kind)
+    };
+    let (word, tone, why) = if has(Kind::VolumeUnavailable)
+        || (has(Kind::VolumeMoveFailed) && volume.operation.is_none())
+    {
         ("blocked", "bad", volume.problem)
     } else if let Some(operation) = volume.operation {
         (
@@ -30,11 +38,11 @@ fn part(state: &State, volume: orch::Volume) -> Value {
             "busy",
             format!("{}: {}", operation.status, operation.progress),
         )
-    } else if !volume.backup_error.is_empty() {
+    } else if has(Kind::BackupFailed) {
         ("backup failed", "bad", volume.backup_error)
-    } else if deadline.is_some_and(|deadline| deadline < now()) {
+    } else if has(Kind::BackupOverdue) {
         ("backup overdue", "bad", String::new())
-    } else if !volume.retention_error.is_empty() {
+    } else if has(Kind::RetentionFailed) {
         ("retention failed", "bad", volume.retention_error)
     } else if volume.services.is_empty() {
         ("unused", "idle", String::new())

@@ -23,7 +23,7 @@ use crate::handlers::{
     tokens, usage, volumes,
 };
 use crate::handlers::{backup_schedule, bans, certificates, containers, https, prune};
-use crate::handlers::{failed_logs, stack_rights};
+use crate::handlers::{failed_logs, metrics, problems, receivers, stack_rights};
 use crate::page;
 use crate::peers::remote;
 
@@ -76,6 +76,7 @@ pub fn of_the_host() -> Router<Api> {
         .route("/orch/caller", get(tokens::caller))
         .route("/orch/doctor", get(system::doctor))
         .route("/orch/doctor/firewall", get(system::firewall))
+        .route("/orch/nodes/{id}/metrics", get(metrics::of_node))
         .route("/orch/net/drops", get(net::drops))
         .route("/orch/net/tables", get(net::tables).post(net::heal))
         .route("/orch/net/flows", get(net::flows))
@@ -157,6 +158,7 @@ pub fn of_the_cluster() -> Router<Api> {
         .route("/networks/{id}/connect", post(networks::connect))
         .route("/networks/{id}/disconnect", post(networks::connect))
         .merge(of_projects())
+        .merge(of_monitoring())
         .merge(addresses::routes())
         .merge(backup_schedule::routes())
         .merge(bans::routes())
@@ -167,6 +169,13 @@ pub fn of_the_cluster() -> Router<Api> {
         .merge(volumes::routes())
         .merge(files::routes(FileKind::Secret))
         .merge(files::routes(FileKind::Config))
+}
+
+/// Routes for problems, notifications and Prometheus.
+fn of_monitoring() -> Router<Api> {
+    receivers::routes()
+        .route("/orch/problems", get(problems::list))
+        .route("/orch/metrics/targets", get(metrics::targets))
 }
 
 /// Routes for `orchctl image` and `orchctl compose`.

@@ -6,11 +6,12 @@ use axum::routing::{get, post};
 
 use crate::context::Api;
 use crate::engine::execs;
-use crate::handlers::{audit as audit_log, failed_logs, net, remote_api, stack_volumes, volumes};
+use crate::handlers::{audit as audit_log, failed_logs, metrics, net, remote_api, stack_volumes, volumes};
 use crate::peers::{audit_copies, bulk, remote};
 
 pub fn router(api: Api) -> Router {
     let router = Router::new()
+        .route(metrics::NODE_PATH, get(crate::metrics::scrape))
         .route(net::traffic::PATH, get(net::traffic::report))
         .route(net::ejections::PATH, get(net::ejections::report))
         .route(net::policy::NODE_PATH, get(net::policy::observed))

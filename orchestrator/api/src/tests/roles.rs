@@ -134,12 +134,12 @@ fn lowest_role(route: &Route) -> Role {
     let objects = "(services|tasks|networks|secrets|configs|nodes)";
     if is(&format!(
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
-    )) || is("GET /orch/(ready|http/.*|certificates.*)")
+    )) || is("GET /orch/(ready|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)")
     {
         Role::Viewer
     } else if is(".* /orch/bans.*") {
         Role::Bouncer
-    } else if is(r".* /(swarm|orch/(swarm|api|tokens|audit))(/.*)?") {
+    } else if is(r".* /(swarm|orch/(swarm|api|tokens|audit|receivers))(/.*)?") {
         Role::Admin
     } else if is(concat!(
         r".* (/orch)?/(services|tasks|secrets|configs|exec|distribution)/.*|POST /networks/create|DELETE /networks/.*|.*/only",

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::receiver::{self, ReceiverCommand};
 use super::{
     AddressCommand, TokenCommand, VolumeCommand, features, floating, token, volume_lifecycle,
 };
@@ -70,6 +71,8 @@ pub enum Command {
     Token(TokenCommand),
     /// A change of the cluster's own backups.
     Backup(BackupCommand),
+    /// A change of the receivers of notifications.
+    Receiver(ReceiverCommand),
     /// A change of the bans.
     Ban(BanCommand),
     /// Sets or removes the label `orch.only`.
@@ -184,6 +187,7 @@ pub fn run(
         Command::Address(command) => floating::run(tx, command),
         Command::Http(command) => http::run(tx, command),
         Command::Token(command) => token::run(tx, command),
+        Command::Receiver(command) => receiver::run(tx, command),
         Command::Ban(command) => ban::run(tx, &command),
         Command::RestrictNetwork { id, only } => policy::restrict_network(tx, &id, only),
         Command::RemoveService(id) => remove_service(tx, &id),

@@ -154,6 +154,9 @@ const FEATURES: &[Feature] = &[
         matches!(command, Command::Backup(_))
     }),
     fifth(EXPOSE, |_, command| has_container_label(command, EXPOSE)),
+    fifth("sending notifications", |_, command| {
+        matches!(command, Command::Receiver(_))
+    }),
     fifth(HEALTH, |_, command| has_container_label(command, HEALTH)),
     fifth(OWN_NAMES, |_, command| {
         has_container_label(command, OWN_NAMES)
@@ -319,6 +322,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Http(_)
         | Command::Token(_)
         | Command::Backup(_)
+| Command::Receiver(_)
         | Command::Ban(_)
         | Command::RestrictNetwork { .. }
         | Command::RemoveService(_)

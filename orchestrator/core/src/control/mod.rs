@@ -27,6 +27,7 @@ mod network;
 mod node;
 mod policy;
 mod preflight;
+mod receiver;
 mod service;
 mod task;
 #[cfg(test)]
@@ -66,6 +67,7 @@ pub use node::{
 };
 pub use policy::only_warnings;
 pub use preflight::check_service;
+pub use receiver::{ReceiverCommand, check_receiver_name, find_receiver};
 pub use service::{
     create_service, give_credentials, is_unchanged, promotes_canary, rebalance, remove_service,
     rollback_service, run_service, service_warnings, spec_warnings, start_service, update_service,

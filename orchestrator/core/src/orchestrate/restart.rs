@@ -11,7 +11,7 @@ use super::slots::{Slot, should_restart};
 use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
 use crate::objects::task::RestartPolicy;
-use crate::objects::{Reason, Service, Task};
+use crate::objects::{Crashes, Reason, Service, Task};
 use crate::schedule;
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -59,7 +59,42 @@ pub(super) fn count(tx: &mut Tx<'_>, service: &Service, request: &Request) {
         tx.update_stats(&service.id, |stats| stats.oom_kills += 1);
     }
     if request.successor.is_some() && (task.has_exited() || task.is_unhealthy()) {
-        tx.update_stats(&service.id, |stats| stats.restarts += 1);
+        let now = tx.now();
+        tx.update_stats(&service.id, |stats| {
+            stats.restarts += 1;
+            if is_crash(&task) {
+                stats.crashes = Some(with_crash(stats.crashes, service, &task, now));
+            }
+        });
+    }
+}
+
+/// Workers exit with 0 on purpose after some work, or to run again after a long delay.
+fn is_crash(ended: &Task) -> bool {
+    let delay = ended.spec.restart.as_ref().and_then(|policy| policy.delay);
+    let uptime = ended
+        .running_since
+        .map(|start| ended.status.since.since(start));
+    ended.status.state != TaskState::Complete
+        || delay.max(uptime).unwrap_or_default() <= RestartPolicy::DEFAULT_DELAY
+}
+
+fn with_crash(known: Option<Crashes>, service: &Service, task: &Task, now: Timestamp) -> Crashes {
+    let spec_version = service.spec_version;
+    let known =
+        known.filter(|known| known.is_recent(now) && task.spec_version <= known.spec_version);
+    let (count, first, last) = match known {
+        None => (1, now, now),
+        Some(known) if task.meta.created_at < known.last && now < known.last + Crashes::BURST => {
+            (known.count, known.first, known.last)
+        }
+        Some(known) => (known.count + 1, known.first, now),
+    };
+    Crashes {
+        count,
+        first,
+        last,
+        spec_version,
     }
 }
 

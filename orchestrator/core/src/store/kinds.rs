@@ -20,8 +20,8 @@ use crate::ids::{ClusterId, CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId
 use crate::objects::artifact::Digest;
 use crate::objects::{
     Artifact, BackupSchedule, Ban, Certificate, ClaimKey, Cluster, FloatingIp, HostName,
-    HttpSettings, Meta, Network, Node, Operation, Service, ServiceStats, StoredFile, Task, Token,
-    Volume, VolumeClaim,
+    HttpSettings, Meta, Network, Node, Operation, Receiver, Service, ServiceStats, StoredFile,
+    Task, Token, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -160,6 +160,14 @@ stored_kinds! {
         table: certificates,
         get: certificate,
         changed: changed_certificates,
+    }
+    /// A receiver of notifications.
+    Receiver(Receiver) {
+        key: name as String,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: receivers,
+        get: receiver,
+        changed: changed_receivers,
     }
 }
 

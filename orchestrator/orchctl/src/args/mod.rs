@@ -20,6 +20,7 @@ mod image;
 mod net;
 mod network;
 mod node;
+mod notify;
 mod plan;
 mod policy;
 #[cfg(test)]
@@ -63,6 +64,7 @@ pub use network::{
 pub use node::{
     DrainOrder, MemberCommand, NodeAdd, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate,
 };
+pub use notify::NotifyCommand;
 pub use plan::{Plan, PlanCommand, PlanService};
 pub use policy::{BanCommand, PolicyCommand};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
@@ -180,7 +182,10 @@ pub enum Command {
     /// Print a login link for this manager's web UI
     #[command(name = "ui", alias = "page")]
     Page(Page),
-    /// Explain why a service's tasks are not running
+    /// Get a message when something breaks
+    #[command(subcommand)]
+    Notify(NotifyCommand),
+    /// List problems, or explain those of a stack, service or task
     Why(Why),
     /// Show how a change would affect tasks (dry run)
     Plan(Plan),

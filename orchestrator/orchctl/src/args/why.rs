@@ -8,7 +8,7 @@ pub struct Why {
     /// Format output using 'json' or a Go TEMPLATE
     #[arg(long, value_name = "FORMAT")]
     pub format: Option<String>,
-    /// A service or a task, by ID or name
-    #[arg(value_name = "SERVICE|TASK")]
-    pub target: String,
+    /// A stack, a task, or a service with or without its stack's prefix [default: the cluster]
+    #[arg(value_name = "STACK|SERVICE|TASK")]
+    pub target: Option<String>,
 }

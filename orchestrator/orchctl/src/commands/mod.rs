@@ -20,7 +20,7 @@ mod stack;
 mod system;
 mod volume;
 
-use cluster::{access, backup, backup_schedule, node, node_add, swarm, swarm_ca};
+use cluster::{access, backup, backup_schedule, node, node_add, notify, swarm, swarm_ca};
 use containers::{attach, cp, exec, stats, task};
 use networking::{address, ban, flows, net, network, policy};
 use services::{plan, rebalance, schedule, service, service_logs, why};
@@ -67,6 +67,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Cp(args) => cp::run(&client()?, &args).await,
         Command::Logs(args) => task::logs(&client()?, &args).await,
         Command::Stats(args) => stats::run(&client()?, &args).await,
+        Command::Notify(command) => notify::run(&client()?, command).await,
         Command::Page(args) => system::page(&client()?, &args).await,
         Command::Why(args) => why::run(&client()?, &args).await,
         Command::Plan(args) => plan::run(&client()?, args).await,

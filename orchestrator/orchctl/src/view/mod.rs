@@ -14,7 +14,7 @@ mod top;
 mod usage;
 mod volume;
 
-use cluster::{access, backup_schedule, doctor, info, node, node_pretty, swarm};
+use cluster::{access, backup_schedule, doctor, info, node, node_pretty, notify, swarm};
 use networking::{address, ban, flows, net, network, ports, trace};
 use services::{plan, project, schedule, service, service_pretty, stack, task, waiting};
 
@@ -38,7 +38,8 @@ pub use net::{DROPS, ENTRIES, MAPS, difference, drop_rows, entry_rows, map_rows}
 pub use network::{encrypt_command, network_listing, network_rows, plain_networks};
 pub use node::{NODES, node_rows};
 pub use node_pretty::node_pretty;
-pub use plan::{reasons, steps};
+pub use notify::{RECEIVERS, receiver_rows};
+pub use plan::{problems, reasons, stack_reasons, steps};
 pub use processes::processes;
 pub use project::{PROJECTS, REPLICAS, replica_row, task_error};
 pub use schedule::{local_time, schedule_summary};

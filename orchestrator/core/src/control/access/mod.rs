@@ -236,7 +236,10 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::SwitchEncryption { .. }
         | Command::UpdateNode { .. }
         | Command::RemoveNode { .. } => Role::Operator,
-        Command::UpdateCluster { .. } | Command::Token(_) | Command::Backup(_) => Role::Admin,
+        Command::UpdateCluster { .. }
+        | Command::Token(_)
+        | Command::Receiver(_)
+        | Command::Backup(_) => Role::Admin,
     }
 }
 
@@ -283,6 +286,7 @@ impl Deployer<'_> {
             Command::Volume(_)
             | Command::Rebalance(_)
             | Command::Backup(_)
+            | Command::Receiver(_)
             | Command::Ban(_)
             | Command::Address(_)
             | Command::Http(_)

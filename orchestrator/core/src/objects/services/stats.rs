@@ -1,5 +1,7 @@
 //! What the cluster remembers about the tasks of a service after they are gone.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ServiceId;
@@ -22,6 +24,9 @@ pub struct ServiceStats {
     pub oom_kills: u64,
     /// When a run of the job last completed all its tasks.
     pub last_success: Option<Timestamp>,
+    /// The last series of crashes. If an older leader loses it, the count starts again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crashes: Option<Crashes>,
 }
 
 impl ServiceStats {
@@ -34,6 +39,36 @@ impl ServiceStats {
             restarts: 0,
             oom_kills: 0,
             last_success: None,
+            crashes: None,
         }
+    }
+}
+
+/// Crashes of a service's tasks, each within ten minutes of the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crashes {
+    /// Their number. Replicas that crash together count once.
+    pub count: u64,
+    /// The time of the first one.
+    pub first: Timestamp,
+    /// The time of the last one that has counted.
+    pub last: Timestamp,
+    /// The service's `spec_version` at the last one. Tasks of later versions may have the fix.
+    pub spec_version: u64,
+}
+
+impl Crashes {
+    /// Crashes within this time may have one passing cause, such as a database that starts.
+    pub(crate) const BURST: Duration = Duration::from_mins(1);
+
+    /// Whether another crash would belong to this series.
+    pub(crate) fn is_recent(&self, now: Timestamp) -> bool {
+        // A follower's clock may be a little behind the leader's.
+        now.since(self.last).max(self.last.since(now)) < Duration::from_mins(10)
+    }
+
+    /// Whether the service keeps crashing.
+    pub(crate) fn is_loop(&self, now: Timestamp) -> bool {
+        self.count >= 3 && self.last.since(self.first) >= Self::BURST && self.is_recent(now)
     }
 }

@@ -5,5 +5,6 @@ pub(super) mod backup;
 pub(super) mod backup_schedule;
 pub(super) mod node;
 pub(super) mod node_add;
+pub(super) mod notify;
 pub(super) mod swarm;
 pub(super) mod swarm_ca;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use orch_api_types::orch::Reasons;
+use orch_api_types::orch::{Problem, Reasons};
 
 use crate::commands::{inspect::print_formatted, schedule};
 use crate::{
@@ -15,9 +15,12 @@ use crate::{
 
 /// `why`
 pub async fn run(client: &Client, args: &Why) -> Result<()> {
+    let Some(target) = &args.target else {
+        return list_problems(client, args.format.as_deref()).await;
+    };
     let text = client
         .get("/orch/why")
-        .query("of", &args.target)
+        .query("of", target)
         .query("ejections", "true")
         .text()
         .await?;
@@ -25,6 +28,9 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
         return print_formatted(&text, format);
     }
     let reasons: Reasons = decode(&text)?;
+    if !reasons.services.is_empty() {
+        return Ok(output::report(&view::stack_reasons(&reasons))?);
+    }
     let mut shown = view::reasons(&reasons, Timestamp::now());
     let below_headline = shown.find('\n').map_or(0, |end| end + 1);
     shown.insert_str(
@@ -32,6 +38,16 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
         &schedule::summary(client, &reasons.service).await?,
     );
     Ok(output::report(&shown)?)
+}
+
+async fn list_problems(client: &Client, format: Option<&str>) -> Result<()> {
+    let problems: Vec<Problem> = client.get_orch("/problems").json().await?;
+    let Some(format) = format else {
+        return Ok(output::report(&view::problems(&problems))?);
+    };
+    problems
+        .iter()
+        .try_for_each(|problem| print_formatted(&serde_json::to_string(problem)?, format))
 }
 
 /// Gives each running canary that is ejected an error. Only the nodes know that, so it is not in

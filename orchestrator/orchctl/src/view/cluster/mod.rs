@@ -6,4 +6,5 @@ pub(super) mod doctor;
 pub(super) mod info;
 pub(super) mod node;
 pub(super) mod node_pretty;
+pub(super) mod notify;
 pub(super) mod swarm;

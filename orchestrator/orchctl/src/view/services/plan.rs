@@ -1,7 +1,7 @@
 //! `why` and `plan`: tables for people.
 
 use jiff::Timestamp;
-use orch_api_types::orch::{Ejections, PlannedStep, Reasons, Stuck};
+use orch_api_types::orch::{Ejections, PlannedStep, Problem, Reasons, Stuck};
 use orch_api_types::text::short_list;
 
 use crate::format::{align, human_duration};
@@ -31,13 +31,18 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         ejections,
         memory,
         routes,
+        problems,
+        services: _,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
+    out.extend(problems.iter().map(problem_line));
     if let Some(failure) = canary_failure {
         out += &format!("the canary is failing: {failure}\n");
     }
     for note in canary.iter().chain(volume_switches).chain(lost_volumes) {
-        out += &format!("{note}\n");
+        if !out.contains(note) {
+            out += &format!("{note}\n");
+        }
     }
     if !exhausted.is_empty() {
         let verb = if *is_job { "run" } else { "update --force" };
@@ -67,6 +72,35 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
     out += &table("HOST\tTASKS\tANOTHER ONE", lines);
     out.extend(memory.as_ref().map(crate::view::usage::task_memory));
     out
+}
+
+fn problem_line(problem: &Problem) -> String {
+    format!("{}: {}\n", problem.severity, problem.sentence())
+}
+
+/// Each problem, with the command that shows more.
+pub fn problems(problems: &[Problem]) -> String {
+    if problems.is_empty() {
+        return "no problems\n".to_owned();
+    }
+    let entry = |problem: &Problem| format!("{}  see \"{}\"\n", problem_line(problem), problem.command);
+    problems.iter().map(entry).collect()
+}
+
+/// The problems and the services of a stack.
+pub fn stack_reasons(stack: &Reasons) -> String {
+    let rows = stack
+        .services
+        .iter()
+        .map(|service| format!("{}\t{}/{}", service.name, service.running, service.wanted));
+    format!(
+        "{}: {} of {} tasks run\n{}\n{}",
+        stack.service,
+        stack.running,
+        stack.wanted,
+        problems(&stack.problems),
+        table("SERVICE\tTASKS", rows)
+    )
 }
 
 fn table(heading: &str, lines: impl Iterator<Item = String>) -> String {

@@ -1,0 +1,132 @@
+//! Where the web UI shows problems: in the headline, as warnings, and beside their objects.
+
+use std::collections::BTreeMap;
+
+use orch_api_types::text::short_list;
+use orch_core::objects::token::Scope;
+use orch_core::problems::{self, Problem, Subject};
+use orch_core::store::State;
+use orch_core::usage::Reports;
+use orchd_cluster::manager::now;
+
+use crate::convert::problem::render;
+
+const MAX_WARNINGS: usize = 10;
+
+/// The problems that a login sees, the worst first.
+pub struct Problems<'a> {
+    state: &'a State,
+    all: Vec<Problem>,
+}
+
+impl<'a> Problems<'a> {
+    pub fn find(state: &'a State, reports: &Reports, scope: &Scope) -> Self {
+        let mut all = problems::all(state, reports, now());
+        all.retain(|problem| problem.is_in(scope));
+        Self { state, all }
+    }
+
+    fn about(&self, subject: Subject) -> impl DoubleEndedIterator<Item = &Problem> {
+        self.all
+            .iter()
+            .filter(move |problem| problem.key.kind.subject() == subject)
+    }
+
+    /// The worst problem of each object, by the object's name.
+    pub fn worst(&self, subject: Subject) -> BTreeMap<&str, &Problem> {
+        self.about(subject)
+            .rev()
+            .map(|problem| (problem.key.object.as_str(), problem))
+            .collect()
+    }
+
+    /// Services come first, then their data. Other problems are only warnings.
+    fn leading(&self) -> Option<&Problem> {
+        let subjects = [Subject::Service, Subject::Volume, Subject::SwarmBackup];
+        subjects
+            .into_iter()
+            .find_map(|subject| self.about(subject).next())
+    }
+
+    /// `services` is the number of all that the login sees.
+    pub fn headline(&self, services: usize) -> Option<String> {
+        let problem = self.leading()?;
+        let shown = render(self.state, problem);
+        let (name, predicate) = (&problem.key.object, problem.key.kind.predicate());
+        let summary = match self.worst(Subject::Service).len() {
+            0 => shown.summary,
+            1 => format!("{name} {predicate}"),
+            count => format!("{count} of {services} services have problems. {name} {predicate}"),
+        };
+        Some(sentence(&summary, &shown.detail))
+    }
+
+    /// What neither the headline nor a service's row has. Alike problems share a warning.
+    pub fn warnings(&self) -> Vec<String> {
+        let (leading, mut groups) = (self.leading(), BTreeMap::<_, Vec<&str>>::new());
+        for problem in self.all.iter().filter(|problem| Some(*problem) != leading) {
+            let kind = problem.key.kind;
+            if kind.subject() != Subject::Service {
+                let group = (kind.severity(), kind, render(self.state, problem).detail);
+                groups.entry(group).or_default().push(&problem.key.object);
+            }
+        }
+        let mut warnings = Vec::from_iter(groups.iter().take(MAX_WARNINGS).map(
+            |((_, kind, detail), objects)| sentence(&kind.summary(&short_list(objects)), detail),
+        ));
+        if let more @ 1.. = groups.len() - warnings.len() {
+            warnings.push(format!("{more} more: run \"orchctl why\"."));
+        }
+        warnings
+    }
+}
+
+fn sentence(summary: &str, detail: &str) -> String {
+    match detail {
+        "" => format!("{summary}."),
+        detail => format!("{summary}: {detail}"),
+    }
+}
+
+/// The text beside the problem's object.
+pub fn reason(state: &State, problem: &Problem) -> String {
+    let shown = render(state, problem);
+    match problem.key.kind.subject() == Subject::Service && !shown.detail.is_empty() {
+        true => shown.detail,
+        false => shown.sentence(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_core::problems::Kind;
+
+    use super::*;
+
+    #[test]
+    fn headline_has_the_worst_service_or_else_a_failed_backup() {
+        let all = vec![
+            Problem::new(Kind::ServiceDown, "b", "exit 1"),
+            Problem::new(Kind::CrashLoop, "a", ""),
+            Problem::new(Kind::CrashLoop, "b", ""),
+            Problem::new(Kind::BackupFailed, "data", ""),
+        ];
+        let mut problems = Problems {
+            state: &State::default(),
+            all,
+        };
+        let backup = "Volume data has a failed backup.";
+        assert_eq!(
+            problems.headline(3).unwrap(),
+            "2 of 3 services have problems. b is down: exit 1"
+        );
+        assert_eq!(
+            problems.worst(Subject::Service)["b"].key.kind,
+            Kind::ServiceDown
+        );
+        assert_eq!(problems.warnings(), [backup]);
+        problems.all.drain(..3);
+        assert_eq!(problems.headline(3).unwrap(), backup);
+        assert!(problems.warnings().is_empty());
+    }
+}

@@ -1,0 +1,186 @@
+//! The kinds of problems, and what identifies one. [`crate::problems`] finds them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// What is wrong. The names are stored, and users see them in metrics and notifications.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "`Kind::describe` has the words for each")]
+pub enum Kind {
+    ServiceDown,
+    TasksMissing,
+    JobFailed,
+    CrashLoop,
+    Unhealthy,
+    UpdatePaused,
+    VolumeSwitched,
+    JobRunSkipped,
+    NodeNotReady,
+    NodeUnfit,
+    NodeDiskFull,
+    NodeDiskFilling,
+    CertificateNotRenewed,
+    EncryptionFault,
+    VolumeUnavailable,
+    VolumeMoveFailed,
+    BackupFailed,
+    BackupOverdue,
+    RetentionFailed,
+    SwarmBackupOverdue,
+    SwarmBackupFailed,
+    FloatingIpFailing,
+    HttpRouteProblem,
+    HttpCertificateFailing,
+    HttpCertificateExpiring,
+    TokenExpiring,
+    TokenExpired,
+    ReceiverFailing,
+    Test,
+}
+
+/// The type of object that has a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "they are the objects of the same names")]
+pub enum Subject {
+    Service,
+    Node,
+    Volume,
+    SwarmBackup,
+    FloatingIp,
+    Route,
+    Certificate,
+    Token,
+    Receiver,
+}
+
+/// How urgent a problem is, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients are not served, or data is at risk.
+    Critical,
+    /// Everything else.
+    Warning,
+}
+
+impl Severity {
+    /// Its name for users.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+impl Kind {
+    #[rustfmt::skip]
+    fn describe(self) -> (Subject, Severity, &'static str) {
+        use Severity::{Critical, Warning};
+        use Subject::{
+            Certificate, FloatingIp, Node, Receiver, Route, Service, SwarmBackup, Token, Volume,
+        };
+        match self {
+            Self::ServiceDown => (Service, Critical, "is down"),
+            Self::TasksMissing => (Service, Warning, "is missing tasks"),
+            Self::JobFailed => (Service, Warning, "has failed"),
+            Self::CrashLoop => (Service, Warning, "keeps crashing"),
+            Self::Unhealthy => (Service, Warning, "fails its health check"),
+            Self::UpdatePaused => (Service, Warning, "has a paused update"),
+            Self::VolumeSwitched => (Service, Critical, "runs without its data"),
+            Self::JobRunSkipped => (Service, Warning, "has skipped a run"),
+            Self::NodeNotReady => (Node, Warning, "is not ready"),
+            Self::NodeUnfit => (Node, Warning, "cannot run tasks"),
+            Self::NodeDiskFull => (Node, Critical, "has a full disk"),
+            Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
+            Self::CertificateNotRenewed => (Node, Warning, "cannot renew its certificate"),
+            Self::EncryptionFault => (Node, Warning, "has an encryption fault"),
+            Self::VolumeUnavailable => (Volume, Critical, "is unavailable"),
+            Self::VolumeMoveFailed => (Volume, Warning, "cannot be moved"),
+            Self::BackupFailed => (Volume, Warning, "has a failed backup"),
+            Self::BackupOverdue => (Volume, Critical, "is overdue for a backup"),
+            Self::RetentionFailed => (Volume, Warning, "has old backups that cannot be removed"),
+            Self::SwarmBackupOverdue => (SwarmBackup, Critical, "is overdue"),
+            Self::SwarmBackupFailed => (SwarmBackup, Warning, "has a problem"),
+            Self::FloatingIpFailing => (FloatingIp, Critical, "cannot be announced"),
+            Self::HttpRouteProblem => (Route, Warning, "has a problem"),
+            Self::HttpCertificateFailing => (Certificate, Warning, "cannot be issued or renewed"),
+            Self::HttpCertificateExpiring => (Certificate, Critical, "has less than 3 days left"),
+            Self::TokenExpiring => (Token, Warning, "expires soon"),
+            Self::TokenExpired => (Token, Warning, "has expired"),
+            Self::ReceiverFailing => (Receiver, Warning, "gets no notifications"),
+            Self::Test => (Receiver, Warning, "works. This is a test"),
+        }
+    }
+
+    /// The type of its object.
+    pub fn subject(self) -> Subject {
+        self.describe().0
+    }
+
+    /// How urgent it is.
+    pub fn severity(self) -> Severity {
+        self.describe().1
+    }
+
+    /// What a sentence says after the object's name.
+    pub fn predicate(self) -> &'static str {
+        self.describe().2
+    }
+
+    /// A sentence without a period. It quotes no error.
+    pub fn summary(self, object: &str) -> String {
+        let noun = match self.subject() {
+            Subject::Service => "Service",
+            Subject::Node => "Node",
+            Subject::Volume => "Volume",
+            Subject::SwarmBackup => "The backup of the",
+            Subject::FloatingIp => "Floating IP",
+            Subject::Route => "HTTPS for",
+            Subject::Certificate => "The certificate of",
+            Subject::Token => "Token",
+            Subject::Receiver => "Receiver",
+        };
+        format!("{noun} {object} {}", self.predicate())
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// What stays the same while a problem lasts.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProblemKey {
+    /// What is wrong.
+    pub kind: Kind,
+    /// The name of the object.
+    pub object: String,
+    /// The stack of the object.
+    pub stack: Option<String>,
+}
+
+impl ProblemKey {
+    /// The command that shows more.
+    pub fn command(&self) -> String {
+        let object = &self.object;
+        match self.kind.subject() {
+            Subject::Service => format!("orchctl why {object}"),
+            Subject::Node => "orchctl node ls".to_owned(),
+            Subject::Volume => format!("orchctl volume inspect {object}"),
+            Subject::SwarmBackup => "orchctl swarm backup-schedule show".to_owned(),
+            Subject::FloatingIp => "orchctl address ls".to_owned(),
+            Subject::Route => "orchctl http ls".to_owned(),
+            Subject::Certificate => "orchctl certificate ls".to_owned(),
+            Subject::Token => "orchctl token ls".to_owned(),
+            Subject::Receiver => "orchctl notify ls".to_owned(),
+        }
+    }
+
+    /// Whether it is about this object.
+    pub fn is_about(&self, subject: Subject, object: &str) -> bool {
+        self.kind.subject() == subject && self.object == object
+    }
+}

@@ -1,0 +1,121 @@
+//! The problems of nodes, networking, HTTPS, tokens and the cluster's own backups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Kind, Problem};
+use crate::control::encryption_faults;
+use crate::http::{certificates, status};
+use crate::objects::node::{Availability, NodeState};
+use crate::objects::token::stack_of;
+use crate::objects::{Node, Token};
+use crate::store::State;
+use crate::time::Timestamp;
+use crate::usage::Reports;
+use crate::{cluster_backup, floating};
+
+const DAY: Duration = Duration::from_hours(24);
+const FILLING_PERCENT: u64 = 90;
+
+/// The problems of a node, without those of its encrypted tunnel.
+pub fn of_node(node: &Node, reports: &Reports) -> Vec<Problem> {
+    let name = node.name();
+    let outage = match node.current_fault() {
+        Some(unfit) => Some(Problem::new(Kind::NodeUnfit, name, &unfit.cause)),
+        None if node.status.state == NodeState::Ready => None,
+        None => Some(Problem::new(Kind::NodeNotReady, name, &node.status.message)),
+    };
+    // A drained node is probably being maintained.
+    let minutes = if node.spec.availability == Availability::Drain {
+        30
+    } else {
+        1
+    };
+    let refusal = node.certificate_refusal.as_ref();
+    let found = [
+        outage.map(|outage| outage.after_minutes(minutes)),
+        of_disk(node, reports),
+        refusal.map(|refusal| Problem::new(Kind::CertificateNotRenewed, name, refusal)),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+fn of_disk(node: &Node, reports: &Reports) -> Option<Problem> {
+    if let Some(shortage) = &node.description.as_ref()?.full_disk {
+        return Some(Problem::new(Kind::NodeDiskFull, node.name(), shortage));
+    }
+    let disk = reports.get(&node.id)?.sample.disk?;
+    let percent = disk.used.saturating_mul(100).checked_div(disk.total)?;
+    (percent >= FILLING_PERCENT).then(|| {
+        let detail = format!("{percent}% used; see \"docker system df\" there");
+        Problem::new(Kind::NodeDiskFilling, node.name(), detail).after_minutes(5)
+    })
+}
+
+pub(super) fn of_networking(state: &State) -> impl Iterator<Item = Problem> {
+    let tunnels = encryption_faults(state).into_iter().map(|(node, fault)| {
+        Problem::new(Kind::EncryptionFault, node.name(), fault).after_minutes(5)
+    });
+    tunnels.chain(state.floating_ips().filter_map(|ip| {
+        let detail = floating::problem(state, ip)?;
+        Some(Problem::new(
+            Kind::FloatingIpFailing,
+            ip.address.to_string(),
+            detail,
+        ))
+    }))
+}
+
+/// A new proxy has to pull its image, and a new name may not resolve yet, so these have more grace.
+pub(super) fn of_https(state: &State, now: Timestamp) -> Vec<Problem> {
+    let (mut found, mut covered) = (Vec::new(), BTreeSet::new());
+    for status in status::routes(state, now) {
+        if let Some(detail) = status.problem {
+            let (location, spec) = (
+                status.route.location.to_string(),
+                &status.route.service.spec,
+            );
+            let problem = Problem::new(Kind::HttpRouteProblem, location, detail);
+            found.push(problem.in_stack(stack_of(&spec.labels)).after_minutes(5));
+            covered.extend(status.certificate.map(|certificate| &certificate.name));
+        }
+    }
+    found.extend(certificates::wanted(state).into_iter().filter_map(|certificate| {
+        let detail = status::certificate_problem(state, certificate, now)?;
+        let kind = match &certificate.issued {
+            Some(issued) if issued.leaf.not_after < now + 3 * DAY => Kind::HttpCertificateExpiring,
+            _ if covered.contains(&certificate.name) => return None,
+            _ => Kind::HttpCertificateFailing,
+        };
+        Some(Problem::new(kind, certificate.name.as_str(), detail).after_minutes(5))
+    }));
+    found
+}
+
+pub(super) fn of_backups(state: &State, now: Timestamp) -> Option<Problem> {
+    let detail = cluster_backup::problem(state, now)?;
+    let is_overdue = cluster_backup::deadline(state).is_some_and(|deadline| deadline < now);
+    Some(match is_overdue {
+        true => Problem::new(Kind::SwarmBackupOverdue, "swarm", detail),
+        false => Problem::new(Kind::SwarmBackupFailed, "swarm", detail).at_once(),
+    })
+}
+
+/// A token for a week or less is meant to expire.
+pub(super) fn of_token(token: &Token, now: Timestamp) -> Option<Problem> {
+    let expiry = token.expires_at?;
+    let lifetime = expiry.since(token.meta.created_at);
+    if lifetime <= 7 * DAY || now < expiry.before((14 * DAY).min(lifetime / 4)) {
+        return None;
+    }
+    let kind = if token.is_expired(now) {
+        Kind::TokenExpired
+    } else {
+        Kind::TokenExpiring
+    };
+    let (name, time) = (&token.name, expiry.to_utc_text());
+    let detail = format!(
+        "valid until {time}; run \"orchctl token update --expires 90d {name}\", or remove it"
+    );
+    Some(Problem::new(kind, name, detail).at_once())
+}

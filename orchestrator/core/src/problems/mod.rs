@@ -1,0 +1,98 @@
+//! The one definition of a problem, for the web UI, `why`, the metrics and notifications.
+//!
+//! Problems are a function of the state, the nodes' samples and the time. Deployments, drains and
+//! canaries that go as planned have none.
+
+mod cluster;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use crate::objects::problem::{Kind, ProblemKey, Severity, Subject};
+use crate::objects::token::Scope;
+use crate::store::State;
+use crate::time::Timestamp;
+use crate::usage::Reports;
+pub use cluster::of_node;
+pub use service::{of_service, of_volume};
+
+/// Something that needs a person.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// What is wrong with which object.
+    pub key: ProblemKey,
+    /// The cause and the way out, as far as orchd knows them. Never a task's output.
+    pub detail: String,
+    /// The error of a task's status. The engine may have quoted its spec in it.
+    pub task_error: Option<String>,
+    /// How long it may last without a notification, because it may pass by itself.
+    pub grace: Duration,
+}
+
+impl Problem {
+    /// A problem outside of stacks, with a minute of grace.
+    pub fn new(kind: Kind, object: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self {
+            key: ProblemKey {
+                kind,
+                object: object.into(),
+                stack: None,
+            },
+            detail: detail.into(),
+            task_error: None,
+            grace: Duration::from_mins(1),
+        }
+    }
+
+    fn after_minutes(mut self, minutes: u64) -> Self {
+        self.grace = Duration::from_mins(minutes);
+        self
+    }
+
+    fn at_once(self) -> Self {
+        self.after_minutes(0)
+    }
+
+    fn in_stack(mut self, stack: Option<&str>) -> Self {
+        self.key.stack = stack.map(str::to_owned);
+        self
+    }
+
+    /// Whether a caller sees it. Everybody sees nodes and floating IPs.
+    pub fn is_in(&self, scope: &Scope) -> bool {
+        matches!(self.key.kind.subject(), Subject::Node | Subject::FloatingIp)
+            || scope.has_stack(self.key.stack.as_deref())
+    }
+}
+
+/// All problems of a cluster, the critical ones first. No two have the same key.
+pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
+    let mut all = Vec::from_iter(
+        state
+            .services()
+            .flat_map(|service| of_service(state, service, now)),
+    );
+    all.extend(
+        state
+            .volumes()
+            .flat_map(|volume| of_volume(state, volume, now)),
+    );
+    all.extend(state.nodes().flat_map(|node| of_node(node, reports)));
+    all.extend(cluster::of_networking(state));
+    all.extend(cluster::of_https(state, now));
+    all.extend(cluster::of_backups(state, now));
+    all.extend(
+        state
+            .tokens()
+            .filter_map(|token| cluster::of_token(token, now)),
+    );
+    all.extend(state.receivers().filter_map(|receiver| {
+        let error = receiver.delivery.error.as_ref()?;
+        Some(Problem::new(Kind::ReceiverFailing, &receiver.name, error).after_minutes(5))
+    }));
+    all.sort_by_cached_key(|problem| (problem.key.kind.severity(), problem.key.clone()));
+    all.dedup_by(|one, other| one.key == other.key);
+    all
+}

@@ -1,0 +1,176 @@
+//! The problems of services and their volumes.
+
+use std::collections::BTreeSet;
+
+use super::{Kind, Problem};
+use crate::health::{Condition, Health, is_on_lost_node};
+use crate::objects::options::volumes::Policy;
+use crate::objects::token::stack_of;
+use crate::objects::{Cause, Check, Hindrance, Service, Task, Volume};
+use crate::orchestrate::hindrance;
+use crate::store::State;
+use crate::time::Timestamp;
+use crate::volume_binding::{describe_switch, switches, unavailability};
+use crate::volume_lifecycle::backup_deadline;
+
+/// The problems of a service, without those of its volumes and routes.
+pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
+    let name = &service.spec.name;
+    let is_unhealthy = live_tasks(state, service).any(|task| {
+        let check = task
+            .status
+            .container
+            .as_ref()
+            .and_then(|container| container.check);
+        check == Some(Check::Unhealthy) && !is_on_lost_node(state, task)
+    });
+    let switch = switches(state, service).find_map(|claim| describe_switch(claim));
+    let found = [
+        of_condition(state, service),
+        crash_loop(state, service, now),
+        is_unhealthy.then(|| Problem::new(Kind::Unhealthy, name, "")),
+        switch.map(|switch| Problem::new(Kind::VolumeSwitched, name, switch).at_once()),
+        skipped_run(service),
+    ];
+    let stack = stack_of(&service.spec.labels);
+    found
+        .into_iter()
+        .flatten()
+        .map(|problem| problem.in_stack(stack))
+        .collect()
+}
+
+fn live_tasks<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let tasks = state.tasks_of(Some(&service.id)).map(AsRef::as_ref);
+    tasks.filter(|task| task.is_wanted() && !task.status.state.is_terminal())
+}
+
+fn of_condition(state: &State, service: &Service) -> Option<Problem> {
+    let (name, health) = (&service.spec.name, Health::of(state, service));
+    let mut problem = match health.condition {
+        Condition::Down => Problem::new(Kind::ServiceDown, name, ""),
+        Condition::Degraded => Problem::new(Kind::TasksMissing, name, ""),
+        Condition::Failed => Problem::new(Kind::JobFailed, name, "").at_once(),
+        Condition::Paused => {
+            let message = &service.update_status.as_ref()?.message;
+            return Some(Problem::new(Kind::UpdatePaused, name, message));
+        }
+        Condition::Healthy
+        | Condition::Starting
+        | Condition::Updating
+        | Condition::Stopped
+        | Condition::Working
+        | Condition::Done => return None,
+    };
+    match obstacle(state, service) {
+        Some(obstacle) => problem.detail = obstacle,
+        None => problem.task_error = health.error.map(str::to_owned),
+    }
+    Some(problem)
+}
+
+/// What the tasks wait for, with the ways out.
+fn obstacle(state: &State, service: &Service) -> Option<String> {
+    let of_volume = state.volumes_of(&service.id).find_map(|volume| {
+        Some(format!(
+            "volume {}: {}",
+            volume.name,
+            why_unavailable(state, volume)?
+        ))
+    });
+    let of_task = |task: &Task| match task.status.cause {
+        _ if is_on_lost_node(state, task) => hindrance(state, task),
+        Some(Cause::Unschedulable) => Some(with_unmet_constraints(state, task)),
+        Some(Cause::WaitsForVolume | Cause::WaitsForRecovery) => Some(task.status.error.clone()),
+        Some(_) | None => None,
+    };
+    of_volume.or_else(|| live_tasks(state, service).find_map(of_task))
+}
+
+fn with_unmet_constraints(state: &State, task: &Task) -> String {
+    let constraints = &task.spec.placement.constraints;
+    let unmet = (constraints.iter().zip(&constraints.options().0))
+        .filter(|(_, constraint)| state.nodes().any(|node| !constraint.holds(node)))
+        .map(|(expression, _)| expression.as_str());
+    match Vec::from_iter(unmet).join(", ").as_str() {
+        "" => task.status.error.clone(),
+        unmet => format!("{}: {unmet}", task.status.error),
+    }
+}
+
+/// It holds also while all tasks are up, until an update has replaced them.
+fn crash_loop(state: &State, service: &Service, now: Timestamp) -> Option<Problem> {
+    let crashes = state
+        .stats_of(&service.id)?
+        .crashes
+        .filter(|crashes| crashes.is_loop(now))?;
+    live_tasks(state, service).find(|task| task.spec_version <= crashes.spec_version)?;
+    let failed = state
+        .tasks_of(Some(&service.id))
+        .filter(|task| task.has_failed());
+    let latest = failed.max_by_key(|task| task.status.since);
+    let detail = format!(
+        "{} times since {}",
+        crashes.count,
+        crashes.first.to_utc_text()
+    );
+    Some(Problem {
+        task_error: latest.map(|task| task.status.error.clone()),
+        ..Problem::new(Kind::CrashLoop, &service.spec.name, detail).at_once()
+    })
+}
+
+fn skipped_run(service: &Service) -> Option<Problem> {
+    let detail = match service.runs.as_ref()?.left_out.as_ref()?.why {
+        Hindrance::Overlap => "the run before it had not ended",
+        Hindrance::NoLeader => "the swarm had no leader",
+        Hindrance::NoHost => "no node could run it",
+    };
+    Some(Problem::new(Kind::JobRunSkipped, &service.spec.name, detail).after_minutes(15))
+}
+
+/// With `prefer`, tasks start without the data instead of waiting for it.
+fn why_unavailable(state: &State, volume: &Volume) -> Option<String> {
+    unavailability(state, volume).filter(|_| volume.policy != Policy::Prefer)
+}
+
+/// The problems of a volume. The errors of operations are left out: they quote other programs.
+pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem> {
+    let new = |kind| Problem::new(kind, &volume.name, "");
+    let backups = &volume.backups;
+    let is_overdue = backup_deadline(state, volume).is_some_and(|deadline| deadline < now);
+    // A move that a user has canceled has no time for its next attempt.
+    let has_failed_move = volume
+        .retry
+        .as_ref()
+        .is_some_and(|retry| retry.at.is_some());
+    let found = [
+        why_unavailable(state, volume)
+            .map(|why| Problem::new(Kind::VolumeUnavailable, &volume.name, why)),
+        has_failed_move.then(|| new(Kind::VolumeMoveFailed).after_minutes(5)),
+        backups
+            .error
+            .is_some()
+            .then(|| new(Kind::BackupFailed).at_once()),
+        is_overdue.then(|| new(Kind::BackupOverdue)),
+        backups
+            .retention_error
+            .is_some()
+            .then(|| new(Kind::RetentionFailed).at_once()),
+    ];
+    let users = volume
+        .users
+        .iter()
+        .filter_map(|user| state.service(&user.service));
+    let stacks = BTreeSet::from_iter(users.map(|service| stack_of(&service.spec.labels)));
+    let stack = stacks
+        .first()
+        .copied()
+        .flatten()
+        .filter(|_| stacks.len() == 1);
+    found
+        .into_iter()
+        .flatten()
+        .map(|problem| problem.in_stack(stack))
+        .collect()
+}
