@@ -40,6 +40,7 @@ mod metrics;
 mod modes;
 mod monitoring;
 mod names;
+mod notifications;
 mod observability;
 mod page;
 mod policy;

@@ -63,7 +63,7 @@ enum Kind {
     Image,
     Certificate,
     Middleware,
-Receiver,
+    Receiver,
 }
 
 impl Kind {
@@ -73,7 +73,7 @@ impl Kind {
             (_, "SERVICE=REPLICAS") => Self::Scaled,
             (_, "TASK") => Self::Task,
             (_, "STACK|SERVICE|TASK") => Self::Service,
-(_, "RECEIVER") => Self::Receiver,
+            (_, "RECEIVER") => Self::Receiver,
             (_, "NODE") => Self::Node,
             (_, "NETWORK") => Self::Network,
             ("secret", "NAME") | (_, "SECRET") => Self::Secret,
@@ -113,7 +113,7 @@ impl Kind {
             Self::Secret => words("/secrets", &named),
             Self::Config => words("/configs", &named),
             Self::Volume => words("/orch/volumes", &named),
-Self::Receiver => words("/orch/receivers", &named),
+            Self::Receiver => words("/orch/receivers", &named),
             Self::Token => words("/orch/tokens", &named),
             Self::Certificate => words("/orch/certificates", &named),
             Self::Middleware => words("/orch/http/middlewares", &named),

@@ -68,18 +68,22 @@ tests:
       - {alertname: OrchdTasksMissing, eval_time: 20m, exp_alerts: []}
       - {alertname: OrchdServiceDown, eval_time: 15m, exp_alerts: []}
 
-  - name: failures under two leaders add up to a crash loop, and a single failure is none
+  - name: a crash loop has its own alert, and other problems share one
     interval: 1m
     input_series:
-      - series: 'orchd_service_last_failure_timestamp_seconds{job="orchd", instance="n1", service="web"}'
-        values: 0 50 110 stale
-      - series: 'orchd_service_last_failure_timestamp_seconds{job="orchd", instance="n2", service="web"}'
-        values: _x4 230 290 350x30
-      - series: 'orchd_service_last_failure_timestamp_seconds{job="orchd", instance="n1", service="db"}'
-        values: 0x2 stale
-      - series: 'orchd_service_last_failure_timestamp_seconds{job="orchd", instance="n2", service="db"}'
-        values: _x4 200x30
+      - series: 'orchd_problem{job="orchd", instance="n1", kind="CrashLoop", object="web"}'
+        values: _x6 1x8 stale
+      - series: 'orchd_problem{job="orchd", instance="n1", kind="TokenExpiring", object="ci"}'
+        values: 1x30
     alert_rule_test:
+      - {alertname: OrchdProblem, eval_time: 4m, exp_alerts: []}
+      - alertname: OrchdProblem
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {job: orchd, kind: TokenExpiring, object: ci, severity: warning}
+            exp_annotations:
+              summary: ci has the problem TokenExpiring.
+              description: Run `orchctl why` on a manager to see the reason.
       - {alertname: OrchdCrashLoop, eval_time: 5m, exp_alerts: []}
       - alertname: OrchdCrashLoop
         eval_time: 6m
@@ -428,8 +432,7 @@ tests:
               summary: >-
                 Prometheus gets no metrics from a leader, so no alert about services can fire.
               description: >-
-                Run `orchctl node ls` on a manager to find the leader. Every manager needs the
-                option --metrics-addr, and must be a target of Prometheus.
+                Run `orchctl node ls` on a manager to find the leader. It must be a target of Prometheus.
 
   - name: cluster metrics are missing if there is no target at all
     interval: 1m
@@ -445,8 +448,7 @@ tests:
               summary: >-
                 Prometheus gets no metrics from a leader, so no alert about services can fire.
               description: >-
-                Run `orchctl node ls` on a manager to find the leader. Every manager needs the
-                option --metrics-addr, and must be a target of Prometheus.
+                Run `orchctl node ls` on a manager to find the leader. It must be a target of Prometheus.
 
   - name: objects without series are reported by their kind
     interval: 1m

@@ -68,8 +68,8 @@ fn every_alert_has_a_rule_test_in_which_it_fires_and_one_in_which_it_is_silent()
 }
 
 #[test]
-fn guide_explains_every_alert() -> Result<()> {
-    assert_eq!(found(r"\| `(Orchd\w+)`", &guide()?)?, alerts()?);
+fn guide_lists_every_alert() -> Result<()> {
+    assert_eq!(found(r"`(Orchd\w+)`", &guide()?)?, alerts()?);
     Ok(())
 }
 

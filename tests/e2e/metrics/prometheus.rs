@@ -65,18 +65,26 @@ impl Prometheus {
         soon("Prometheus finds and scrapes both hosts", scrapes_both)?;
         soon("it finds tasks as a viewer", finds_tasks_as_viewer)?;
         soon("every metric that is named exists", has_named_metrics)?;
+        soon("the leader lists problems", || {
+            has_data(r#"orchd_problem{kind="ServiceDown", object="stuck"}"#)
+        })?;
+        soon("a worker's series are its own", || {
+            has_data(r#"swarm_node_manager{instance="n2"} == 0"#)
+        })?;
         soon("every rule is evaluated", evaluates_rules)?;
         soon("every query of the dashboard has data", answers_dashboard)
     }
 }
 
-/// Two more jobs, which find tasks with a viewer's token and through the socket that tasks get.
+/// Makes the files that the configuration names. Returns two more jobs, which find tasks with the
+/// viewer's token and through the socket that tasks get.
 fn discovery_as_viewer(access: &Access, manager: Host) -> Result<String> {
     let orchctl = |words| lab::orchctl(manager).words(words).ok();
     orchctl("api enable")?;
     let ca = access.file("api-ca.pem");
     fs::write(&ca, orchctl("api ca")?)?;
     let token = orchctl("token create prometheus --role viewer")?;
+    fs::write(access.file("token"), &token)?;
     let socket = manager
         .socket(Daemon::Orchd)
         .with_file_name("roles/viewer.sock");

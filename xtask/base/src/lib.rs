@@ -9,6 +9,7 @@ pub mod compose;
 pub mod ebpf;
 pub mod engines;
 pub mod interrupt;
+pub mod ntfy;
 pub mod package;
 pub mod phase;
 pub mod restic;

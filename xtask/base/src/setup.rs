@@ -73,6 +73,12 @@ const SDK: &[Need] = &[
     program("prometheus", &["prometheus"]),
 ];
 
+/// Needed by tests: a receiver of notifications.
+const ALERTS: &[Need] = &[program(
+    "prometheus-alertmanager",
+    &["prometheus-alertmanager"],
+)];
+
 /// Needed by tests: a browser for the managers' web page.
 const BROWSER: &[Need] = &[program(
     "chromedriver",
@@ -205,6 +211,7 @@ pub fn run() -> Result<()> {
     let tests = LAB.iter().chain(REGISTRY).chain(SDK).chain(BROWSER);
     bring(
         tests
+            .chain(ALERTS)
             .chain(AUTHORITIES)
             .chain(SSH)
             .chain(PROJECTS)

@@ -6,7 +6,9 @@ use axum::routing::{get, post};
 
 use crate::context::Api;
 use crate::engine::execs;
-use crate::handlers::{audit as audit_log, failed_logs, metrics, net, remote_api, stack_volumes, volumes};
+use crate::handlers::{
+    audit as audit_log, failed_logs, metrics, net, remote_api, stack_volumes, volumes,
+};
 use crate::peers::{audit_copies, bulk, remote};
 
 pub fn router(api: Api) -> Router {

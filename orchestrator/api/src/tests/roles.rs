@@ -134,8 +134,9 @@ fn lowest_role(route: &Route) -> Role {
     let objects = "(services|tasks|networks|secrets|configs|nodes)";
     if is(&format!(
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
-    )) || is("GET /orch/(ready|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)")
-    {
+    )) || is(
+        "GET /orch/(ready|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)",
+    ) {
         Role::Viewer
     } else if is(".* /orch/bans.*") {
         Role::Bouncer

@@ -322,7 +322,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Http(_)
         | Command::Token(_)
         | Command::Backup(_)
-| Command::Receiver(_)
+        | Command::Receiver(_)
         | Command::Ban(_)
         | Command::RestrictNetwork { .. }
         | Command::RemoveService(_)

@@ -80,15 +80,21 @@ pub(super) fn of_https(state: &State, now: Timestamp) -> Vec<Problem> {
             covered.extend(status.certificate.map(|certificate| &certificate.name));
         }
     }
-    found.extend(certificates::wanted(state).into_iter().filter_map(|certificate| {
-        let detail = status::certificate_problem(state, certificate, now)?;
-        let kind = match &certificate.issued {
-            Some(issued) if issued.leaf.not_after < now + 3 * DAY => Kind::HttpCertificateExpiring,
-            _ if covered.contains(&certificate.name) => return None,
-            _ => Kind::HttpCertificateFailing,
-        };
-        Some(Problem::new(kind, certificate.name.as_str(), detail).after_minutes(5))
-    }));
+    found.extend(
+        certificates::wanted(state)
+            .into_iter()
+            .filter_map(|certificate| {
+                let detail = status::certificate_problem(state, certificate, now)?;
+                let kind = match &certificate.issued {
+                    Some(issued) if issued.leaf.not_after < now + 3 * DAY => {
+                        Kind::HttpCertificateExpiring
+                    }
+                    _ if covered.contains(&certificate.name) => return None,
+                    _ => Kind::HttpCertificateFailing,
+                };
+                Some(Problem::new(kind, certificate.name.as_str(), detail).after_minutes(5))
+            }),
+    );
     found
 }
 

@@ -271,6 +271,11 @@ mod tests {
     fn viewers_get_listed_fields_from_every_route_of_the_api() {
         let open = api().filter(|route| route.role == Role::Viewer && route.fields.is_none());
         let open = Vec::from_iter(open.map(|route| route.action));
-        assert_eq!(open, ["ping", "ping", "ping", "caller", "metrics", "metrics", "ui.link"]);
+        assert_eq!(
+            open,
+            [
+                "ping", "ping", "ping", "caller", "metrics", "metrics", "ui.link"
+            ]
+        );
     }
 }

@@ -35,14 +35,18 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         services: _,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
-    out.extend(problems.iter().map(problem_line));
+    let is_noted = |detail| volume_switches.contains(detail) || lost_volumes.contains(detail);
+    out.extend(
+        problems
+            .iter()
+            .filter(|problem| !is_noted(&problem.detail))
+            .map(problem_line),
+    );
     if let Some(failure) = canary_failure {
         out += &format!("the canary is failing: {failure}\n");
     }
     for note in canary.iter().chain(volume_switches).chain(lost_volumes) {
-        if !out.contains(note) {
-            out += &format!("{note}\n");
-        }
+        out += &format!("{note}\n");
     }
     if !exhausted.is_empty() {
         let verb = if *is_job { "run" } else { "update --force" };
@@ -83,7 +87,8 @@ pub fn problems(problems: &[Problem]) -> String {
     if problems.is_empty() {
         return "no problems\n".to_owned();
     }
-    let entry = |problem: &Problem| format!("{}  see \"{}\"\n", problem_line(problem), problem.command);
+    let entry =
+        |problem: &Problem| format!("{}  see \"{}\"\n", problem_line(problem), problem.command);
     problems.iter().map(entry).collect()
 }
 

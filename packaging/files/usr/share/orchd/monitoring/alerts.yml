@@ -31,10 +31,23 @@ groups:
           summary: Service {{ $labels.service }} is missing {{ $value }} of its tasks.
           description: Run `orchctl why {{ $labels.service }}` on a manager to see the reason.
 
-      # Failures within the same 30 seconds count once, so one bad moment of many tasks is not a loop.
+      # The kinds of problems that no other rule covers.
+      - alert: OrchdProblem
+        expr: |
+          max by (job, kind, object) (last_over_time(orchd_problem{
+            kind=~"Unhealthy|.*BackupFailed|RetentionFailed|VolumeUnavailable|NodeDiskFull|Token.*|ReceiverFailing"
+          }[2m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.object }} has the problem {{ $labels.kind }}."
+          description: Run `orchctl why` on a manager to see the reason.
+
       - alert: OrchdCrashLoop
         expr: |
-          changes(max by (job, service) (orchd_service_last_failure_timestamp_seconds)[15m:30s]) >= 5
+          max by (job, service) (label_replace(
+            last_over_time(orchd_problem{kind="CrashLoop"}[2m]), "service", "$1", "object", "(.*)"
+          ))
         labels: {severity: warning}
         annotations:
           summary: Tasks of service {{ $labels.service }} fail repeatedly.
@@ -383,8 +396,7 @@ groups:
         annotations:
           summary: Prometheus gets no metrics from a leader, so no alert about services can fire.
           description: >-
-            Run `orchctl node ls` on a manager to find the leader. Every manager needs the option
-            --metrics-addr, and must be a target of Prometheus.
+            Run `orchctl node ls` on a manager to find the leader. It must be a target of Prometheus.
 
       - alert: OrchdObjectsOmitted
         expr: max by (job, kind) (last_over_time(orchd_omitted_objects[2m])) > 0

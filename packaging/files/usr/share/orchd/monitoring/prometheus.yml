@@ -1,9 +1,10 @@
-# A Prometheus configuration that discovers all nodes of an orchd cluster and scrapes them.
+# A Prometheus configuration that discovers and scrapes all nodes of an orchd cluster through the
+# managers' API.
 #
-# Replace manager.example.com, and put these files into /etc/prometheus/orchd:
-#   ca.pem          the CA that signed each host's --tlscert
-#   read-token      the token in the managers' --read-token-file
-#   metrics-token   the token in the hosts' --metrics-token-file
+# Replace manager.example.com with a manager's address, or better with a name that resolves to all
+# managers (orchctl api enable --name NAME). Put these files into /etc/prometheus/orchd:
+#   api-ca.pem   the output of: orchctl api ca
+#   token        the output of: orchctl token create prometheus --role viewer
 
 global:
   scrape_interval: 15s
@@ -12,30 +13,22 @@ global:
 rule_files:
   - /usr/share/orchd/monitoring/alerts.yml
 
+# The rules' alerts reach nobody without an Alertmanager.
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: ["127.0.0.1:9093"]
+
 scrape_configs:
   # One job for each cluster. The alert rules need a name that begins with "orchd".
   - job_name: orchd
-    # Each host's certificate must name the address that the host has in the cluster.
     scheme: https
-    tls_config:
-      ca_file: /etc/prometheus/orchd/ca.pem
-    authorization:
-      credentials_file: /etc/prometheus/orchd/metrics-token
-
-    # Repeat this entry for each manager, so that hosts are found while one manager is down.
-    dockerswarm_sd_configs:
-      # With tcp:// in place of https://, Prometheus would use neither TLS nor the token.
-      - host: https://manager.example.com:2376
-        role: nodes
-        port: 9325
+    tls_config: &tls
+      ca_file: /etc/prometheus/orchd/api-ca.pem
+    authorization: &token
+      credentials_file: /etc/prometheus/orchd/token
+    http_sd_configs:
+      - url: https://manager.example.com:2374/orch/metrics/targets
         refresh_interval: 60s
-        tls_config:
-          ca_file: /etc/prometheus/orchd/ca.pem
-        authorization:
-          credentials_file: /etc/prometheus/orchd/read-token
-
-    # Alerts and graphs show a host's name. Remove this if two hosts have the same name.
-    relabel_configs:
-      - source_labels: [__meta_dockerswarm_node_hostname]
-        regex: (.+)
-        target_label: instance
+        tls_config: *tls
+        authorization: *token
