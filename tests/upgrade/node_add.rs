@@ -25,15 +25,6 @@ fn play(stage: &Stage) -> Result<()> {
     servers::set_up_laptop(hosts)?;
     lab::on_all(hosts, |host| FOURTH.install(host))?;
     lab::form_cluster(&hosts[..2], 2)?;
-    let upgraded = |count: usize| {
-        let versions =
-            stage.on_laptop("for n in 1 2 3; do ssh root@n$n orchd --version; done", &[])?;
-        ensure!(
-            versions.matches(VERSION).count() == count,
-            "{count} nodes should be upgraded"
-        );
-        Ok(())
-    };
     stage.on_laptop(ADD, &["n1 keeps orchd 0.4.0", "Nodes: 3, managers: 2"])?;
     stage.on_laptop("orchctl node add --manager root@n3", &["managers: 3"])?;
     stage.on_laptop(
@@ -51,6 +42,26 @@ fn play(stage: &Stage) -> Result<()> {
         anyhow::Ok(all)
     };
     let before = containers()?;
+    stops_at_unreachable_and_locked_managers(stage)?;
+
+    stage.on_laptop(
+        &format!("! {ADD} --upgrade"),
+        &["is the last node", "was not upgraded"],
+    )?;
+    upgraded(stage, 2)?;
+    let level = || anyhow::Ok(n2.api(Daemon::Orchd).want("/orch/versions")?["Level"].clone());
+    ensure!(level()? == 4);
+    stage.on_laptop(
+        &format!("echo y | {ADD} --upgrade; ls *.backup"),
+        &["[1/1]", "is ready"],
+    )?;
+    upgraded(stage, 3)?;
+    ensure!(level()? != 4 && containers()? == before);
+    Ok(())
+}
+
+fn stops_at_unreachable_and_locked_managers(stage: &Stage) -> Result<()> {
+    let n2 = stage.host(2)?;
     let is_back = || {
         stage.orchctl_until(n2, "node ls", "all managers are back", |nodes| {
             ensure!(
@@ -68,7 +79,7 @@ fn play(stage: &Stage) -> Result<()> {
     )?;
     lab::start(n2, Daemon::Orchd)?;
     is_back()?;
-    upgraded(0)?;
+    upgraded(stage, 0)?;
 
     stage.on_laptop("orchctl swarm update --autolock=true >/dev/null", &[])?;
     stage.on_laptop(
@@ -79,26 +90,21 @@ fn play(stage: &Stage) -> Result<()> {
         &format!("! {ADD} --upgrade"),
         &["root@n2: it is a locked manager"],
     )?;
-    upgraded(1)?;
+    upgraded(stage, 1)?;
     stage.on_laptop(
         "orchctl swarm unlock-key -q | orchctl -H ssh://root@n2 swarm unlock
          orchctl swarm update --autolock=false",
         &[],
     )?;
     stage.on_laptop("orchctl node add root@n2", &["is ready"])?;
+    Ok(())
+}
 
-    stage.on_laptop(
-        &format!("! {ADD} --upgrade"),
-        &["is the last node", "was not upgraded"],
-    )?;
-    upgraded(2)?;
-    let level = || anyhow::Ok(n2.api(Daemon::Orchd).want("/orch/versions")?["Level"].clone());
-    ensure!(level()? == 4);
-    stage.on_laptop(
-        &format!("echo y | {ADD} --upgrade; ls *.backup"),
-        &["[1/1]", "is ready"],
-    )?;
-    upgraded(3)?;
-    ensure!(level()? != 4 && containers()? == before);
+fn upgraded(stage: &Stage, count: usize) -> Result<()> {
+    let versions = stage.on_laptop("for n in 1 2 3; do ssh root@n$n orchd --version; done", &[])?;
+    ensure!(
+        versions.matches(VERSION).count() == count,
+        "{count} nodes should be upgraded"
+    );
     Ok(())
 }

@@ -1,3 +1,5 @@
+//! Tables of hosts and clusters, with their plans and refusals.
+
 use super::*;
 
 const EMPTY: &str = "Welcome!\nuid=0\narchitecture=amd64\nkernel=6.1.0-18-amd64";

@@ -33,7 +33,8 @@ const UNINSTALL: &str = r#"set -e
         mkdir -p tree/DEBIAN
         dpkg --listfiles $name | grep '^/..' |
             tar -c --no-recursion --ignore-failed-read -T - 2>/dev/null | tar -x -C tree
-        dpkg --status $name | grep -E '^(Package|Version|Architecture|Depends|Description):' \
+        dpkg --status $name |
+            grep -E '^(Package|Version|Architecture|Maintainer|Depends|Description):' \
             >tree/DEBIAN/control
         for part in preinst postinst prerm postrm templates; do
             file=/var/lib/dpkg/info/$name.$part

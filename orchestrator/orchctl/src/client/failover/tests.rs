@@ -1,3 +1,5 @@
+//! Which manager gets a request, against managers with scripted responses.
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 

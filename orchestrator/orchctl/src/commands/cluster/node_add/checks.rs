@@ -83,9 +83,10 @@ pub async fn doctor(servers: &[Server], cluster: &Cluster) -> Result<()> {
         }
         fail_with(failures).map(|()| warnings)
     };
-    let settled = async |server| eventually(SETTLING, async || examine(server).await).await;
+    let examine = &examine;
+    let settled = |server| eventually(SETTLING, async move || examine(server).await);
     let mut failures = Vec::new();
-    for outcome in join_all(servers.iter().map(|server| settled(server))).await {
+    for outcome in join_all(servers.iter().map(settled)).await {
         match outcome {
             Ok(warnings) => warnings
                 .iter()
