@@ -3,6 +3,8 @@
 //! A project's own proxy sees only the containers of its node, so its services stay beside it. The
 //! cluster's Traefik reads the labels of services, so `traefik.*` labels are copied there.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::mounts::{SOCKET_WARNING, Source};
@@ -52,25 +54,51 @@ impl Service {
         if labels.is_empty() || !of_traefik(&self.keys["deploy"]["labels"]).is_empty() {
             return;
         }
-        let has_port = labels
-            .iter()
-            .any(|(key, _)| key.to_lowercase().ends_with(".server.port"));
-        let is_enabled = text(&self.keys["labels"]["traefik.enable"]) != "false";
         for (key, value) in labels {
             let key = key.replace("traefik.docker.", "traefik.swarm.");
             self.keys["deploy"]["labels"][key] = value;
         }
-        if has_port || !is_enabled {
-            return;
+        for (key, port) in self.port_labels(name) {
+            self.keys["deploy"]["labels"][key] = json!(port);
         }
-        // Traefik takes a container's port from the engine, but must be told a service's.
-        let key = format!("traefik.http.services.{name}.loadbalancer.server.port");
-        match self.lowest_port {
-            Some(port) => self.keys["deploy"]["labels"][key] = json!(port.to_string()),
-            None => self.warnings.push(format!(
-                "labels has no port for Traefik: add the label {key}, or the key expose"
-            )),
+    }
+
+    /// The port labels that Traefik's services lack. It finds no port by itself: the engine lists
+    /// none for a container in a plugin's network.
+    fn port_labels(&mut self, name: &str) -> Vec<(String, String)> {
+        let labels = &self.keys["labels"];
+        let keys = Vec::from_iter(entries(labels).filter_map(|(key, _)| key.strip_prefix(TRAEFIK)));
+        let has_port = keys
+            .iter()
+            .any(|key| key.to_lowercase().contains(".server.port") || key.ends_with(".server.url"));
+        if keys.is_empty() || has_port || text(&labels["traefik.enable"]) == "false" {
+            return Vec::new();
         }
+        // A second service would keep routers from choosing the only one.
+        let (mut services, mut routed) = (BTreeSet::new(), BTreeSet::new());
+        for key in keys {
+            match Vec::from_iter(key.split('.'))[..] {
+                [protocol, "services", service, ..] => services.extend([(protocol, service)]),
+                [protocol, "routers", ..] => routed.extend([protocol]),
+                _ => {}
+            }
+        }
+        routed.retain(|protocol| services.iter().all(|(other, _)| other != protocol));
+        services.extend(routed.into_iter().map(|protocol| (protocol, name)));
+        if services.is_empty() {
+            services.insert(("http", name));
+        }
+        let mut added = Vec::new();
+        for (protocol, service) in services {
+            let key = format!("traefik.{protocol}.services.{service}.loadbalancer.server.port");
+            match self.lowest_port {
+                Some(port) => added.push((key, port.to_string())),
+                None => self.warnings.push(format!(
+                    "labels has no port for Traefik: add the label {key}, or the key expose"
+                )),
+            }
+        }
+        added
     }
 }
 
@@ -80,10 +108,14 @@ impl Project {
         let reads_containers = |service: &Service| service.is_proxy() && !service.reads_services();
         let has_own_proxy = has_socket && self.services.values().any(reads_containers);
         for (name, service) in &mut self.services {
+            let name = format!("{name}-{}", self.name).replace('.', "-");
             if !has_own_proxy {
-                service.copy_traefik_labels(&format!("{name}-{}", self.name).replace('.', "-"));
+                service.copy_traefik_labels(&name);
             } else if service.is_proxy() || service.mounts_socket() || service.has_routes() {
                 service.is_behind_proxy = true;
+                for (key, port) in service.port_labels(&name) {
+                    service.keys["labels"][key] = json!(port);
+                }
                 service.warnings.retain(|warning| warning != SOCKET_WARNING);
             }
         }

@@ -87,7 +87,7 @@ anonymous() {
     engine compose stop
     compose up -d
     engine compose rm -f
-    engine ps >out; said 81/tcp
+    engine inspect -f '{{.Config.ExposedPorts}}' $(engine ps -qf name=anonymous_a) >out; said 81/tcp
     for _ in 1 2; do
         inside a 'echo row >/d/a'
         compose down
@@ -96,4 +96,13 @@ anonymous() {
     done
     compose down -v
     engine volume ls >out; not_said "$adopted"
+}
+
+proxy() {
+    services "p: {image: traefik, volumes: [/var/run/docker.sock:/var/run/docker.sock]}," \
+        "a: {$IDLE, expose: [81], labels: [traefik.enable=true]}," \
+        "b: {$IDLE, ports: ['82:82'], labels: [traefik.tcp.services.own.loadbalancer.x=y]}"
+    compose config
+    said traefik.http.services.a-proxy.loadbalancer.server.port
+    said traefik.tcp.services.own.loadbalancer.server.port; not_said services.b-proxy
 }
