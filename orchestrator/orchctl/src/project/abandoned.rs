@@ -118,8 +118,10 @@ impl Project {
     /// Whether the file still has the path of a mount, or its volume stays at the same target.
     fn still_names(&self, old: &DeployedMount) -> bool {
         self.all_mounts().any(|(_, mount)| {
-            let is_unmoved = mount.target == old.target
-                && matches!(&mount.source, Source::Directory(key) if self.volume_of(key) == old.source);
+            let Source::Directory(key) = &mount.source else {
+                return false;
+            };
+            let is_unmoved = mount.target == old.target && self.volume_of(key) == old.source;
             is_unmoved || self.is_same(&mount, old)
         })
     }
