@@ -56,11 +56,8 @@ pub async fn run(client: &Client, command: BanCommand) -> Result<()> {
             let bans: Vec<Ban> = client.get_orch("/bans").json().await?;
             let listing = view::ban_listing(&bans);
             let rows = view::ban_rows(bans, owner.as_deref(), Timestamp::now());
-            Ok(output::list(&listing.render(
-                &rows,
-                format.as_deref(),
-                quiet,
-            )?)?)
+            let table = listing.render(&rows, format.as_deref(), quiet)?;
+            Ok(output::list(&table)?)
         }
         BanCommand::Rm {
             force,
