@@ -204,11 +204,8 @@ impl<'a> Survey<'a> {
                 let frees_ports = args.remove_orphans && !orphans.is_empty();
                 problems.note(check::run(cluster, project, &stack, frees_ports).await);
             }
-            problems.extend(
-                images
-                    .refusals(project, selected, &deployed.services)
-                    .await?,
-            );
+            let refusals = images.refusals(project, selected, &deployed.services);
+            problems.extend(refusals.await?);
         }
         Ok(Self {
             deployed,
