@@ -144,12 +144,8 @@ pub fn run(
             credentials.map_or(Ok(()), |it| give_credentials(tx, &id, it))?;
             return Ok(Some(id.to_string()));
         }
-        Command::CreateNetwork(spec) => {
-            return create_network(tx, *spec).map(|id| Some(id.to_string()));
-        }
-        Command::CreateFile { kind, spec } => {
-            return create_file(tx, kind, spec).map(|id| Some(id.to_string()));
-        }
+        Command::CreateNetwork(spec) => return Ok(Some(create_network(tx, *spec)?.into())),
+        Command::CreateFile { kind, spec } => return Ok(Some(create_file(tx, kind, spec)?.into())),
         Command::LabelFile {
             id,
             version,
@@ -160,9 +156,7 @@ pub fn run(
             version,
             spec,
             except,
-        } => {
-            return replace_file(tx, &id, version, spec, &except).map(|id| Some(id.to_string()));
-        }
+        } => return Ok(Some(replace_file(tx, &id, version, spec, &except)?.into())),
         Command::RemoveFile(id) => remove_file(tx, &id),
         Command::UpdateService {
             id,

@@ -24,7 +24,7 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
             .and_then(|container| container.check);
         check == Some(Check::Unhealthy) && !is_on_lost_node(state, task)
     });
-    let switch = switches(state, service).find_map(|claim| describe_switch(claim));
+    let switch = switches(state, service).find_map(|claim| describe_switch(state, claim));
     let found = [
         of_condition(state, service),
         crash_loop(state, service, now),
