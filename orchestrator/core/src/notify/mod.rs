@@ -228,7 +228,7 @@ impl Outbox {
         self.attempted_at = Some(now);
         self.failures += 1;
         // Later errors may differ each time, and must not cause writes.
-        if self.failures == FAILURES {
+        if self.failures >= FAILURES && self.error.is_none() {
             self.error = Some(failure.error);
         }
     }
