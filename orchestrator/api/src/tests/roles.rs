@@ -296,7 +296,7 @@ async fn refusal_names_the_field_and_is_audited_without_its_value() {
         "service.create",
         "a_b",
         "refused",
-        ["TaskTemplate.ContainerSpec.Mounts"]
+        ["TaskTemplate.ContainerSpec.Mounts", "TaskTemplate.Networks"]
     ]);
     assert_eq!(
         json!(["Action", "Object", "Result", "Fields"].map(|it| &record[it])),
