@@ -23,7 +23,6 @@ const TOPIC: &str = "9080/swordfish/json?poll=1";
 
 #[test]
 fn receivers_learn_once_of_the_beginning_and_the_end_of_a_problem() -> Result<()> {
-    ntfy::bring()?;
     in_lab_with_faults(group::three_managers(), |stage| {
         let (n2, servers) = (stage.host(2)?, Servers::start()?);
         group::await_managers(stage, n2, stage.cluster.hosts())?;

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use crate::arch::Arch;
 use crate::cmd::Cmd;
 use crate::engines::Engine;
-use crate::{compose, rsync, suite};
+use crate::{compose, ntfy, rsync, suite};
 
 pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find, nightly};
 
@@ -221,6 +221,7 @@ pub fn run() -> Result<()> {
     )?;
     compose::bring()?;
     rsync::bring()?;
+    ntfy::bring()?;
     Engine::all().iter().try_for_each(|engine| engine.bring())
 }
 

@@ -26,6 +26,8 @@ scrape_configs:
     tls_config: &tls
       ca_file: /etc/prometheus/orchd/api-ca.pem
     authorization: &token
+      # Prometheus 2.42 has no default for this in http_sd_configs.
+      type: Bearer
       credentials_file: /etc/prometheus/orchd/token
     http_sd_configs:
       - url: https://manager.example.com:2374/orch/metrics/targets
