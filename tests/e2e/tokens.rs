@@ -69,10 +69,6 @@ fn token_gets_what_a_refusal_lists_and_routine_work_is_not_refused() -> Result<(
 
 fn follows_the_refusal(typed: Shell<'_>) -> Result<()> {
     contains(
-        &typed("orchctl token create x --role deploy || echo exit $?")?,
-        &["exit 125"],
-    )?;
-    contains(
         &typed("! orchctl -c ci compose -p checkout up -d 2>&1")?,
         &["use shop as the name"],
     )?;

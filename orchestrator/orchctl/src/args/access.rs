@@ -1,9 +1,7 @@
 //! `token ...`, `api ...` and `audit`.
 
-use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Args, Subcommand};
 
 use crate::flags::Lifetime;
@@ -39,7 +37,7 @@ pub enum TokenCommand {
 pub struct TokenCreate {
     /// What the token may do
     #[arg(long, value_name = "ROLE", ignore_case = true,
-        value_parser = OneOf(&["viewer", "deployer", "operator", "admin", "bouncer"]))]
+        value_parser = ["viewer", "deployer", "operator", "admin", "bouncer"])]
     pub role: String,
     /// Limit a viewer or deployer to this stack [default: all stacks]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
@@ -177,34 +175,6 @@ pub struct TokenUpdate {
     pub name: String,
 }
 
-/// One of these words. Any other is a usage error, whereas a plain list fails with 1, as the flags
-/// that Docker checks later do.
-#[derive(Clone)]
-struct OneOf(&'static [&'static str]);
-
-impl TypedValueParser for OneOf {
-    type Value = String;
-
-    fn parse_ref(
-        &self,
-        command: &clap::Command,
-        flag: Option<&clap::Arg>,
-        value: &OsStr,
-    ) -> Result<String, clap::Error> {
-        let words = self.0;
-        let parse = move |text: &str| {
-            Some(text.to_ascii_lowercase())
-                .filter(|word| words.contains(&word.as_str()))
-                .ok_or_else(|| format!("expected one of {}", words.join(", ")))
-        };
-        parse.parse_ref(command, flag, value)
-    }
-
-    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        Some(Box::new(self.0.iter().copied().map(PossibleValue::new)))
-    }
-}
-
 /// The verbs of `api`.
 #[derive(Debug, Subcommand)]
 pub enum ApiCommand {
@@ -252,7 +222,7 @@ pub struct Audit {
     pub object: Option<String>,
     /// Only this result
     #[arg(long, value_name = "RESULT",
-        value_parser = OneOf(&["ok", "refused", "failed", "interrupted"]))]
+        value_parser = ["ok", "refused", "failed", "interrupted"])]
     pub result: Option<String>,
     /// Read the log of this node, also a worker or a removed manager [default: all managers]
     #[arg(long, value_name = "NODE")]
