@@ -84,7 +84,7 @@ async fn create(client: &Client, args: TokenCreate) -> Result<()> {
     let spec = TokenSpec {
         name: args.name,
         rights: Rights {
-            role: args.role.to_lowercase(),
+            role: args.role,
             stacks: args.stack,
             networks: args.network,
             secrets: args.secret,

@@ -49,6 +49,7 @@ async fn daemon(mode: Value, tasks: Value, asked: Asked) -> String {
                     json!({})
                 }
                 line if line.starts_with("POST ") => json!({ "ID": "new" }),
+                line if line.contains("/caller") => json!({ "MayUseEngine": true }),
                 line if line.contains("/services?") => services.clone(),
                 line if line.starts_with("GET /networks ") => json!([
                     { "Name": "plain", "Driver": "overlay" },
