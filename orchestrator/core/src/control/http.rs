@@ -78,10 +78,11 @@ pub(super) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlEr
             set_middleware(&mut settings, name, middleware)?
         }
         HttpCommand::RemoveMiddleware(name) => {
-            if let Some(route) =
-                routes::all(tx).find(|route| route.options.middlewares.contains(&name))
-            {
-                let user = &route.service.spec.name;
+            let user = routes::holders(tx).find(|spec| {
+                let mut ports = spec.options().http.values();
+                ports.any(|port| port.middlewares.contains(&name))
+            });
+            if let Some(user) = user.map(|spec| &spec.name) {
                 let message = format!("middleware {name} is in use by service {user}");
                 return Err(ControlError::FailedPrecondition(message));
             }

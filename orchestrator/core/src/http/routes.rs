@@ -74,19 +74,34 @@ fn locations(spec: &ServiceSpec) -> impl Iterator<Item = &Location> {
         .flat_map(|port| &port.locations)
 }
 
+/// The specs that hold names and middlewares. A failed canary returns to the stable spec without
+/// any check, so that one keeps its own.
+pub(crate) fn holders(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+    let stable = state
+        .services()
+        .filter_map(|service| service.canary().and(service.previous_spec.as_deref()));
+    state
+        .routed_services()
+        .map(|service| &service.spec)
+        .chain(stable)
+}
+
 fn check_names(state: &State, spec: &ServiceSpec) -> Result<(), String> {
     if spec.options().http.is_empty() {
         return Ok(());
     }
-    for route in all(state).filter(|route| route.service.spec.name != spec.name) {
-        let (taken, stack) = (&route.location.host, stack_of(&route.service.spec.labels));
+    let others = holders(state).filter(|holder| holder.name != spec.name);
+    let claims =
+        others.flat_map(|holder| locations(holder).map(move |location| (holder, location)));
+    for (holder, location) in claims {
+        let (taken, stack) = (&location.host, stack_of(&holder.labels));
         let overlaps = |own: &&Location| own.host.covers(taken) || taken.covers(&own.host);
         if stack != stack_of(&spec.labels)
             && let Some(own) = locations(spec).find(overlaps)
         {
             return Err(format!(
                 "host name {} is taken: service {} has {taken}, and a name belongs to one stack",
-                own.host, route.service.spec.name
+                own.host, holder.name
             ));
         }
     }

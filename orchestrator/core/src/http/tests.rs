@@ -289,6 +289,46 @@ fn deployer_needs_grants_for_names_and_traefik_labels_and_never_gets_the_keys() 
 }
 
 #[test]
+fn stable_spec_keeps_its_names_and_middlewares_during_a_canary() {
+    const LIST: &str = "orch.http.80.middlewares";
+    let mut scene = Scene::new();
+    let (name, middleware) = (
+        "zip".to_owned(),
+        Middleware::parse("compress", &BTreeMap::new()).unwrap(),
+    );
+    scene
+        .run(Command::Http(HttpCommand::SetMiddleware {
+            name,
+            middleware,
+        }))
+        .unwrap();
+    let labels = [
+        (HOSTS, "a.test"),
+        (LIST, "zip"),
+        ("orch.update.canary", "10%"),
+    ];
+    scene.run(create(spec("shop_web", &labels))).unwrap();
+    let id = scene
+        .bench
+        .state
+        .service_by_name("shop_web")
+        .unwrap()
+        .id
+        .clone();
+    let mut new = spec("shop_web", &labels[2..]);
+    new.task.force_update = 1;
+    scene.bench.update(&id, |spec| *spec = new).unwrap();
+    let remove = Command::Http(HttpCommand::RemoveMiddleware("zip".to_owned()));
+    assert!(scene.run(remove).unwrap_err().contains("shop_web"));
+    assert!(
+        scene
+            .route("blog_web", "a.test")
+            .unwrap_err()
+            .contains("is taken")
+    );
+}
+
+#[test]
 fn middleware_is_checked_and_its_text_is_no_template() {
     let parse = |kind, key: &str, value: &str| {
         Middleware::parse(kind, &BTreeMap::from([(key.to_owned(), value.to_owned())]))
