@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::ControlError;
+use crate::http::routes::{destination, locations};
 use crate::ids::ServiceId;
 use crate::objects::options::update::CANARY;
 use crate::objects::service::{CanaryPhase, UpdateState, UpdateStatus};
@@ -44,6 +45,9 @@ pub(super) fn follow_update(
     // What is in force already does no further harm.
     if check_shared_labels(&old.spec, &new.spec).is_err() {
         check_shared_labels(stable, &new.spec)?;
+    }
+    if changes_route(stable, &old.spec, &new.spec) {
+        return Err(shared("port and protocol in the routes", &new.spec));
     }
     if has_same_tasks {
         new.update_status.clone_from(&old.update_status);
@@ -134,9 +138,6 @@ fn check_shared_labels(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), Co
     if ports.any(|port| address(stable, port) != address(new, port)) {
         return Err(shared("published ports", new));
     }
-    if changes_route(stable, new) {
-        return Err(shared("port and protocol in the routes", new));
-    }
     let is_redirected = |(key, old): (&String, &String)| {
         key.starts_with("traefik.")
             && key.to_lowercase().contains(".loadbalancer.server.")
@@ -148,13 +149,11 @@ fn check_shared_labels(stable: &ServiceSpec, new: &ServiceSpec) -> Result<(), Co
     }
 }
 
-/// Whether a location that both specs route leads to another port or protocol.
-fn changes_route(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
-    stable.options().http.iter().any(|(old_port, old)| {
-        new.options().http.iter().any(|(port, route)| {
-            (port, route.is_h2c) != (old_port, old.is_h2c)
-                && !route.locations.is_disjoint(&old.locations)
-        })
+/// Whether requests that `stable` routes get another port or protocol, which is not yet in force.
+fn changes_route(stable: &ServiceSpec, current: &ServiceSpec, new: &ServiceSpec) -> bool {
+    locations(stable).chain(locations(new)).any(|location| {
+        let [before, now, after] = [stable, current, new].map(|spec| destination(spec, location));
+        before.is_some() && after.is_some() && after != before && after != now
     })
 }
 

@@ -67,7 +67,21 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), ControlErro
     }
 }
 
-fn locations(spec: &ServiceSpec) -> impl Iterator<Item = &Location> {
+/// The port to which a spec leads the requests for a location, and whether that expects HTTP/2.
+pub(crate) fn destination(spec: &ServiceSpec, request: &Location) -> Option<(u16, bool)> {
+    let matching = locations(spec).filter(|own| {
+        let rest = request.path.strip_prefix(own.path.as_str());
+        own.host.covers(&request.host)
+            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    });
+    let best = matching.max_by_key(|own| (!own.host.is_wildcard(), own.path.len()))?;
+    let mut ports = spec.options().http.iter();
+    let (port, options) = ports.find(|(_, options)| options.locations.contains(best))?;
+    Some((*port, options.is_h2c))
+}
+
+/// The locations of all ports of a spec.
+pub(crate) fn locations(spec: &ServiceSpec) -> impl Iterator<Item = &Location> {
     spec.options()
         .http
         .values()

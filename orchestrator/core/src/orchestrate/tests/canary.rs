@@ -354,6 +354,26 @@ fn canary_is_refused_if_its_labels_would_cut_the_stable_tasks_off() {
 }
 
 #[test]
+fn canary_cannot_take_requests_by_another_location_or_in_two_steps() {
+    const HOSTS: &str = "orch.http.80.hosts";
+    let route = |hosts: &'static str| {
+        move |spec: &mut ServiceSpec| {
+            drop(
+                spec.labels
+                    .insert("orch.http.81.hosts".into(), hosts.into()),
+            )
+        }
+    };
+    let mut web = Rollout::held(with_labels(web(1), &[(HOSTS, "a.test/api, *.b.test")]));
+    for hosts in ["a.test/api/v2", "www.b.test"] {
+        assert!(web.bench.update(&web.id, route(hosts)).is_err(), "{hosts}");
+    }
+    web.update(route("a.test/apis, c.test"));
+    web.update(|spec| drop(spec.labels.remove(HOSTS)));
+    assert!(web.bench.update(&web.id, route("a.test/api")).is_err());
+}
+
+#[test]
 fn policy_is_widened_for_the_canary_and_restricted_after_its_promotion() {
     let allow = |rules: &'static str| {
         move |spec: &mut ServiceSpec| drop(spec.labels.insert(TO.into(), rules.into()))
