@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use orch_core::http::renewal::Setback;
 use orch_core::ids::FileId;
 use orch_core::objects::http::certificate::Leaf;
 use orchd_trust::pki::web;
@@ -36,5 +37,14 @@ pub fn read(worker: &Worker, id: &FileId) -> Result<Leaf, Failure> {
         .file(id)
         .ok_or_else(|| Failure::interrupted("its secret was removed"))?;
     let leaf = web::read(&secret.spec.data.0, &worker.job.name, SystemTime::now());
-    leaf.map_err(|error| Failure::interrupted(format!("secret {}: {error}", secret.spec.name)))
+    let name = &secret.spec.name;
+    let leaf = leaf.map_err(|error| Failure::interrupted(format!("secret {name}: {error}")))?;
+    // Until it is valid, it must not replace one that is.
+    let delay = leaf.not_before.since(SystemTime::now().into());
+    if delay.is_zero() {
+        return Ok(leaf);
+    }
+    let start = leaf.not_before.to_utc_text();
+    let message = format!("secret {name}: the certificate is valid only from {start}");
+    Err(Failure::new(Setback::NotYetValid(delay), message))
 }

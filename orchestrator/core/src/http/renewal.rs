@@ -71,6 +71,8 @@ pub enum Setback {
     },
     /// The CA asks to wait for this long.
     RateLimited(Duration),
+    /// A secret's certificate becomes valid after this time.
+    NotYetValid(Duration),
 }
 
 /// The next job of each certificate, with its time.
@@ -194,6 +196,7 @@ fn fail(certificate: &mut Certificate, job: &Job, setback: Setback, message: &st
     let (delay, awaits_name) = match setback {
         Setback::NameUnreachable => (MINUTE, true),
         Setback::Interrupted => (backoff(Duration::from_secs(2), 2).min(15 * MINUTE), false),
+        Setback::NotYetValid(delay) => (delay, false),
         Setback::RateLimited(delay) => (delay.clamp(MINUTE, 7 * 24 * HOUR), false),
         Setback::Rejected { awaits_name } => {
             certificate.order = None;

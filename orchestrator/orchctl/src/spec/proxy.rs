@@ -85,7 +85,7 @@ pub fn is_proxy(spec: &ServiceSpec) -> bool {
     spec.task_template.container_spec.labels.contains_key(PROXY)
 }
 
-/// The image, flags, labels and constraints in which a proxy differs from a new one.
+/// The settings in which a proxy differs from a new one.
 pub fn custom_settings(spec: &ServiceSpec) -> Vec<String> {
     let settings = |spec: &ServiceSpec| {
         let (container, placement) = (
@@ -106,6 +106,16 @@ pub fn custom_settings(spec: &ServiceSpec) -> Vec<String> {
                 .iter()
                 .map(|rule| format!("constraint {rule}")),
         );
+        // Only their names, because the values may be secrets.
+        let variables = container
+            .env
+            .iter()
+            .filter_map(|entry| entry.split('=').next());
+        all.extend(variables.map(|name| format!("variable {name}")));
+        let ports = spec.endpoint_spec.ports.iter();
+        all.extend(ports.map(|port| format!("port {}/{}", port.published_port, port.protocol)));
+        let has_more_networks = spec.task_template.networks.len() > 1;
+        all.extend(has_more_networks.then(|| "its additional networks".to_owned()));
         all
     };
     let (mut custom, defaults) = (settings(spec), settings(&new()));

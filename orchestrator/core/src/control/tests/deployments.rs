@@ -90,7 +90,13 @@ fn token_is_refused_for_an_invalid_or_taken_name_and_for_rights_that_its_role_ca
         ("ci", Role::Viewer, "", "", "already exists"),
         ("-ci", Role::Viewer, "", "", "invalid token name"),
         ("a", Role::Admin, "shop", "", "cannot be limited to stacks"),
-        ("a", Role::Viewer, "", "team/app", "cannot have these grants"),
+        (
+            "a",
+            Role::Viewer,
+            "",
+            "team/app",
+            "cannot have these grants",
+        ),
         ("a", Role::Deployer, "", "team/app:1", "without a tag"),
         ("a", Role::Deployer, "a b", "", "invalid stack name"),
     ];
