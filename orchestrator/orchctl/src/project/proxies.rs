@@ -19,6 +19,13 @@ pub(super) fn is_route(key: &str) -> bool {
     key.starts_with(TRAEFIK) || key.starts_with("caddy")
 }
 
+/// What Traefik's Docker provider calls a service of a project.
+fn name_in_traefik(service: &str, project: &str) -> String {
+    let name = format!("{service}-{project}");
+    let words = name.split(|character: char| !character.is_alphanumeric());
+    Vec::from_iter(words.filter(|word| !word.is_empty())).join("-")
+}
+
 impl Service {
     fn mounts_socket(&self) -> bool {
         let mut sources = self.mounts.iter().map(|mount| &mount.source);
@@ -108,7 +115,7 @@ impl Project {
         let reads_containers = |service: &Service| service.is_proxy() && !service.reads_services();
         let has_own_proxy = has_socket && self.services.values().any(reads_containers);
         for (name, service) in &mut self.services {
-            let name = format!("{name}-{}", self.name).replace('.', "-");
+            let name = name_in_traefik(name, &self.name);
             if !has_own_proxy {
                 service.copy_traefik_labels(&name);
             } else if service.is_proxy() || service.mounts_socket() || service.has_routes() {

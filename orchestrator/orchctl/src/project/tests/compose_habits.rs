@@ -158,6 +158,14 @@ fn routes_reach_the_clusters_traefik_or_stay_beside_the_projects_own() {
 }
 
 #[test]
+fn port_label_has_the_service_name_that_traefik_would_choose() {
+    let web = json!({"expose": ["80"], "labels": {"traefik.enable": "true"}});
+    let specs = translate(&json!({"my_web": web})).unwrap();
+    let key = "traefik.http.services.my-web-p.loadbalancer.server.port";
+    assert_eq!(specs[&cluster_name("p", "my_web")].labels[key], "80");
+}
+
+#[test]
 fn long_names_are_shortened_and_stay_distinct() {
     let [first, second] = ["a", "b"].map(|end| "x".repeat(70) + end);
     let specs = translate(&json!({&first: {}, &second: {}})).unwrap();
