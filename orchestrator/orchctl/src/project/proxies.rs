@@ -75,29 +75,40 @@ impl Service {
     fn port_labels(&mut self, name: &str) -> Vec<(String, String)> {
         let labels = &self.keys["labels"];
         let keys = Vec::from_iter(entries(labels).filter_map(|(key, _)| key.strip_prefix(TRAEFIK)));
-        let has_port = keys
-            .iter()
-            .any(|key| key.to_lowercase().contains(".server.port") || key.ends_with(".server.url"));
-        if keys.is_empty() || has_port || text(&labels["traefik.enable"]) == "false" {
+        if keys.is_empty() || text(&labels["traefik.enable"]) == "false" {
             return Vec::new();
         }
         // A second service would keep routers from choosing the only one.
         let (mut services, mut routed) = (BTreeSet::new(), BTreeSet::new());
-        for key in keys {
+        for key in &keys {
             match Vec::from_iter(key.split('.'))[..] {
-                [protocol, "services", service, ..] => services.extend([(protocol, service)]),
+                [protocol, kind, service, ..] if kind.eq_ignore_ascii_case("services") => {
+                    services.insert((protocol, service));
+                }
                 [protocol, "routers", ..] => routed.extend([protocol]),
                 _ => {}
             }
         }
-        routed.retain(|protocol| services.iter().all(|(other, _)| other != protocol));
+        routed.retain(|protocol| {
+            services
+                .iter()
+                .all(|(other, _)| !other.eq_ignore_ascii_case(protocol))
+        });
         services.extend(routed.into_iter().map(|protocol| (protocol, name)));
         if services.is_empty() {
             services.insert(("http", name));
         }
         let mut added = Vec::new();
         for (protocol, service) in services {
-            let key = format!("traefik.{protocol}.services.{service}.loadbalancer.server.port");
+            let server = format!("{protocol}.services.{service}.loadbalancer.server");
+            let is_set = |field: &str| {
+                let wanted = format!("{server}.{field}");
+                keys.iter().any(|key| key.eq_ignore_ascii_case(&wanted))
+            };
+            if is_set("port") || is_set("url") {
+                continue;
+            }
+            let key = format!("{TRAEFIK}{server}.port");
             match self.lowest_port {
                 Some(port) => added.push((key, port.to_string())),
                 None => self.warnings.push(format!(

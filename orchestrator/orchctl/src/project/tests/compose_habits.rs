@@ -166,6 +166,16 @@ fn port_label_has_the_service_name_that_traefik_would_choose() {
 }
 
 #[test]
+fn port_label_of_one_traefik_service_does_not_count_for_another() {
+    let ssh = "traefik.tcp.services.ssh.loadbalancer.server.port";
+    let labels = json!({ssh: "2222", "traefik.http.routers.web.rule": "Host(`web`)"});
+    let specs = translate(&json!({"web": {"expose": ["80"], "labels": labels}})).unwrap();
+    let http = "traefik.http.services.web-p.loadbalancer.server.port";
+    assert_eq!(specs["p_web"].labels[http], "80");
+    assert_eq!(specs["p_web"].labels[ssh], "2222");
+}
+
+#[test]
 fn long_names_are_shortened_and_stay_distinct() {
     let [first, second] = ["a", "b"].map(|end| "x".repeat(70) + end);
     let specs = translate(&json!({&first: {}, &second: {}})).unwrap();
