@@ -1,6 +1,7 @@
 //! Decides what a directory of the project is on the cluster: files that travel with its services,
 //! or data that stays where tasks write it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
@@ -92,10 +93,37 @@ pub struct Inventory {
     pub checkout: u64,
     /// The number of files, without placeholders.
     pub files: usize,
-    /// How many of them Git does not track.
-    pub untracked: usize,
+    /// Those that Git does not track.
+    pub untracked: Names,
     /// [`Version::is_file`], for a volume that no service mounts.
     pub is_file: bool,
+}
+
+/// A set of file names as hashes, small enough for a label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Names {
+    /// Each of them, followed by zeros.
+    Few([u32; 16]),
+    /// Their sum, which tells only whether another set is the same.
+    Many(u64),
+}
+
+impl Default for Names {
+    fn default() -> Self {
+        Self::Few([0; 16])
+    }
+}
+
+impl Names {
+    /// The set with these hashes, none of which is zero.
+    pub fn of(hashes: &BTreeSet<u32>) -> Self {
+        let mut rest = hashes.iter().copied();
+        let first = std::array::from_fn(|_| rest.next().unwrap_or(0));
+        match rest.next() {
+            None => Self::Few(first),
+            Some(_) => Self::Many(hashes.iter().copied().map(u64::from).sum()),
+        }
+    }
 }
 
 impl Version {
@@ -136,6 +164,8 @@ pub struct Shipment {
 pub struct Facts<'a> {
     /// The local files and whether they amount to nothing, or why they cannot be read.
     pub local: Result<(Version, bool), String>,
+    /// The hashes of their names.
+    pub names: BTreeSet<u32>,
     /// The digest of an archive without files.
     pub empty: Digest,
     /// What a deployed service mounts.
@@ -198,15 +228,22 @@ impl Facts<'_> {
         };
         match local.archive == self.empty {
             true => self.running.is_some() || self.has_shipped_files(),
-            false => self.has_shipped_files() && (may_be_data || self.checkouts().is_some()),
+            false => {
+                self.has_shipped_files()
+                    && (may_be_data || (!local.is_file && self.checkouts().is_some()))
+            }
         }
     }
 
-    /// How many files at least only another checkout has.
-    fn lacking_files(&self) -> usize {
-        self.checkouts().map_or(0, |(local, shipped)| {
-            let untracked = shipped.untracked.saturating_sub(local.untracked);
-            untracked.min(shipped.files.saturating_sub(local.files))
+    /// Whether another checkout has deployed files outside Git that this one may not have.
+    pub fn may_lack_files(&self) -> bool {
+        // The names of a version that is deployed already are not read.
+        let checkouts = self.checkouts().filter(|_| !self.names.is_empty());
+        checkouts.is_some_and(|(local, shipped)| match shipped.untracked {
+            Names::Few(hashes) => hashes
+                .iter()
+                .any(|hash| *hash != 0 && !self.names.contains(hash)),
+            Names::Many(_) => local.untracked != shipped.untracked,
         })
     }
 
@@ -352,10 +389,11 @@ impl Directory {
 
     fn ensure_complete(&self, facts: &Facts<'_>) -> Result<()> {
         ensure!(
-            facts.lacking_files() == 0,
-            "{} lacks files that another checkout has deployed, and that are not in Git. To keep \
-             them, list it under x-orch.data; to delete them, and always deploy the local files, \
-             list it under x-orch.files",
+            !facts.may_lack_files(),
+            "{} probably lacks files outside Git that another checkout has deployed. If it is \
+             source code, list it under x-orch.files, which deletes them and always deploys the \
+             local files. If it is data, list it under x-orch.data, which keeps them and deploys \
+             no local change any more",
             self.path.display()
         );
         Ok(())

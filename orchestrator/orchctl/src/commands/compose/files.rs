@@ -61,6 +61,7 @@ impl Deployed {
             .find_map(Shipment::of);
         Facts {
             local: Ok((empty, true)),
+            names: BTreeSet::new(),
             empty: empty.archive,
             running,
             recorded: recorded.map(|recorded| recorded.version),
@@ -106,6 +107,8 @@ pub struct Files {
     /// The local files, by the digests of their archives. Those that have the fingerprint of a
     /// deployed archive are listed under that, without a blob.
     archives: BTreeMap<Digest, (Tree, Option<Blob>)>,
+    /// See [`Facts::names`].
+    names: BTreeMap<PathBuf, BTreeSet<u32>>,
     /// The data directories that are still to be [imported](super::import).
     pub imports: BTreeSet<PathBuf>,
     /// A refusal for each directory that cannot be read, or whose copies have diverged.
@@ -142,6 +145,7 @@ impl Files {
             let plain = local.as_ref().ok().map(|(version, _)| version.plain);
             let mut facts = deployed.facts(&volume, empty, plain);
             facts.is_exact = is_exact;
+            facts.names = files.names.remove(key).unwrap_or_default();
             facts.sync = synced
                 .contains(key)
                 .then(|| Timestamp::now().as_second().unsigned_abs());
@@ -222,6 +226,8 @@ impl Files {
             self.archives.entry(version.archive).or_insert((tree, None));
             return Ok((*version, is_empty));
         }
+        let names = inventory::hashes(tree.files(), path);
+        self.names.insert(key.to_owned(), names);
         let inventory = checkout.map(|checkout| inventory::take(&tree, path, &checkout, is_empty));
         let version = self.add(tree, content, keeps_times)?;
         Ok((

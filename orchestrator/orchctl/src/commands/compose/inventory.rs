@@ -1,4 +1,4 @@
-//! Counts the files of a directory that other checkouts may lack.
+//! Notes the files of a directory that other checkouts may lack.
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
@@ -8,8 +8,9 @@ use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use orch_content::pack::Tree;
+use sha2::{Digest as _, Sha256};
 
-use crate::project::directory::Inventory;
+use crate::project::directory::{Inventory, Names};
 
 /// Files that only keep an empty directory in version control.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
@@ -31,15 +32,26 @@ pub fn take(tree: &Tree, path: &Path, checkout: &Metadata, is_empty: bool) -> In
         .created()
         .ok()
         .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let untracked = files
+        .iter()
+        .copied()
+        .filter(|file| !tracked.contains(*file));
     Inventory {
         checkout: checkout.ino() ^ u64::from(created.unwrap_or_default().subsec_nanos()),
         files: files.len(),
-        untracked: files
-            .iter()
-            .filter(|file| !tracked.contains(**file))
-            .count(),
+        untracked: Names::of(&hashes(untracked, path)),
         is_file: tree.is_file(),
     }
+}
+
+/// A nonzero hash for the name of each file below `root`.
+pub fn hashes<'a>(files: impl Iterator<Item = &'a Path>, root: &Path) -> BTreeSet<u32> {
+    let hash = |file: &Path| {
+        let name = file.strip_prefix(root).unwrap_or(file);
+        let digest = Sha256::digest(name.as_os_str().as_encoded_bytes());
+        u32::from_be_bytes(std::array::from_fn(|index| digest[index])).max(1)
+    };
+    files.map(hash).collect()
 }
 
 /// Empty without Git, and outside of a repository.

@@ -19,6 +19,8 @@ pub enum Notice {
     LeftOut,
     /// There are none, so the deployed ones stay.
     Absent,
+    /// They replace deployed ones that this checkout may never have had.
+    Incomplete,
 }
 
 impl Notice {
@@ -30,6 +32,9 @@ impl Notice {
             return Some(Self::LeftOut);
         };
         if local.has_same_files(shipment.version) {
+            if directory.stated.is_none() && !shipment.is_data && facts.may_lack_files() {
+                return Some(Self::Incomplete);
+            }
             let is_new = facts.copies.is_empty() && shipment.mode == Mode::Auto;
             return (is_new && !is_empty).then_some(Self::Copied);
         }
@@ -79,6 +84,10 @@ impl Files {
                 Some(Notice::Absent) => {
                     format!("{path} is missing or empty here, so it keeps its deployed files")
                 }
+                Some(Notice::Incomplete) => format!(
+                    "WARNING: {path} had files outside Git that this checkout may lack. If the \
+                     service needs them, deploy it from the checkout that has them"
+                ),
                 None => continue,
             });
         }

@@ -1,14 +1,14 @@
 //! Neither another checkout nor an edit of the file loses or hides data.
 
 use super::*;
-use crate::project::directory::Inventory;
+use crate::project::directory::{Inventory, Names};
 
-fn counted(number: u8, checkout: u64, files: usize, untracked: usize) -> Version {
+fn counted(number: u8, checkout: u64, files: usize, untracked: u32) -> Version {
     Version {
         inventory: Some(Inventory {
             checkout,
             files,
-            untracked,
+            untracked: Names::of(&(1..=untracked).collect()),
             is_file: false,
         }),
         ..version(number)
@@ -26,7 +26,10 @@ fn checkout_deletes_only_what_it_has_shipped_or_git_tracks() {
         (true, full, counted(2, 1, 2, 0), Some(2)),
         (true, full, counted(2, 2, 2, 0), None),
         (true, full, counted(2, 2, 2, 1), Some(2)),
-        (true, full, counted(2, 2, 3, 0), Some(2)),
+        (true, full, counted(2, 2, 9, 0), None),
+        (true, full, counted(2, 2, 9, 2), Some(2)),
+        (true, counted(1, 1, 20, 20), counted(2, 2, 30, 20), Some(2)),
+        (true, counted(1, 1, 20, 20), counted(2, 2, 30, 19), None),
         (false, full, version(0), Some(1)),
         (false, full, counted(2, 2, 0, 0), Some(1)),
         (false, full, counted(2, 1, 0, 0), Some(2)),
@@ -40,8 +43,13 @@ fn checkout_deletes_only_what_it_has_shipped_or_git_tracks() {
             ..facts(1)
         });
         let is_empty = local.inventory.unwrap_or_default().files == 0;
+        let names = match local.inventory.unwrap_or_default().untracked {
+            Names::Few(hashes) => hashes.into(),
+            Names::Many(_) => [1].into(),
+        };
         let decided = directory.decide(&Facts {
             local: Ok((local, is_empty)),
+            names,
             running: running.ok(),
             ..facts(1)
         });

@@ -32,6 +32,7 @@ fn facts(number: u8) -> Facts<'static> {
         sync: None,
         is_exact: false,
         is_lost: false,
+        names: [].into(),
     }
 }
 

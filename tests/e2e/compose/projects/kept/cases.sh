@@ -34,7 +34,7 @@ checkouts() {
         inside a 'cat /up/photo'
         inside b 'grep row /app.db'
     done
-    mkdir up; echo local >up/README
+    mkdir up; touch up/one up/two up/three; echo local >up/README
     refused up -d; said "lacks files"
     services "c: {$IDLE, volumes: [./new:/new]}"
     refused up -d --remove-orphans; said "./new in place of"
