@@ -107,6 +107,11 @@ fn obstacle(host: &Host, earlier: &[Host], cluster: &Cluster) -> Option<String> 
     }
     Some(match &host.membership {
         Membership::Node(_) if cluster.member(host).is_some() => return None,
+        Membership::Node(_) if cluster.nodes.is_empty() => {
+            "it is a node of another cluster than the new one that the first host would create: \
+             to add hosts to its cluster, name one of its managers first"
+                .to_owned()
+        }
         Membership::Node(_) => "it is a node of another cluster, or was removed from this one: \
              select its cluster's context, or run `orchctl swarm leave` on it"
             .to_owned(),

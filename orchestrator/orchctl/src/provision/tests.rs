@@ -96,6 +96,7 @@ fn unsuitable_hosts_are_all_refused_before_any_step() {
     #[rustfmt::skip]
     let cases = [
         (", foreign", "", "n2: it is a node of another cluster"),
+        (", foreign, foreign", "", "name one of its managers first"),
         ("leader, foreign", "--upgrade", "n2: it is a node of another cluster"),
         ("member=yes", "", "n1: /var/lib/orchd belongs to a node"),
         ("swarm=active", "", "swarm adopt"),
