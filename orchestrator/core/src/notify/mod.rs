@@ -23,6 +23,8 @@ const GROUP_WAIT: Duration = Duration::from_secs(10);
 /// A receiver gets at most this many messages in [`RATE_WINDOW`].
 const RATE: usize = 5;
 const RATE_WINDOW: Duration = Duration::from_mins(10);
+/// Beyond the rate, a new critical problem waits only this long after the last message.
+const CRITICAL_PAUSE: Duration = Duration::from_mins(1);
 /// Time between the requests of a periodic format.
 const PERIOD: Duration = Duration::from_mins(1);
 const FIRST_RETRY: Duration = Duration::from_secs(5);
@@ -143,16 +145,22 @@ impl Outbox {
             self.error = None;
         }
         let has_paused = |span| self.attempted_at.is_none_or(|at| has_passed(span, at, now));
-        let recent = self
-            .sent_at
-            .iter()
-            .filter(|at| !has_passed(RATE_WINDOW, **at, now));
-        let is_news_due = recent.count() < RATE
+        let is_news_due = self.is_within_rate(&message, now)
             && self
                 .news_since
                 .is_some_and(|since| has_passed(GROUP_WAIT, since, now));
         let is_repeat_due = is_periodic && (self.failures > 0 || has_paused(PERIOD));
         (has_paused(self.backoff) && (is_news_due || is_repeat_due)).then_some(message)
+    }
+
+    fn is_within_rate(&self, message: &Message, now: Timestamp) -> bool {
+        let sent_within = |span| {
+            let times = self.sent_at.iter();
+            times.filter(|at| !has_passed(span, **at, now)).count()
+        };
+        let is_critical = |alert: &Alert| alert.problem.key.kind.severity() == Severity::Critical;
+        sent_within(RATE_WINDOW) < RATE
+            || (message.started.iter().any(is_critical) && sent_within(CRITICAL_PAUSE) == 0)
     }
 
     fn track(&mut self, problems: &[Problem], now: Timestamp) {

@@ -12,6 +12,7 @@ struct Leader {
     /// While set, requests fail, and ask for this pause.
     refusal: Option<Duration>,
     writes: usize,
+    kind: Kind,
 }
 
 impl Leader {
@@ -30,6 +31,7 @@ impl Leader {
             now,
             refusal: None,
             writes: 0,
+            kind: Kind::ServiceDown,
         }
     }
 
@@ -39,10 +41,7 @@ impl Leader {
 
     /// The requests while these services are down: `+` has started, `=` goes on, `-` has ended.
     fn run(&mut self, seconds: u64, down: &[&str]) -> Vec<String> {
-        let problems = Vec::from_iter(
-            down.iter()
-                .map(|name| Problem::new(Kind::ServiceDown, *name, "")),
-        );
+        let problems = Vec::from_iter(down.iter().map(|name| Problem::new(self.kind, *name, "")));
         let mut requests = Vec::new();
         for second in 0..seconds {
             self.now = self.now + Duration::from_secs(1);
@@ -102,6 +101,7 @@ fn problems_are_grouped_and_told_once_whoever_leads() {
 #[test]
 fn rate_limit_survives_elections_and_loses_nothing() {
     let mut leader = Leader::new(Format::Json);
+    leader.kind = Kind::TasksMissing;
     let names = ["a", "b", "c", "d", "e", "f", "g"];
     for count in 1..=names.len() {
         assert_eq!(
@@ -111,6 +111,15 @@ fn rate_limit_survives_elections_and_loses_nothing() {
         leader.elect();
     }
     assert_eq!(leader.run(600, &names), ["+f+g=a=b=c=d=e"]);
+}
+
+#[test]
+fn outage_beyond_the_rate_waits_only_a_minute_after_the_last_message() {
+    let mut leader = Leader::new(Format::Json);
+    leader.run(60, &["a"]);
+    leader.outbox.sent_at = vec![leader.now; RATE];
+    assert!(leader.run(59, &["a"]).is_empty());
+    assert_eq!(leader.run(1, &["a"]), ["+a"]);
 }
 
 #[test]
