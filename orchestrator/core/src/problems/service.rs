@@ -168,9 +168,12 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
         .copied()
         .flatten()
         .filter(|_| stacks.len() == 1);
+    // Only the next backup ends these, and a volume without services gets none.
+    let awaits_backup = |kind| matches!(kind, Kind::BackupFailed | Kind::RetentionFailed);
     found
         .into_iter()
         .flatten()
+        .filter(|problem| !(stacks.is_empty() && awaits_backup(problem.key.kind)))
         .map(|problem| problem.in_stack(stack))
         .collect()
 }

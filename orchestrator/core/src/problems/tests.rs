@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::control::remove_service;
 use crate::fixture::faults::with_volume;
 use crate::fixture::{Bench, service_spec, with_labels};
 use crate::ids::{ServiceId, TokenId};
@@ -131,6 +132,18 @@ fn database_of_a_dead_node_has_the_way_out_and_only_its_stack_sees_it() {
             count
         );
     }
+}
+
+#[test]
+fn failed_backup_ends_with_the_last_service_of_its_volume() {
+    let spec = with_labels(service_spec("db", 1), &[(POLICY, "wait")]);
+    let (mut bench, id) = Bench::running(with_volume(spec, "data"));
+    let mut volume = Volume::clone(bench.state.volume_by_name("data").unwrap());
+    volume.backups.error = Some("no repository".to_owned());
+    volume.backups.retention_error = Some("locked".to_owned());
+    assert_eq!(of_volume(&bench.state, &volume, bench.now).len(), 2);
+    bench.write(|tx| remove_service(tx, &id)).unwrap();
+    assert_eq!(of_volume(&bench.state, &volume, bench.now), []);
 }
 
 #[test]
