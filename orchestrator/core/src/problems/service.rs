@@ -1,17 +1,21 @@
 //! The problems of services and their volumes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Kind, Problem};
 use crate::health::{Condition, Health, is_on_lost_node};
 use crate::objects::options::volumes::Policy;
 use crate::objects::token::stack_of;
-use crate::objects::{Cause, Check, Hindrance, Service, Task, Volume};
+use crate::objects::{Cause, Check, Hindrance, Reason, Service, Task, Volume};
 use crate::orchestrate::hindrance;
 use crate::store::State;
 use crate::time::Timestamp;
 use crate::volume_binding::{describe_switch, switches, unavailability};
 use crate::volume_lifecycle::backup_deadline;
+
+/// How long a task may take to come up. Large images and migrations need minutes.
+const START_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The problems of a service, without those of its volumes and routes.
 pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
@@ -26,7 +30,7 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
     });
     let switch = switches(state, service).find_map(|claim| describe_switch(state, claim));
     let found = [
-        of_condition(state, service),
+        of_condition(state, service).or_else(|| stuck_task(state, service, now)),
         crash_loop(state, service, now),
         is_unhealthy.then(|| Problem::new(Kind::Unhealthy, name, "")),
         switch.map(|switch| Problem::new(Kind::VolumeSwitched, name, switch).at_once()),
@@ -51,6 +55,9 @@ fn of_condition(state: &State, service: &Service) -> Option<Problem> {
         Condition::Down => Problem::new(Kind::ServiceDown, name, ""),
         Condition::Degraded => Problem::new(Kind::TasksMissing, name, ""),
         Condition::Failed => Problem::new(Kind::JobFailed, name, "").at_once(),
+        Condition::Working if has_failed_last_run(state, service, &health) => {
+            Problem::new(Kind::JobFailed, name, "").at_once()
+        }
         Condition::Paused => {
             let message = &service.update_status.as_ref()?.message;
             return Some(Problem::new(Kind::UpdatePaused, name, message));
@@ -67,6 +74,27 @@ fn of_condition(state: &State, service: &Service) -> Option<Problem> {
         None => problem.task_error = health.error.map(str::to_owned),
     }
     Some(problem)
+}
+
+/// The failure of a scheduled job ends when a run succeeds, and not when the next one begins.
+fn has_failed_last_run(state: &State, service: &Service, health: &Health<'_>) -> bool {
+    let last_success = state
+        .stats_of(&service.id)
+        .and_then(|stats| stats.last_success);
+    let began = service.job.as_ref().map(|run| run.started_at);
+    service.runs.is_some() && last_success < health.last_failure && health.last_failure < began
+}
+
+/// A task that never comes up has no error, and in an update the old one hides its absence.
+fn stuck_task(state: &State, service: &Service, now: Timestamp) -> Option<Problem> {
+    let task = live_tasks(state, service).find(|task| {
+        let awaits_data = task.reason() == Some(Reason::Move)
+            || task.status.cause == Some(Cause::WaitsForOperation);
+        let due = task.not_before.unwrap_or_default().max(task.status.since);
+        task.running_since.is_none() && !awaits_data && now.since(due) >= START_TIMEOUT
+    })?;
+    let detail = obstacle(state, service).unwrap_or_else(|| format!("task {}", task.id));
+    Some(Problem::new(Kind::TaskStuck, &service.spec.name, detail))
 }
 
 /// What the tasks wait for, with the ways out.

@@ -10,6 +10,8 @@ use crate::ids::{ServiceId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::options::{update::CANARY, volumes::POLICY};
+use crate::objects::service::ServiceMode;
+use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::{Rights, Role, STACK};
 use crate::objects::{Cause, Meta, Task, Token, Volume};
 use crate::task_state::TaskState;
@@ -186,5 +188,40 @@ fn token_is_a_problem_before_it_expires_unless_it_is_short_lived() {
         };
         let problem = cluster::of_token(&token, day(today));
         assert_eq!(problem.map(|problem| problem.key.kind), expected);
+    }
+}
+
+#[test]
+fn task_that_never_comes_up_is_a_problem_while_the_old_one_serves() {
+    let (mut bench, id) = Bench::running(service_spec("web", 1));
+    deploy(&mut bench, &id);
+    bench.advance(Duration::from_mins(9));
+    assert_eq!(kinds(&bench), []);
+    bench.advance(Duration::from_mins(2));
+    assert_eq!(kinds(&bench), [Kind::TaskStuck]);
+}
+
+#[test]
+fn scheduled_job_has_failed_until_a_run_succeeds() {
+    let mut spec = with_labels(service_spec("job", 1), &[("orch.cron", "* * * * *")]);
+    spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    spec.task.restart = Some(RestartPolicy {
+        condition: RestartCondition::None,
+        delay: None,
+        max_attempts: 0,
+        window: None,
+    });
+    let mut bench = Bench::with_nodes(1).upgraded();
+    let id = bench.create(spec);
+    bench.run_for(60);
+    for end in [TaskState::Failed, TaskState::Complete] {
+        let task = Task::clone(&bench.wanted(&id)[0]);
+        bench.report(&task, end);
+        bench.run_for(60);
+        assert!(bench.wanted(&id)[0].is_serving());
+        assert_eq!(kinds(&bench) == [Kind::JobFailed], end == TaskState::Failed);
     }
 }
