@@ -154,3 +154,11 @@ pub mod files {
     /// A number whose increase copies the files into the volume once, whatever its mode.
     pub const FILES_SYNC: &str = "orch.files.sync";
 }
+
+/// Labels of a service that sleeps while it has no clients.
+pub mod sleep {
+    /// The time without outside connections after which its stack falls asleep.
+    pub const AFTER: &str = "orch.sleep.after";
+    /// The services that wake before it, separated by commas.
+    pub const DEPENDS_ON: &str = "orch.sleep.depends-on";
+}

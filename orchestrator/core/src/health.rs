@@ -28,6 +28,8 @@ pub enum Condition {
     Down,
     /// It is to have no tasks.
     Stopped,
+    /// It has no tasks until a client connects.
+    Asleep,
     /// It is a job with tasks to run.
     Working,
     /// All its tasks have ended well, and do not run again.
@@ -75,8 +77,10 @@ impl<'a> Health<'a> {
         let ended = || newest().filter(|task| !task.is_wanted() || task.is_done());
         let done = count(ended().filter(|task| task.status.state == TaskState::Complete));
         let given_up = count(ended().filter(|task| has_failed(task)));
+        let is_asleep = state.sleep_phase(service).is_stopped();
         let wanted = match service.spec.mode {
             _ if service.runs_once() => count(live()),
+            _ if is_asleep => 0,
             ServiceMode::Replicated { replicas } => replicas.saturating_sub(done),
             ServiceMode::Global => count(newest().filter(|task| task.is_wanted())) + given_up,
             ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 0,
@@ -98,6 +102,7 @@ impl<'a> Health<'a> {
             true if given_up > 0 => Condition::Failed,
             true if wanted == 0 => Condition::Done,
             true => health.lacking(has_fault).unwrap_or(Condition::Working),
+            false if is_asleep => Condition::Asleep,
             false if wanted == 0 && done > 0 => Condition::Done,
             false => health.of_lasting(service, has_fault),
         };

@@ -24,6 +24,7 @@ use crate::objects::{ClusterSpec, Node};
 use crate::outage;
 use crate::planted::{self, Fault};
 use crate::reconcile::Reconciler;
+use crate::sleep::{ActivityReport, Sleeper};
 use crate::store::usage::{NodeSample, Usage};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
@@ -78,6 +79,7 @@ pub struct Lead {
     began: Option<Timestamp>,
     reconciler: Reconciler,
     monitor: Monitor,
+    sleeper: Sleeper,
     /// Nothing is committed before this time on the steady clock.
     not_before: Option<Timestamp>,
     /// When another manager may next be asked to take over, and until when the last such request
@@ -100,6 +102,8 @@ impl Lead {
         for node in state.nodes().filter(alive) {
             sessions.expect(node.id.clone(), now.steady);
         }
+        let mut sleeper = Sleeper::default();
+        sleeper.committed(&State::default(), &state);
         Self {
             id,
             tick,
@@ -111,6 +115,7 @@ impl Lead {
             began: Some(now.wall),
             reconciler: Reconciler::default(),
             monitor: Monitor::default(),
+            sleeper,
             not_before: None,
             relief: (now.steady + RELIEF_PAUSE, now.steady),
             step: None,
@@ -147,6 +152,7 @@ impl Lead {
                 self.sessions.keep_watching(&new.id);
             }
         }
+        self.sleeper.committed(&self.state, &state);
         self.state = state;
     }
 
@@ -200,6 +206,7 @@ impl Lead {
         let state = self.state.clone();
         self.write_down(&state, now, entropy)
             .or_else(|| self.reconcile(&state, now, entropy))
+            .or_else(|| self.review_sleep(&state, now, entropy))
             .or_else(|| self.review(&state, now, entropy))
             .or_else(|| self.reshape(&state, now, group, entropy))
     }
@@ -224,7 +231,8 @@ impl Lead {
         let by_wall = wake_at.map(|at| at.since(now.wall));
         let step = self.step.filter(|_| held.is_none());
         let step = step.map(|(_, at)| at + STEP_PAUSE);
-        let steady = [held, step, self.sessions.next_deadline()];
+        let sleep = self.sleeper.due().filter(|_| held.is_none());
+        let steady = [held, step, sleep, self.sessions.next_deadline()];
         let steady = steady.into_iter().flatten().map(|at| at.since(now.steady));
         steady.chain(by_wall).min().unwrap_or(Duration::MAX)
     }
@@ -273,6 +281,11 @@ impl Lead {
         usage.follow(&self.state);
         usage.record(node, sample, now.wall);
         self.monitor.observe(usage, node, now.steady);
+    }
+
+    /// A node reported the clients of sleep groups.
+    pub fn observed(&mut self, node: &NodeId, report: &ActivityReport, now: Moment) {
+        self.sleeper.observe(&self.state, node, report, now.steady);
     }
 
     /// The samples of all nodes.
@@ -354,6 +367,13 @@ impl Lead {
             self.not_before = Some(now.steady + PAUSE);
         }
         Some(Act::Commit(changes))
+    }
+
+    fn review_sleep(&mut self, state: &State, now: Moment, entropy: &mut Entropy) -> Option<Act> {
+        self.sleeper.due().filter(|due| *due <= now.steady)?;
+        let mut tx = Tx::new(state, now.wall, entropy).with_usage(self.usage());
+        self.sleeper.review(&mut tx, now.steady);
+        (!tx.is_empty()).then(|| Act::Commit(tx.into_changes()))
     }
 
     fn review(&mut self, state: &State, now: Moment, entropy: &mut Entropy) -> Option<Act> {

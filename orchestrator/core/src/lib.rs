@@ -45,6 +45,7 @@ mod references;
 pub mod refusal;
 pub mod schedule;
 pub mod scope;
+pub mod sleep;
 pub mod snapshots;
 pub mod store;
 pub mod task_state;

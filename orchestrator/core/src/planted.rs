@@ -66,11 +66,15 @@ pub enum Fault {
     StopDuringBackup,
     /// A task is placed without regard to the node of its placement group.
     LeaveGroup,
+    /// A group falls asleep before all nodes have confirmed that it has no connection.
+    SleepUnconfirmed,
+    /// A held packet does not wake its group.
+    IgnoreHeldPacket,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 32] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -101,6 +105,8 @@ impl Fault {
         Self::RestoreRecordedSnapshot,
         Self::StopDuringBackup,
         Self::LeaveGroup,
+        Self::SleepUnconfirmed,
+        Self::IgnoreHeldPacket,
     ];
 }
 

@@ -67,6 +67,12 @@ pub(crate) fn step_with(
     }
 }
 
+/// The state after one pass over some services. It must not be stored.
+pub(crate) fn dry_run(known: (&State, &Usage), scope: &Scope, now: Timestamp) -> State {
+    let mut entropy = Entropy::from_seed(now.as_nanos());
+    Pass::run(known, scope, (now, Clockwork::Stands), &mut entropy).after
+}
+
 /// What a pass over some services decided.
 struct Pass {
     changes: Vec<Change>,
@@ -239,6 +245,12 @@ impl Reconciler {
             claims
                 .filter_map(|change| Some(&state.service_by_name(&change.any()?.key.service)?.id)),
         );
+        for group in state
+            .changed_sleep_groups(before)
+            .filter_map(|change| change.any())
+        {
+            services.extend(state.sleepers(&group.name).map(|service| &service.id));
+        }
         services.extend(with_other_retired_addresses(before, state));
         for shortage in shortage::changed(before, state) {
             services.extend(self.shortages.with(shortage));
@@ -252,11 +264,12 @@ impl Reconciler {
     }
 }
 
-/// The services that share a placement group with one of `units`, or did so before.
+/// The services that share a placement or sleep group with one of `units`, or did so before.
 fn in_same_groups(units: &BTreeSet<Unit>, states @ [_, now]: [&State; 2]) -> Vec<Unit> {
     let ids = units.iter().filter_map(Unit::service);
     let services = ids.flat_map(|id| states.into_iter().filter_map(|state| state.service(id)));
-    let members = services.flat_map(|service| now.group_of(service));
+    let members =
+        services.flat_map(|service| now.group_of(service).chain(now.sleeping_with(service)));
     members
         .map(|member| Unit::Service(member.id.clone()))
         .collect()

@@ -51,6 +51,9 @@ const KNOWN_SEEDS: &[(Fault, u64)] = &[
 /// as a violation too, because the raft crate panics when its own checks fail.
 fn violated(fault: Fault, seed: u64) -> Option<String> {
     let run = AssertUnwindSafe(|| {
+        if matches!(fault, Fault::SleepUnconfirmed | Fault::IgnoreHeldPacket) {
+            return sim::disaster::sleep::run(seed);
+        }
         if DISASTERS.contains(&fault) {
             return sim::disaster::run(seed);
         }

@@ -109,6 +109,7 @@ fn words_for(condition: Condition) -> (&'static str, &'static str) {
         Condition::Healthy => ("running", "good"),
         Condition::Done => ("done", "good"),
         Condition::Working => ("working", "good"),
+        Condition::Asleep => ("asleep", "idle"),
         Condition::Stopped => ("stopped", "idle"),
         Condition::Starting => ("starting", "busy"),
         Condition::Updating => ("updating", "busy"),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::receiver::{self, ReceiverCommand};
 use super::{
-    AddressCommand, TokenCommand, VolumeCommand, features, floating, token, volume_lifecycle,
+    AddressCommand, TokenCommand, VolumeCommand, features, floating, sleep, token, volume_lifecycle,
 };
 use super::{BackupCommand, BanCommand, HttpCommand, backup_schedule, ban, http, policy};
 use super::{
@@ -51,6 +51,10 @@ pub enum Command {
     RunService(ServiceId),
     /// [`start_service`]
     StartService(ServiceId),
+    /// Lets the sleep group with this name fall asleep.
+    Sleep(String),
+    /// Wakes it.
+    Wake(String),
     /// [`rebalance`]
     Rebalance(Vec<ServiceId>),
     /// [`accept_volumes`]
@@ -138,7 +142,45 @@ pub fn run(
     managers: &Group,
 ) -> Result<Option<String>, ControlError> {
     features::check(tx, &command)?;
+    let mut woken = deployed_groups(tx, &command);
+    let created = apply(tx, command, managers)?;
+    woken.retain(|group| tx.sleepers(group).next().is_some());
+    woken.iter().try_for_each(|group| sleep::wake(tx, group))?;
+    Ok(created)
+}
+
+/// The sleep groups of the service that a command deploys or starts, before and after it.
+fn deployed_groups(state: &State, command: &Command) -> BTreeSet<String> {
+    let mut specs: Vec<&ServiceSpec> = Vec::new();
+    if let Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } = command {
+        specs.push(spec);
+    }
+    if let Command::UpdateService { id, .. }
+    | Command::RollbackService { id, .. }
+    | Command::PromoteService { id, .. }
+    | Command::RunService(id)
+    | Command::StartService(id) = command
+        && let Some(service) = state.service(id)
+    {
+        specs.push(&service.spec);
+        let is_rollback = matches!(command, Command::RollbackService { .. });
+        specs.extend(service.previous_spec.as_deref().filter(|_| is_rollback));
+    }
+    specs
+        .into_iter()
+        .filter_map(ServiceSpec::sleep_group)
+        .map(str::to_owned)
+        .collect()
+}
+
+fn apply(
+    tx: &mut Tx<'_>,
+    command: Command,
+    managers: &Group,
+) -> Result<Option<String>, ControlError> {
     match command {
+        Command::Sleep(group) => sleep::sleep(tx, &group),
+        Command::Wake(group) => sleep::wake(tx, &group),
         Command::CreateService { spec, credentials } => {
             let id = create_service(tx, *spec)?;
             credentials.map_or(Ok(()), |it| give_credentials(tx, &id, it))?;

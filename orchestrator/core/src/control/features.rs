@@ -21,7 +21,7 @@ use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
-use crate::objects::options::{http, policy, volumes};
+use crate::objects::options::{http, policy, sleep, volumes};
 use crate::objects::schedule::Schedule;
 use crate::objects::{Node, ServiceSpec};
 use crate::orchestrate::cron;
@@ -173,6 +173,15 @@ const FEATURES: &[Feature] = &[
         matches!(command, Command::Token(TokenCommand::Update(_)))
     }),
     fifth("the grant --logs", |_, command| grants_logs(command)),
+    // An older node refuses the clients of a sleeping service.
+    Feature {
+        concerns_all_nodes: true,
+        ..fifth("sleep", |_, command| {
+            matches!(command, Command::Sleep(_) | Command::Wake(_))
+                || has_label(command, sleep::AFTER)
+                || has_label(command, sleep::DEPENDS_ON)
+        })
+    },
     fourth("access by tokens", |_, command| {
         matches!(command, Command::Token(_))
     }),

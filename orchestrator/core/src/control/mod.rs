@@ -29,6 +29,7 @@ mod policy;
 mod preflight;
 mod receiver;
 mod service;
+mod sleep;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -72,6 +73,7 @@ pub use service::{
     create_service, give_credentials, is_unchanged, promotes_canary, rebalance, remove_service,
     rollback_service, run_service, service_warnings, spec_warnings, start_service, update_service,
 };
+pub(crate) use sleep::begin_phase;
 pub use task::report_tasks;
 pub use token::{Expiry, TokenCommand, TokenUpdate, find_token, is_use_due};
 pub use volume::{accept_volumes, revert_volumes};

@@ -335,6 +335,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(port_of_tunnel(state, spec))
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
+        .chain(super::sleep::warning(spec))
         .chain(super::balancing::warnings(state, spec))
         .chain(super::policy::warnings(state, spec))
         .chain(super::volume::two_writers_warning(spec))

@@ -41,6 +41,8 @@ pub struct ProxyRoute {
     pub gateway_port: u16,
     /// Whether tasks expect HTTP/2.
     pub is_h2c: bool,
+    /// Whether a connection may have to wait for the service to wake.
+    pub sleeps: bool,
     /// The names of its middlewares.
     pub middlewares: Vec<String>,
 }
@@ -58,6 +60,7 @@ impl ProxyConfig {
                 port: route.port,
                 gateway_port: *route.service.endpoint.routes.get(&route.port)?,
                 is_h2c: route.options.is_h2c,
+                sleeps: route.service.spec.sleep_group().is_some(),
                 middlewares: route.options.middlewares.clone(),
             };
             Some((route.location.to_string(), assigned))

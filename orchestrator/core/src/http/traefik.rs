@@ -24,7 +24,7 @@ const NODE: &str = "orch-node";
 const UNAVAILABLE: &str = "orch-unavailable";
 const RETRY: &str = "orch-retry";
 
-/// For each port of the gateway that has backends, a number that changes with them.
+/// For each port of the gateway that takes clients, a number that changes with them.
 pub type Generations = BTreeMap<u16, u64>;
 
 /// The generations of the `frontends` that a node's data plane has.
@@ -40,7 +40,7 @@ pub fn generations(gateway: Gateway, frontends: &OrdMap<Frontend, Pool>) -> Gene
             pool.canary.as_ref().map(|canary| canary.percent),
         )
             .hash(&mut hasher);
-        (!pool.backends.is_empty()).then(|| (port, hasher.finish()))
+        (pool.holds || !pool.backends.is_empty()).then(|| (port, hasher.finish()))
     };
     routed.filter_map(generation).collect()
 }
@@ -123,11 +123,12 @@ fn add_service(
     let mut balancer = json!({"passHostHeader": true});
     if let Some(generation) = generation {
         let scheme = if route.is_h2c { "h2c" } else { "http" };
+        let dial_timeout = if route.sleeps { "2m" } else { "3s" };
         let transport = format!("{name}-{generation:x}");
         // The proxy must close an idle connection before the task does: Gunicorn waits for 2 s.
         http["serversTransports"][&transport] = json!({
             "maxIdleConnsPerHost": 200,
-            "forwardingTimeouts": {"dialTimeout": "3s", "idleConnTimeout": "1500ms"},
+            "forwardingTimeouts": {"dialTimeout": dial_timeout, "idleConnTimeout": "1500ms"},
         });
         balancer["servers"] = json!([{"url": format!("{scheme}://{address}")}]);
         balancer["serversTransport"] = json!(transport);

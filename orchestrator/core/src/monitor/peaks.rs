@@ -35,9 +35,11 @@ impl Peaks {
     /// Notes the tasks of a report. `now` is on the steady clock.
     pub(super) fn observe(&mut self, state: &State, report: &Report, now: Timestamp) {
         for (id, sample) in &report.sample.tasks {
-            // The tasks of a job may never get old enough.
+            // The tasks of a job may never get old enough, nor those that sleep.
             let task = state.task(id);
-            let task = task.filter(|task| task.runs_once || is_warm(task, report));
+            let owner = task.and_then(|task| state.service(task.service()?));
+            let sleeps = owner.is_some_and(|service| service.spec.sleep_group().is_some());
+            let task = task.filter(|task| task.runs_once || sleeps || is_warm(task, report));
             let Some((task, bytes)) = task.zip(sample.memory) else {
                 continue;
             };

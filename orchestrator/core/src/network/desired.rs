@@ -7,6 +7,7 @@ mod names;
 mod policies;
 mod pools;
 mod routes;
+mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -59,6 +60,9 @@ pub fn common(state: &State) -> DesiredNetwork {
     view.add_objects();
     if view.out.uses_policy() {
         view.add_identities();
+    }
+    for group in state.sleep_groups() {
+        sleep::set(&mut view.out, state, &group.name);
     }
     view.out.bans = state.bans().map(|ban| (ban.range, ban.until)).collect();
     view.out
@@ -237,7 +241,7 @@ impl<'a> View<'a> {
             };
             let pool = Pool {
                 prefer: options.prefer.clone(),
-                ..pool(service, options, serving, backend)
+                ..pool(self.state, service, options, serving, backend)
             };
             self.out.frontends.insert(frontend, pool);
         }
@@ -265,7 +269,7 @@ impl<'a> View<'a> {
             };
             let pool = Pool {
                 sources: port.sources,
-                ..pool(service, options, serving, backend)
+                ..pool(self.state, service, options, serving, backend)
             };
             if mode == PublishMode::Ingress || !pool.backends.is_empty() {
                 self.out.frontends.entry(port.frontend).or_insert(pool);

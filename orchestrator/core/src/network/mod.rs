@@ -31,6 +31,7 @@ pub use resolver::{Found, Resolver, SearchList};
 
 use crate::difference::{Whole, differences};
 use crate::ids::NetworkId;
+pub use crate::objects::SleepPhase;
 pub use crate::objects::ban::Until;
 use crate::objects::encryption::{Encryption, HostKeys};
 pub use crate::objects::floating::Announce;
@@ -106,6 +107,23 @@ pub struct Pool {
     /// The backends that get a fixed share of new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
+    /// Whether the first packet of each connection is held, until the service's [`SleepGate`] lets
+    /// it pass.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub holds: bool,
+}
+
+/// A sleep group as a node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SleepGate {
+    /// Its phase.
+    pub phase: SleepPhase,
+    /// Identifies the phase in reports.
+    pub epoch: u64,
+    /// Its services, as in [`Pool::service`].
+    pub services: BTreeSet<String>,
+    /// The addresses of their tasks. Their connections neither wake the group nor keep it awake.
+    pub members: BTreeSet<(Vni, IpAddr)>,
 }
 
 /// The backends that run a service's new spec while its update is held.
@@ -202,6 +220,9 @@ pub struct DesiredNetwork {
     /// address. Bans and rate limits do not apply to them.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub node_addresses: OrdMap<IpAddr, IpAddr>,
+    /// The sleep groups, by name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub sleep: OrdMap<String, SleepGate>,
 }
 
 impl DesiredNetwork {
@@ -264,6 +285,7 @@ impl Whole for EncryptingHost {}
 impl Whole for Floating {}
 impl Whole for Policy {}
 impl Whole for Identity {}
+impl Whole for SleepGate {}
 impl Whole for Until {}
 impl Whole for Sources {}
 impl Whole for Option<Algorithm> {}
@@ -294,6 +316,7 @@ differences! {
         identities: OrdMap<(Vni, IpAddr), Identity>,
         bans: OrdMap<IpNet, Until>,
         node_addresses: OrdMap<IpAddr, IpAddr>,
+        sleep: OrdMap<String, SleepGate>,
     }
 }
 
@@ -319,5 +342,6 @@ differences! {
         balance: Option<Algorithm>,
         prefer: Option<Locality>,
         canary: Option<Canary>,
+        holds: bool,
     }
 }

@@ -21,6 +21,7 @@ mod relocate;
 mod replace;
 mod replicated;
 mod restart;
+mod sleep;
 mod slots;
 mod start;
 mod tasks;
@@ -36,6 +37,7 @@ pub use explain::{exhausted_slots, hindrance};
 pub use predicates::is_up_to_date;
 pub(crate) use predicates::{is_settled, takes_tasks};
 pub(crate) use reaper::reap;
+pub use sleep::sleep_obstacle;
 pub(crate) use tasks::stop;
 
 use std::sync::Arc;
@@ -61,12 +63,22 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
         let mut canaries = canaries.remove(&id).unwrap_or_default();
         let service = canary::review(tx, service, &mut canaries, &mut slots, alarm);
         slots.record_volumes(tx);
+        let is_asleep = tx.sleep_phase(&service).is_stopped();
         if let Some(schedule) = cron::schedule_of(tx, &service.spec) {
+            let clockwork = if is_asleep {
+                Clockwork::Stands
+            } else {
+                clockwork
+            };
             cron::run(tx, (service, &schedule), slots, (clockwork, alarm));
         } else {
             let service = cron::release(tx, service, &mut slots);
             match service.spec.mode.is_job() {
                 true => jobs::run(tx, service, slots, alarm),
+                false if is_asleep => {
+                    sleep::stop(tx, &service, &mut slots);
+                    failover::give_up(tx, &service, &mut slots, alarm);
+                }
                 false => {
                     keep_running(tx, service, &mut slots, (clockwork, alarm));
                     canary::keep_running(tx, &id, &mut canaries, &mut slots, (clockwork, alarm));
@@ -112,9 +124,14 @@ fn keep_running(
     let mut service = Arc::clone(&followed);
     let updated = update::turns(tx, &mut service, slots, pass.alarm);
     turns::take(tx, &mut pass, slots, updated);
+    // After the update, so that a spec which was deployed during the sleep is monitored.
+    let woken = sleep::turns(tx, slots);
+    turns::take(tx, &mut pass, slots, woken);
     turns::of_drains(tx, &mut pass, slots);
     failover::give_up(tx, &stable, slots, alarm);
-    start::start_waiting(tx, slots, alarm);
+    if !sleep::awaits_dependencies(tx, &service) {
+        start::start_waiting(tx, slots, alarm);
+    }
     slots.record_volumes(tx);
     let id = service.id.clone();
     update::finish(tx, service, slots, alarm);

@@ -112,8 +112,14 @@ impl Slot {
         self.history().next_back()
     }
 
+    /// Whether it has slept, and has no successor yet.
+    pub(super) fn is_asleep(&self) -> bool {
+        self.wanted().next().is_none() && self.newest().is_some_and(|task| task.has_slept)
+    }
+
     fn is_live(&self) -> bool {
         self.wanted().next().is_some()
+            || self.is_asleep()
             || self
                 .newest()
                 .is_some_and(|task| !should_restart(task, self))
@@ -202,7 +208,7 @@ pub(super) fn should_restart(task: &Task, slot: &Slot) -> bool {
     if task.is_done() {
         return false;
     }
-    let Some(policy) = &task.spec.restart else {
+    let Some(policy) = task.spec.restart.as_ref().filter(|_| !task.has_slept) else {
         return true;
     };
     if always_fails_over(task)
@@ -270,7 +276,10 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
         .min_by_key(|task| (task.meta.created_at, task.is_successor()));
     let is_attempt = |task: &Task| {
         task.is_successor()
-            && !matches!(task.reason(), Some(Reason::Failover | Reason::Move))
+            && !matches!(
+                task.reason(),
+                Some(Reason::Failover | Reason::Move | Reason::Sleep)
+            )
             && first.is_some_and(|first| first.id != task.id)
     };
     let restarts = all

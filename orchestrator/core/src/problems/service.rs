@@ -66,6 +66,7 @@ fn of_condition(state: &State, service: &Service) -> Option<Problem> {
         | Condition::Starting
         | Condition::Updating
         | Condition::Stopped
+        | Condition::Asleep
         | Condition::Working
         | Condition::Done => return None,
     };

@@ -147,6 +147,7 @@ impl Group {
             let with_volume = volumes::existing(tx, (&self.request, task), nodes, fits);
             !self.try_node(tx, task, nodes, with_volume)
         });
+        self.return_after_sleep(tx, &mut tasks, nodes);
         self.retry_rejected(tx, &mut tasks, nodes);
         // Clients of a host port know the node.
         if !self.request.ports.is_empty() {
@@ -155,6 +156,26 @@ impl Group {
         self.spread(tx, &mut tasks, nodes, |_| true);
         self.succeed_in_place(tx, &mut tasks, nodes);
         tasks
+    }
+
+    /// Places waking tasks on their last nodes, which have their images, if there is room.
+    fn return_after_sleep(
+        &self,
+        tx: &mut Tx<'_>,
+        tasks: &mut Vec<Arc<Task>>,
+        nodes: &mut [NodeInfo],
+    ) {
+        tasks.retain(|task| {
+            let last = self
+                .history
+                .before(task)
+                .next()
+                .filter(|last| last.has_slept && last.has_started());
+            let index = last.and_then(|last| index_of(nodes, last.node.as_ref()?));
+            let index =
+                index.filter(|index| nodes[*index].memory.fit(self.request.demand) == Fit::Good);
+            !self.try_node(tx, task, nodes, index)
+        });
     }
 
     /// Places tasks whose predecessors were rejected, mostly for want of their image: on a node

@@ -89,6 +89,8 @@ pub(super) struct Index {
     pub notable: OrdSet<TaskId>,
     /// The services by their placement groups.
     pub groups: Pairs<String, ServiceId>,
+    /// The services by their sleep groups.
+    pub sleepers: Pairs<String, ServiceId>,
     /// The images by their names.
     pub images: Pairs<String, Digest>,
     /// The artifacts by their holders.
@@ -187,6 +189,9 @@ impl Index {
                 service.spec.options().locality_label()?.clone(),
                 service.id.clone(),
             ))
+        });
+        follow(&mut self.sleepers, change, |service| {
+            Some((service.spec.sleep_group()?.to_owned(), service.id.clone()))
         });
         follow(&mut self.groups, change, |service| {
             Some((service.spec.options().group.clone()?, service.id.clone()))

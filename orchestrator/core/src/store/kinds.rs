@@ -20,8 +20,8 @@ use crate::ids::{ClusterId, CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId
 use crate::objects::artifact::Digest;
 use crate::objects::{
     Artifact, BackupSchedule, Ban, Certificate, ClaimKey, Cluster, FloatingIp, HostName,
-    HttpSettings, Meta, Network, Node, Operation, Receiver, Service, ServiceStats, StoredFile,
-    Task, Token, Volume, VolumeClaim,
+    HttpSettings, Meta, Network, Node, Operation, Receiver, Service, ServiceStats, SleepGroup,
+    StoredFile, Task, Token, Volume, VolumeClaim,
 };
 
 stored_kinds! {
@@ -112,6 +112,14 @@ stored_kinds! {
         table: stats,
         get: stats_of,
         changed: changed_stats,
+    }
+    /// Services that sleep together.
+    SleepGroup(SleepGroup) {
+        key: name as String,
+        #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+        table: sleep_groups,
+        get: sleep_group,
+        changed: changed_sleep_groups,
     }
     /// A floating IP.
     FloatingIp(FloatingIp) {

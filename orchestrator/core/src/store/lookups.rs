@@ -14,7 +14,7 @@ use crate::objects::net::{Gateway, Protocol};
 use crate::objects::token::{Scope, stack_of};
 use crate::objects::{
     Artifact, ClaimKey, FileKind, HttpSettings, ImageRef, Network, Service, ServiceSpec,
-    StoredFile, Task, Volume, VolumeClaim,
+    SleepPhase, StoredFile, Task, Volume, VolumeClaim,
 };
 
 /// The lowest address in their order.
@@ -69,6 +69,44 @@ impl State {
         let group = service.spec.options().group.clone().into_iter();
         let ids = group.flat_map(|group| index::of(&self.index.groups, group, ServiceId::LOWEST));
         ids.filter_map(|id| self.service(id))
+    }
+
+    /// The services of a sleep group, in id order.
+    pub fn sleepers<'a>(&'a self, group: &str) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
+        let ids = index::of(&self.index.sleepers, group.to_owned(), ServiceId::LOWEST);
+        ids.filter_map(|id| self.service(id))
+    }
+
+    /// Their tasks.
+    pub fn sleeper_tasks<'a>(
+        &'a self,
+        group: &str,
+    ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
+        self.sleepers(group)
+            .flat_map(|service| self.tasks_of(Some(&service.id)))
+    }
+
+    /// The services of a service's sleep group, if it has one.
+    pub(crate) fn sleeping_with(&self, service: &Service) -> impl Iterator<Item = &Arc<Service>> {
+        service
+            .spec
+            .sleep_group()
+            .into_iter()
+            .flat_map(|group| self.sleepers(group))
+    }
+
+    /// The name of each sleeping service's group.
+    pub(crate) fn sleeper_groups(&self) -> impl Iterator<Item = &String> {
+        self.index.sleepers.iter().map(|(group, _)| group)
+    }
+
+    /// The phase of a service's sleep group. Without one, it is awake.
+    pub fn sleep_phase(&self, service: &Service) -> SleepPhase {
+        let group = service
+            .spec
+            .sleep_group()
+            .and_then(|name| self.sleep_group(&name.to_owned()));
+        group.map(|group| group.phase).unwrap_or_default()
     }
 
     /// The node labels that services name in `orch.endpoint.prefer`.

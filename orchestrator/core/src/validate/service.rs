@@ -7,7 +7,9 @@ use crate::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self};
 use crate::objects::options::policy;
+use crate::objects::options::sleep::AFTER;
 use crate::objects::options::update::CANARY;
+use crate::objects::options::volumes::Consistency;
 use crate::objects::schedule::Schedule;
 use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
@@ -44,6 +46,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     }
     canary(spec)?;
     routes(spec)?;
+    sleep(spec)?;
     endpoint(spec)
 }
 
@@ -64,6 +67,22 @@ fn routes(spec: &ServiceSpec) -> Verdict {
         ),
         false => Ok(()),
     }
+}
+
+fn sleep(spec: &ServiceSpec) -> Verdict {
+    let mut ports = spec.endpoint.ports.iter();
+    let obstacle = if spec.sleep_group().is_none() {
+        return Ok(());
+    } else if spec.mode == ServiceMode::Global {
+        "a global service"
+    } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {
+        "host-mode ports or the host network: their connections cannot be held"
+    } else if spec.options().volumes.method.consistency == Consistency::Hook {
+        "a backup hook, which needs a running task: use the consistency \"pause\""
+    } else {
+        return Ok(());
+    };
+    invalid(format!("label {AFTER} cannot be used with {obstacle}"))
 }
 
 /// A canary runs beside the stable task of its slot, possibly on the same node.

@@ -84,6 +84,10 @@ fn policy(state: &State, service: &Service) -> (Policy, bool) {
     match options.policy {
         Some(policy) => (policy, true),
         None if options.has_backups() => (default.unwrap_or(Policy::Wait), true),
+        // Nobody is watching when a packet wakes it, so it must not start without its data.
+        None if service.spec.sleep_group().is_some() && obstacle(&service.spec).is_none() => {
+            (default.unwrap_or(Policy::Wait), false)
+        }
         None => (default.unwrap_or_default(), false),
     }
 }

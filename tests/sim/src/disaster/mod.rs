@@ -9,6 +9,7 @@
 //! - A restore takes the newest snapshot, and a drain stops no task during its backup.
 //! - In the end, `volume recover --all` brings every service back, and no operation is left.
 
+pub mod sleep;
 mod user;
 
 use std::collections::BTreeSet;
@@ -66,7 +67,7 @@ struct Cluster {
 /// Runs one cluster through its disasters.
 pub fn run(seed: u64) -> Result<(), Violation> {
     let mut cluster = Cluster::found(seed)?;
-    cluster.deploy()?;
+    cluster.deploy(&[])?;
     cluster.rest()?;
     cluster.has_faults = true;
     for _ in 0..UNREST {
@@ -74,11 +75,7 @@ pub fn run(seed: u64) -> Result<(), Violation> {
         cluster.fault()?;
         cluster.step()?;
     }
-    cluster.has_faults = false;
-    for host in &mut cluster.hosts {
-        (host.alive, host.powered) = (true, true);
-    }
-    cluster.activate_all()?;
+    cluster.repair()?;
     cluster.rest()
 }
 
@@ -114,6 +111,14 @@ impl Cluster {
         Ok(cluster)
     }
 
+    fn repair(&mut self) -> Result<(), Violation> {
+        self.has_faults = false;
+        for host in &mut self.hosts {
+            (host.alive, host.powered) = (true, true);
+        }
+        self.activate_all()
+    }
+
     /// Commits a write and what the leader makes of it. Returns whether it was accepted.
     fn write<T>(
         &mut self,
@@ -145,9 +150,13 @@ impl Cluster {
         let before = self.state.clone();
         let applied = self.state.apply(before.version() + 1, changes);
         applied.map_err(|error| Violation(error.to_string()))?;
+        let is_asleep = self
+            .state
+            .sleep_groups()
+            .any(|group| group.phase.is_stopped());
         for change in self.state.changed_tasks(&before) {
             if let Some((old, new)) = change.old.zip(change.new) {
-                let is_stopped = old.is_serving() && new.is_leaving();
+                let is_stopped = old.is_serving() && new.is_leaving() && !is_asleep;
                 ensure!(
                     !is_stopped || !must_keep_running(&self.state, new),
                     "a drain stops a task during its backup: {new:#?}"

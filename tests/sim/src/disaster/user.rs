@@ -63,10 +63,16 @@ fn set_availability(tx: &mut Tx<'_>, index: usize, availability: Availability) -
 }
 
 impl Cluster {
-    pub(super) fn deploy(&mut self) -> Result<(), Violation> {
+    pub(super) fn deploy(&mut self, labels: &[(&str, &str)]) -> Result<(), Violation> {
         self.write(volumes::create_repository)?;
         for (name, volumes, consistency) in SERVICES {
-            self.write(|tx| control::create_service(tx, spec(name, volumes, consistency)))?;
+            let mut spec = spec(name, volumes, consistency);
+            spec.labels.extend(
+                labels
+                    .iter()
+                    .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+            );
+            self.write(|tx| control::create_service(tx, spec))?;
         }
         Ok(())
     }

@@ -203,6 +203,8 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::PromoteService { .. }
         | Command::RunService(_)
         | Command::StartService(_)
+        | Command::Sleep(_)
+        | Command::Wake(_)
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }
         | Command::RemoveService(_)
@@ -265,6 +267,12 @@ impl Deployer<'_> {
             | Command::AcceptVolumes { id, .. }
             | Command::RevertVolumes { id, .. }
             | Command::RemoveService(id) => self.check_existing(service(state, id)?),
+            Command::Sleep(group) | Command::Wake(group) => {
+                self.stack(Some(group))?;
+                state
+                    .sleepers(group)
+                    .try_for_each(|member| self.check_existing(member))
+            }
             Command::CreateNetwork(spec) => self.check_network(spec),
             Command::RemoveNetwork(id) | Command::RestrictNetwork { id, .. } => {
                 let network = state.network(id);

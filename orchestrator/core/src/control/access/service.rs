@@ -135,6 +135,7 @@ impl Stack<'_> {
                 | ServiceLabel::HostLossDelay
                 | ServiceLabel::Rebalance
                 | ServiceLabel::Failover
+                | ServiceLabel::Sleep
                 | ServiceLabel::Schedule
                 // Rules only narrow what their own service may do.
                 | ServiceLabel::Policy,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{PLACED, View, common, hosts, names, policies};
+use super::{PLACED, View, common, hosts, names, policies, sleep};
 use crate::difference::{Differ as _, Listed as _};
 use crate::ids::ServiceId;
 use crate::network::policy::{Owner, name_in_rules};
@@ -106,11 +106,15 @@ impl CommonNetwork {
         let has_other_zones = hosts::has_other_zones(before, state);
         let has_other_bans = state.changed_bans(before).next().is_some();
         let has_others = has_other_nodes || has_other_zones || has_other_bans;
-        if units.is_empty() && networks.is_empty() && !has_others {
+        let groups = sleep::changed(&mut units, [before, state]);
+        if units.is_empty() && networks.is_empty() && groups.is_empty() && !has_others {
             return None;
         }
         let mut next = DesiredNetwork::clone(&self.desired);
         follow_bans(&mut next, before, state);
+        for group in groups {
+            sleep::set(&mut next, state, group);
+        }
         if has_other_nodes {
             hosts::set(&mut next, state);
         }

@@ -5,18 +5,24 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::network::{Backend, Canary, Family, Pool, Vni};
-use crate::objects::{EndpointOptions, Service, Task};
+use crate::objects::{EndpointOptions, Service, SleepPhase, Task};
+use crate::store::State;
 
 /// Number of tasks that take the clients of a retired address.
 const SIBLINGS: usize = 8;
 
 /// The pool of a service's `serving` tasks. `backend` says how the frontend reaches a task.
 pub(super) fn pool(
+    state: &State,
     service: &Service,
     options: &EndpointOptions,
     serving: &[&Arc<Task>],
     backend: impl Fn(&Task) -> Option<Backend>,
 ) -> Pool {
+    // The clients of a waking service can wait for a healthy task.
+    let phase = state.sleep_phase(service);
+    let backend =
+        |task: &Task| backend(task).filter(|_| phase != SleepPhase::Waking || task.is_serving());
     let canary = service.spec.options().canary_percent.map(|percent| {
         let canaries = serving.iter().filter(|task| task.is_canary);
         let backends = canaries.filter_map(|task| backend(task)).collect();
@@ -29,6 +35,7 @@ pub(super) fn pool(
         balance: options.balance,
         canary: canary.filter(|canary| !canary.backends.is_empty()),
         direct_return: options.direct_return,
+        holds: phase.holds(),
         ..Pool::default()
     }
 }

@@ -42,7 +42,7 @@ impl View<'_> {
             let options = &service.spec.options().endpoint;
             let pool = Pool {
                 prefer: options.prefer.clone(),
-                ..pool(service, options, serving, backend)
+                ..pool(self.state, service, options, serving, backend)
             };
             self.out.frontends.insert(frontend, pool);
         }

@@ -19,6 +19,7 @@ pub mod placement;
 pub mod policy;
 pub mod rebalance;
 pub mod service;
+pub mod sleep;
 pub mod update;
 pub mod volumes;
 
@@ -59,7 +60,7 @@ pub enum OptionError {
          {}, {}, {}, {}, {HOST_LOSS_DELAY}, orch.http.PORT.hosts, \
          and those under \"orch.endpoint.\": {KNOWN}",
         cron::LABELS.join(", "),
-        rebalance::REBALANCE,
+        [rebalance::REBALANCE, sleep::AFTER, sleep::DEPENDS_ON].join(", "),
         update::CANARY,
         update::PROGRESS_DEADLINE,
         placement::GROUP,

@@ -10,6 +10,7 @@ use super::endpoint::{EndpointOptions, OPTION_PREFIX};
 use super::http::{self, HttpPort};
 use super::policy::Policy;
 use super::rebalance::{REBALANCE, is_automatic};
+use super::sleep::{self, SleepOptions};
 use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
 use super::volumes::VolumeOptions;
 use super::{Errors, Labels, OptionError, Parse, cron, options_of, placement, policy, volumes};
@@ -39,6 +40,8 @@ pub struct ServiceOptions {
     pub always_fails_over: bool,
     /// Its placement group.
     pub group: Option<String>,
+    /// When it sleeps, if it does.
+    pub sleep: Option<SleepOptions>,
 }
 
 impl Parse for ServiceOptions {
@@ -65,6 +68,7 @@ impl Parse for ServiceOptions {
                 .note(placement::always_fails_over(labels))
                 .unwrap_or(false),
             group: placement::group(labels).cloned(),
+            sleep: errors.note(sleep::parse(labels)).flatten(),
         }
     }
 }
@@ -94,6 +98,7 @@ pub(crate) enum ServiceLabel {
     Endpoint,
     Policy,
     Http,
+    Sleep,
 }
 
 impl ServiceLabel {
@@ -106,6 +111,7 @@ impl ServiceLabel {
             REBALANCE => Self::Rebalance,
             placement::FAILOVER => Self::Failover,
             placement::GROUP => Self::Group,
+            sleep::AFTER | sleep::DEPENDS_ON => Self::Sleep,
             _ if volumes::LABELS.contains(&key) => Self::Volumes,
             _ if cron::LABELS.contains(&key) => Self::Schedule,
             _ if policy::LABELS.contains(&key) => Self::Policy,

@@ -5,4 +5,5 @@ pub mod credentials;
 pub mod job;
 pub mod schedule;
 pub mod service;
+pub mod sleep;
 pub(super) mod stats;

@@ -151,6 +151,12 @@ impl ServiceSpec {
         rest_of_addresses(&self.labels, &self.options().endpoint, mode)
     }
 
+    /// The name of the group with which it sleeps, if it does.
+    pub fn sleep_group(&self) -> Option<&str> {
+        self.options().sleep.as_ref()?;
+        Some(crate::objects::token::stack_of(&self.labels).unwrap_or(&self.name))
+    }
+
     /// The number of tasks that must always run; `None` for modes without such a number.
     pub fn replicas(&self) -> Option<u64> {
         match self.mode {

@@ -18,6 +18,8 @@ pub struct Replacement {
 pub enum Reason {
     /// A user's command starts or restarts the slot.
     Command,
+    /// Its group falls asleep, or wakes.
+    Sleep,
     /// The task has ended, or its node was removed.
     Restart,
     /// Its node no longer meets its constraints, or was drained before the task ran.

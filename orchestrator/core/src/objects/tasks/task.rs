@@ -88,6 +88,10 @@ pub struct Task {
     /// Whether it was placed on the node of a predecessor that exits first. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_in_place: bool,
+    /// Whether its slot fell asleep with it, and gets a successor whatever the restart policy says.
+    /// Level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_slept: bool,
 }
 
 /// What the connections of a stopping task need after its service was removed.
@@ -131,6 +135,7 @@ impl Task {
             is_given_up: false,
             is_canary: false,
             replaces_in_place: false,
+            has_slept: false,
         }
     }
 

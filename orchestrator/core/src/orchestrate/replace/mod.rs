@@ -1,8 +1,8 @@
 //! The one owner of replacements: creates them, hands slots over to them, and cancels them.
 //!
-//! Restart, relocation, failover, update, drain, rebalancing and canary only state a [`Wish`]. The
-//! first three are asked for every slot. The others pace themselves over all slots, and bring their
-//! wish when it is a slot's turn.
+//! Restart, relocation, failover, update, drain, rebalancing, canary and sleep only state a
+//! [`Wish`]. The first three are asked for every slot. The others pace themselves over all slots,
+//! and bring their wish when it is a slot's turn.
 
 mod cancel;
 pub(super) mod handover;

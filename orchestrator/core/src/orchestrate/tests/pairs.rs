@@ -9,8 +9,9 @@ use crate::orchestrate::restart_slot;
 use crate::orchestrate::wish::{Request, Successor, Wish, rank};
 
 /// The most urgent one first.
-const REASONS: [Reason; 9] = [
+const REASONS: [Reason; 10] = [
     Reason::Command,
+    Reason::Sleep,
     Reason::Restart,
     Reason::Eviction,
     Reason::Move,
@@ -55,7 +56,7 @@ fn more_urgent_reason_wins_in_either_order_and_a_hold_stops_only_drains_and_evic
 }
 
 /// Gives the cluster a reason to replace `old`, which is on the first node. Moves meet the other
-/// reasons in the tests of volumes.
+/// reasons in the tests of volumes, and sleep in the simulator.
 fn cause(bench: &mut Bench, id: &ServiceId, old: &Task, reason: Reason) {
     match reason {
         Reason::Command => {
@@ -81,7 +82,7 @@ fn cause(bench: &mut Bench, id: &ServiceId, old: &Task, reason: Reason) {
             });
             updated.unwrap();
         }
-        Reason::Move | Reason::Other => unreachable!(),
+        Reason::Move | Reason::Sleep | Reason::Other => unreachable!(),
     }
     bench.step();
 }
@@ -105,7 +106,11 @@ fn crowded() -> (Bench, ServiceId) {
 
 #[test]
 fn slot_gets_one_replacement_at_a_time_and_one_serving_task_for_each_pair_of_reasons() {
-    let reasons = || REASONS.into_iter().filter(|reason| *reason != Reason::Move);
+    let reasons = || {
+        REASONS
+            .into_iter()
+            .filter(|reason| !matches!(reason, Reason::Move | Reason::Sleep))
+    };
     for (first, second) in reasons().flat_map(|first| reasons().map(move |other| (first, other))) {
         let (mut bench, id) = crowded();
         let before = bench.wanted(&id);

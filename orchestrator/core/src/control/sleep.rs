@@ -1,0 +1,73 @@
+//! Begins the phases of sleep groups. [`crate::sleep`] takes them further.
+
+use super::ControlError;
+use crate::objects::options::endpoint::{has_traefik_label, keeps_traefik_off_tasks};
+use crate::objects::options::sleep::AFTER;
+use crate::objects::service::EndpointMode;
+use crate::objects::{ServiceSpec, SleepGroup, SleepPhase};
+use crate::orchestrate::sleep_obstacle;
+use crate::store::Tx;
+
+/// Begins a phase, or the same one again.
+pub(crate) fn begin_phase(tx: &mut Tx<'_>, name: &str, phase: SleepPhase, setback: Option<String>) {
+    let (name, since, epoch) = (name.to_owned(), tx.now(), tx.random() as u64);
+    let known = tx.sleep_group(&name).map(|known| SleepGroup::clone(known));
+    tx.put(SleepGroup {
+        name,
+        phase,
+        since,
+        epoch,
+        setback,
+        ..known.unwrap_or_default()
+    });
+}
+
+/// Lets a group fall asleep, unless a node has an outside connection to it.
+pub(super) fn sleep(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+    if !matches!(phase_of(tx, name)?, SleepPhase::Awake | SleepPhase::Waking) {
+        return Ok(());
+    }
+    if let Some(obstacle) = sleep_obstacle(tx, name) {
+        let message = format!("{name} cannot fall asleep: {obstacle}");
+        return Err(ControlError::FailedPrecondition(message));
+    }
+    begin_phase(tx, name, SleepPhase::Closing, None);
+    Ok(())
+}
+
+/// Wakes a group. If it is awake, its idle time begins again.
+pub(super) fn wake(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+    let next = match phase_of(tx, name)? {
+        SleepPhase::Awake | SleepPhase::Closing => SleepPhase::Awake,
+        SleepPhase::Asleep | SleepPhase::Refused => SleepPhase::Queued,
+        SleepPhase::Queued | SleepPhase::Waking => return Ok(()),
+    };
+    begin_phase(tx, name, next, None);
+    Ok(())
+}
+
+fn phase_of(tx: &Tx<'_>, name: &String) -> Result<SleepPhase, ControlError> {
+    let member = tx.sleepers(name).next().ok_or_else(|| {
+        ControlError::FailedPrecondition(format!(
+            "no service of {name} has the label {AFTER}: deploy it with --sleep-after"
+        ))
+    })?;
+    Ok(tx.sleep_phase(member))
+}
+
+/// Connections to task addresses have no flows, so nodes neither see nor hold them.
+pub(super) fn warning(spec: &ServiceSpec) -> Option<String> {
+    spec.sleep_group()?;
+    let (clients, fix) = if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
+        ("DNS round robin", "use --endpoint-mode vip")
+    } else if has_traefik_label(&spec.labels) && !keeps_traefik_off_tasks(&spec.labels) {
+        ("Traefik", "add the label traefik.swarm.lbswarm=true")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{clients} bypasses the virtual IP of service {}, so its connections neither wake the \
+         service nor keep it awake: {fix}",
+        spec.name
+    ))
+}

@@ -1,0 +1,52 @@
+//! What nodes need to know about sleep groups.
+
+use std::collections::BTreeSet;
+
+use super::{PLACED, View};
+use crate::network::{DesiredNetwork, SleepGate};
+use crate::scope::Unit;
+use crate::store::State;
+
+/// Sets or removes the entry of a group.
+pub(super) fn set(out: &mut DesiredNetwork, state: &State, name: &str) {
+    let Some(group) = state.sleep_group(&name.to_owned()) else {
+        out.sleep.remove(name);
+        return;
+    };
+    let view = View::without_objects(state);
+    let placed = state
+        .sleeper_tasks(name)
+        .filter(|task| PLACED.contains(&task.status.state));
+    let gate = SleepGate {
+        phase: group.phase,
+        epoch: group.epoch,
+        services: state
+            .sleepers(name)
+            .map(|service| service.spec.name.clone())
+            .collect(),
+        members: placed.flat_map(|task| view.addresses(task)).collect(),
+    };
+    out.sleep.insert(group.name.clone(), gate);
+}
+
+/// The groups whose entries may differ. Adds the services of changed groups to `units`.
+pub(super) fn changed<'a>(
+    units: &mut BTreeSet<Unit>,
+    states @ [before, state]: [&'a State; 2],
+) -> BTreeSet<&'a str> {
+    let ids = units.iter().filter_map(Unit::service);
+    let services = ids.flat_map(|id| states.into_iter().filter_map(|state| state.service(id)));
+    let mut names = BTreeSet::from_iter(services.filter_map(|service| service.spec.sleep_group()));
+    for group in state
+        .changed_sleep_groups(before)
+        .filter_map(|change| change.any())
+    {
+        units.extend(
+            state
+                .sleepers(&group.name)
+                .map(|service| Unit::Service(service.id.clone())),
+        );
+        names.insert(&group.name);
+    }
+    names
+}

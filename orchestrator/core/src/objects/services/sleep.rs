@@ -1,0 +1,76 @@
+//! Services that fall asleep and wake together.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::objects::Meta;
+use crate::time::Timestamp;
+
+/// The state of a stack's services with `orch.sleep.after`, or of one such service outside of
+/// stacks. It is not in their specs, so that versions and rollback targets stay. Level 5.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SleepGroup {
+    /// The name of the stack, or of the service.
+    pub name: String,
+    /// Versions and times.
+    pub meta: Meta,
+    /// Its phase.
+    pub phase: SleepPhase,
+    /// When the phase began. A deployment begins it again.
+    pub since: Timestamp,
+    /// Identifies that beginning in nodes' reports. Random, because versions repeat after a restore.
+    pub epoch: u64,
+    /// The last outside client, at most a minute out of date.
+    pub client: Option<Client>,
+    /// Why its last attempt to wake or to fall asleep waits or has failed.
+    pub setback: Option<String>,
+}
+
+/// Who uses a group from outside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Client {
+    /// A connection from this address.
+    Address(IpAddr),
+    /// A command that a user runs in one of its tasks.
+    Shell,
+}
+
+/// The phases of a group, in their usual order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SleepPhase {
+    /// Its services are like all others.
+    #[default]
+    Awake,
+    /// Its tasks run until every node has confirmed that it has no outside connection.
+    Closing,
+    /// Its tasks are stopping or have stopped.
+    Asleep,
+    /// It waits for its turn to wake, or for memory.
+    Queued,
+    /// Its tasks start. A client is let in when its port accepts connections.
+    Waking,
+    /// It could not wake. Clients are refused for a moment, and then it is asleep again.
+    Refused,
+}
+
+impl SleepPhase {
+    /// Whether nodes hold the first packet of a connection.
+    pub fn holds(self) -> bool {
+        !matches!(self, Self::Awake | Self::Refused)
+    }
+
+    /// Whether its tasks must not run.
+    pub fn is_stopped(self) -> bool {
+        matches!(self, Self::Asleep | Self::Queued | Self::Refused)
+    }
+}
+
+impl std::fmt::Display for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::Shell => f.write_str("a shell"),
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Sleep groups, from the reports of nodes to tasks and frontends.
+
+use super::*;
+use crate::consensus::Group;
+use crate::control::{self, Command};
+use crate::dispatch::{Publication, assignment};
+use crate::fixture::{Bench, on_network, service_spec, with_labels, with_volume};
+use crate::ids::ServiceId;
+use crate::objects::ServiceSpec;
+use crate::objects::node::NodeState;
+use crate::objects::options::sleep::{AFTER, DEPENDS_ON};
+use crate::objects::service::{ServiceMode, UpdateState};
+use crate::objects::sleep::Client;
+use crate::objects::task::{RestartCondition, RestartPolicy};
+use crate::objects::token::STACK;
+use crate::task_state::{DesiredState, TaskState};
+
+struct Scene {
+    bench: Bench,
+    sleeper: Sleeper,
+    publication: Publication,
+    /// The groups with an open connection, and those with a held packet.
+    open: Vec<&'static str>,
+    held: Vec<&'static str>,
+    silent: Option<NodeId>,
+}
+
+fn spec(name: &str, depends_on: &str) -> ServiceSpec {
+    let (stack, _) = name.split_once('_').unwrap();
+    let labels = [(STACK, stack), (AFTER, "1m"), (DEPENDS_ON, depends_on)];
+    let mut spec = with_labels(service_spec(name, 1), &labels);
+    spec.task.restart = Some(RestartPolicy {
+        condition: RestartCondition::None,
+        delay: None,
+        max_attempts: 0,
+        window: None,
+    });
+    spec
+}
+
+impl Scene {
+    fn new(nodes: u8) -> Self {
+        let mut bench = Bench::with_nodes(nodes).upgraded();
+        bench.network("net", None);
+        Self {
+            bench,
+            sleeper: Sleeper::default(),
+            publication: Publication::default(),
+            open: Vec::new(),
+            held: Vec::new(),
+            silent: None,
+        }
+    }
+
+    fn deploy(&mut self, spec: ServiceSpec) -> ServiceId {
+        let network = self.bench.state.network_by_name("net").unwrap().id.clone();
+        let id = self.bench.create(on_network(spec, &network));
+        self.wait(1);
+        id
+    }
+
+    fn command(&mut self, command: Command) {
+        self.bench
+            .write(|tx| control::run(tx, command, &Group::default()))
+            .unwrap();
+    }
+
+    /// A second in which nodes report their clients, but neither start nor stop a task.
+    fn tick(&mut self) {
+        self.bench.advance(TICK);
+        let (state, now) = (self.bench.state.clone(), self.bench.now);
+        let report = state.sleep_groups().map(|group| {
+            let [is_open, is_holding] =
+                [&self.open, &self.held].map(|names| names.contains(&group.name.as_str()));
+            let client = (is_open || is_holding).then_some(Client::Shell);
+            (
+                group.name.clone(),
+                Activity {
+                    epoch: group.epoch,
+                    is_open,
+                    is_holding,
+                    client,
+                },
+            )
+        });
+        let report = report.collect();
+        for node in state
+            .nodes()
+            .filter(|node| Some(&node.id) != self.silent.as_ref())
+        {
+            self.sleeper.observe(&state, &node.id, &report, now);
+        }
+        self.bench.change(|tx| self.sleeper.review(tx, now));
+        self.bench.step();
+        let (state, node) = (&self.bench.state, self.bench.node(0));
+        self.publication.follow(state).unwrap();
+        let followed = self.publication.assignment(&node).unwrap();
+        assert!(followed.same_content(&assignment(state, &node).unwrap()));
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.tick();
+            self.bench.simulate_nodes();
+        }
+    }
+
+    fn group(&self, name: &str) -> &SleepGroup {
+        self.bench.state.sleep_group(&name.to_owned()).unwrap()
+    }
+
+    fn holds(&self) -> bool {
+        crate::network::common(&self.bench.state)
+            .frontends
+            .values()
+            .all(|pool| pool.holds)
+    }
+}
+
+#[test]
+fn stack_stops_and_starts_in_order_and_its_migration_does_not_run_again() {
+    let mut scene = Scene::new(2);
+    let db = scene.deploy(spec("shop_db", ""));
+    let migration = scene.deploy(spec("shop_migrate", "db"));
+    let web = scene.deploy(spec("shop_web", "migrate"));
+    scene
+        .bench
+        .report(&scene.bench.serving(&migration), TaskState::Complete);
+    let node = scene.bench.serving(&web).node;
+    scene.open.push("shop");
+    scene.wait(90);
+    scene.open.clear();
+    scene.wait(55);
+    assert!(!scene.holds());
+    (0..10).for_each(|_| scene.tick());
+    assert_eq!([&web, &db].map(|id| scene.bench.wanted(id).len()), [0, 1]);
+    scene.wait(1);
+    let version = scene.bench.state.version();
+    scene.wait(100);
+    assert!(scene.holds() && scene.bench.wanted(&db).is_empty());
+    assert_eq!(
+        (scene.bench.state.version(), scene.sleeper.due()),
+        (version, None)
+    );
+
+    scene.held.push("shop");
+    scene.tick();
+    let desired = [&web, &db].map(|id| scene.bench.wanted(id)[0].desired);
+    assert_eq!(desired, [DesiredState::Ready, DesiredState::Running]);
+    scene.wait(30);
+    assert!(scene.holds(), "the port does not accept the client yet");
+    scene.held.clear();
+    scene.wait(1);
+    assert!(!scene.holds());
+    assert_eq!(scene.bench.serving(&web).node, node);
+    assert_eq!(scene.bench.tasks(&migration).len(), 1);
+}
+
+#[test]
+fn silent_node_or_running_job_keeps_a_stack_awake_but_a_cycle_does_not() {
+    let mut scene = Scene::new(2);
+    let ids =
+        [("shop_a", "b"), ("shop_b", "a")].map(|(name, other)| scene.deploy(spec(name, other)));
+    scene.silent = Some(scene.bench.node(1));
+    scene.command(Command::Sleep("shop".to_owned()));
+    scene.wait(100);
+    assert!(
+        scene
+            .group("shop")
+            .setback
+            .as_ref()
+            .unwrap()
+            .contains("has not reported")
+    );
+    let mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    let job = scene.deploy(ServiceSpec {
+        mode,
+        ..spec("shop_job", "")
+    });
+    scene.silent = None;
+    scene.wait(100);
+    assert_eq!(scene.group("shop").phase, SleepPhase::Awake);
+    scene
+        .bench
+        .report(&scene.bench.serving(&job), TaskState::Complete);
+    scene.wait(3);
+    assert!(ids.iter().all(|id| scene.bench.wanted(id).is_empty()));
+    scene.command(Command::Wake("shop".to_owned()));
+    scene.wait(1);
+    assert!(ids.iter().all(|id| scene.bench.wanted(id)[0].is_serving()));
+    assert_eq!(scene.bench.tasks(&job).len(), 1);
+}
+
+#[test]
+fn deployment_wakes_a_stack_and_is_monitored() {
+    let mut scene = Scene::new(1);
+    let id = scene.deploy(spec("shop_web", ""));
+    scene.wait(70);
+    let mut service = scene.bench.service(&id);
+    service.spec.task.force_update = 1;
+    scene.command(Command::UpdateService {
+        id: id.clone(),
+        version: service.meta.version,
+        spec: Box::new(service.spec),
+        credentials: None,
+    });
+    scene.tick();
+    scene
+        .bench
+        .report(&scene.bench.wanted(&id)[0], TaskState::Failed);
+    assert_eq!(
+        scene.bench.service(&id).update_status.unwrap().state,
+        UpdateState::Paused
+    );
+}
+
+#[test]
+fn database_does_not_wake_without_its_data_and_clients_are_refused_in_the_end() {
+    let mut scene = Scene::new(2);
+    let id = scene.deploy(with_volume(spec("shop_db", ""), "data"));
+    let home = usize::from(scene.bench.serving(&id).node != Some(scene.bench.node(0)));
+    scene.wait(70);
+    scene.bench.set_node(home, NodeState::Down);
+    scene.held.push("shop");
+    scene.wait(125);
+    assert!(scene.bench.wanted(&id)[0].node.is_none() && !scene.holds());
+}
+
+#[test]
+fn longest_idle_stack_makes_room_and_without_one_the_client_is_refused() {
+    let mut scene = Scene::new(1);
+    let total = scene
+        .bench
+        .usage()
+        .memory(scene.bench.state.nodes().next().unwrap())
+        .total;
+    let peak = Some(total.cast_unsigned() / 5 * 2);
+    for name in ["c_web", "b_web", "a_web"] {
+        let id = scene.deploy(spec(name, ""));
+        scene
+            .bench
+            .change(|tx| tx.update_stats(&id, |stats| stats.peak_memory = peak));
+    }
+    scene.command(Command::Sleep("c".to_owned()));
+    scene.wait(2);
+    scene.held.push("c");
+    scene.wait(4);
+    let phases = ["a", "b", "c"].map(|name| scene.group(name).phase);
+    assert_eq!(
+        phases,
+        [SleepPhase::Awake, SleepPhase::Asleep, SleepPhase::Waking]
+    );
+    (scene.open, scene.held) = (vec!["a", "c"], vec!["b"]);
+    scene.wait(30);
+    assert_eq!(scene.group("b").phase, SleepPhase::Refused);
+    assert!(
+        scene
+            .group("b")
+            .setback
+            .as_ref()
+            .unwrap()
+            .contains("no idle stack")
+    );
+}
+
+#[test]
+fn four_stacks_start_at_once() {
+    let mut scene = Scene::new(1);
+    let names = ["a", "b", "c", "d", "e"];
+    let ids = names.map(|name| scene.deploy(spec(&format!("{name}_web"), "")));
+    scene.wait(70);
+    scene.held.extend(names);
+    (0..10).for_each(|_| scene.tick());
+    let started = |scene: &Scene| ids.iter().flat_map(|id| scene.bench.wanted(id)).count();
+    assert_eq!(started(&scene), 4);
+    scene.wait(2);
+    assert_eq!(started(&scene), 5);
+}
