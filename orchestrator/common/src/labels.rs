@@ -26,6 +26,8 @@ pub mod endpoint {
     pub const DRAIN: &str = "orch.endpoint.drain";
     /// For how long the address of an ended task leads to another task.
     pub const RETIRED: &str = "orch.endpoint.retired";
+    /// The check that only the task passes which gets the service's clients.
+    pub const PRIMARY: &str = "orch.endpoint.primary";
 }
 
 /// Labels of a service's load balancing.

@@ -19,6 +19,7 @@ use crate::objects::options::cron::has_options;
 use crate::objects::options::endpoint::RETIRED;
 use crate::objects::options::has_extended_units;
 use crate::objects::options::placement::{FAILOVER, GROUP};
+use crate::objects::options::primary::PRIMARY;
 use crate::objects::options::rebalance::REBALANCE;
 use crate::objects::options::update::CANARY;
 use crate::objects::options::{http, policy, sleep, volumes};
@@ -168,6 +169,11 @@ const FEATURES: &[Feature] = &[
     Feature {
         concerns_all_nodes: true,
         ..fifth("HTTPS by host name", |_, command| asks_for_http(command))
+    },
+    // An older node keeps its connections to a demoted task.
+    Feature {
+        concerns_all_nodes: true,
+        ..fifth(PRIMARY, |_, command| has_label(command, PRIMARY))
     },
     fifth("updating a token", |_, command| {
         matches!(command, Command::Token(TokenCommand::Update(_)))

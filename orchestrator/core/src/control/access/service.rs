@@ -116,6 +116,8 @@ impl Stack<'_> {
                     affinity: _,
                     balance: _,
                     prefer: _,
+                    // Goes only to the task itself, or runs in it as its user.
+                    primary: _,
                     direct_return: _,
                     drain: _,
                     retired: _,

@@ -9,6 +9,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 pub use orch_common::labels::endpoint::{DRAIN, OPTION_PREFIX, RETIRED};
 
 use super::balancing::{Algorithm, Locality};
+use super::primary::PrimaryCheck;
 use super::{Errors, Labels, OptionError, Parse, parse_option_time};
 use crate::objects::net::{Protocol, Rate, Sources};
 use crate::objects::ports::{EndpointMode, EndpointSpec, PortConfig};
@@ -35,6 +36,8 @@ pub struct EndpointOptions {
     pub balance: Option<Algorithm>,
     /// Which tasks the clients of a virtual IP prefer.
     pub prefer: Option<Locality>,
+    /// The check that finds the only task that gets clients.
+    pub primary: Option<PrimaryCheck>,
     /// Whether answers go from a task's host directly to the client (direct server return).
     pub direct_return: bool,
     /// How long a task that must stop continues for its connections.
@@ -60,6 +63,7 @@ impl Default for EndpointOptions {
             affinity: None,
             balance: None,
             prefer: None,
+            primary: None,
             direct_return: false,
             drain: DEFAULT_DRAIN,
             retired: None,
@@ -151,6 +155,7 @@ impl EndpointOptions {
             "affinity" => self.affinity = Some(parse_affinity(value).map_err(refuse)?),
             "balance" => self.balance = Some(Algorithm::parse(value).map_err(refuse)?),
             "prefer" => self.prefer = Some(Locality::parse(value).map_err(refuse)?),
+            "primary" => self.primary = Some(PrimaryCheck::parse(value).map_err(refuse)?),
             "dsr" => {
                 self.direct_return = value.parse().map_err(|_| refuse("\"true\" or \"false\""))?;
             }

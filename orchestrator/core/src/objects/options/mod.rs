@@ -17,6 +17,7 @@ pub mod node;
 mod parsed;
 pub mod placement;
 pub mod policy;
+pub mod primary;
 pub mod rebalance;
 pub mod service;
 pub mod sleep;
@@ -41,7 +42,7 @@ use parsed::{Errors, Parse};
 
 /// Labels below this belong to orchd.
 pub(crate) const RESERVED: &str = "orch.";
-const KNOWN: &str = "affinity, balance, dsr, drain, prefer, retired, \
+const KNOWN: &str = "affinity, balance, dsr, drain, prefer, primary, retired, \
                      publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
                      publish.PORT/PROTOCOL.deny, publish.PORT/PROTOCOL.rate";
 
