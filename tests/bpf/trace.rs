@@ -269,7 +269,7 @@ fn expected(outcome: &Outcome, sender: Sender) -> Shape {
         Outcome::Host => Shape::To(HOST_MAC),
         Outcome::Outside(_) => Shape::Passed,
         Outcome::Answered(answer) => Shape::Answered(*answer),
-        Outcome::Dropped(_) => Shape::Dropped,
+        Outcome::Held | Outcome::Dropped(_) => Shape::Dropped,
     }
 }
 

@@ -55,6 +55,7 @@
 //! | `LENT_PORTS` | array of 1 | 0 → `u32`, 1 once a task has used a port of the host's ephemeral range | programs |
 //! | `SERVICES` | per-CPU array | service's number → [`ServiceCounters`] | programs; the loader reads |
 //! | `EVENTS` | ring | [`FlowEvent`] | programs while [`Config::EVENTS`] is set; the loader reads |
+//! | `HELD_PACKETS` | ring | [`hold::HeldPacket`] | programs, for frontends with [`Frontend::HOLDS`]; the loader reads |
 //! | `DROPS` | per-CPU array | [`DropReason`] as `u32` → `u64` | programs; the loader reads |
 //!
 //! All of these maps are pinned by name; the programs' per-CPU working memory is not. Integers in
@@ -80,6 +81,7 @@
 //! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `NODE_ADDRESSES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
+//! | `HELD_PACKETS` | 512 KiB | clients wait for their retransmissions |
 //! | `INNER_ADDRESSES` | 8192 | as for `BACKENDS` |
 //! | all other hashes and tries | 4096 | as for `BACKENDS` |
 //!
@@ -108,6 +110,7 @@ pub mod event;
 pub mod floating;
 pub mod flow;
 pub mod headers;
+pub mod hold;
 pub mod names;
 #[cfg(feature = "user")]
 mod pod;
@@ -198,6 +201,7 @@ mod tests {
         assert_eq!(size_of::<Affinity>(), 24 + 4);
         assert_eq!(size_of::<ServiceCounters>(), 4 * 8);
         assert_eq!(size_of::<FragmentKey>(), 4 + 16 + 16 + 4 + 1 + 3);
+        assert_eq!(size_of::<hold::HeldPacket>(), 44 + 24 + 4 + 2 + 2 + 180);
         assert_eq!(size_of::<FragmentPorts>(), 4);
         assert_eq!(size_of::<FlowEvent>(), 8 + 44 + 16 + 2 + 1 + 1 + 3 * 4 + 4);
     }

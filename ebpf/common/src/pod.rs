@@ -62,6 +62,7 @@ plain_data!(
     Uplink,
     Vni,
     WireName,
+    crate::hold::HeldPacket,
     policy::Ban,
     policy::Id,
     policy::Identity,

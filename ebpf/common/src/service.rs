@@ -169,6 +169,14 @@ impl Frontend {
     pub const ROUND_ROBIN: u32 = 64;
     /// The user has asked for [`Algorithm::Hash`].
     pub const HASH: u32 = 128;
+    /// The service sleeps, or is about to: see [`crate::hold`].
+    pub const HOLDS: u32 = 256;
+
+    /// Whether a new client gets a backend, now or after waiting.
+    #[inline(always)]
+    pub const fn takes_clients(&self) -> bool {
+        self.count > 0 || self.flags & Self::HOLDS != 0
+    }
 
     /// The algorithm for a new connection. `may_move` says whether the address that the client has
     /// used can move to another node, which must then choose the same backend. A client with

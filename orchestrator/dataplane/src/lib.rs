@@ -18,6 +18,7 @@
 //! | `floating` | announces floating IPs, and hands their connections to a new holder |
 //! | `lost`, `sockets`, `challenge` | ends connections whose other end was on a host that is lost |
 //! | `policy` | learns the addresses of DNS names, ends denied connections, and reads the counts |
+//! | `sleep` | replays the held packets of sleeping services, and reads who uses the others |
 //! | `datagrams` | leads UDP sockets to ports that were published after they had connected |
 //! | `attachment`, `sandbox` | a container's endpoint, and its network namespace |
 
@@ -37,6 +38,7 @@ mod policy;
 mod probe;
 mod programs;
 mod sandbox;
+mod sleep;
 mod sockets;
 mod system;
 pub mod wireguard;
@@ -62,6 +64,8 @@ pub use policy::history::{DnsAnswer, DnsHistory};
 pub use policy::observed::Observer;
 pub use probe::{EncryptedProber, Prober, Reached, answers_ping};
 pub use sandbox::Namespace;
+pub use sleep::clients::Clients;
+pub use sleep::held::{HeldPackets, is_listening};
 pub use sockets::socket_address;
 
 /// UDP port of the tunnels of a cluster that has no other one; the same as Docker's.

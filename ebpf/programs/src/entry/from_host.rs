@@ -11,9 +11,9 @@ use orch_ebpf_common::{
 
 use crate::conntrack::{follow, fragment, new_flow, recent};
 use crate::kernel::skb::Skb;
-use crate::lb::{frontend, refusal, service};
+use crate::lb::{frontend, hold, refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
-use crate::route::decision::{ECHOED, HOST_UNREACHABLE, Outcome, PUBLISHED};
+use crate::route::decision::{ECHOED, HOST_UNREACHABLE, Outcome, PASS, PUBLISHED};
 use crate::route::exit::ReplyPath;
 use crate::route::settle;
 use crate::state::maps;
@@ -26,6 +26,12 @@ pub fn ingress(skb: Skb) -> Outcome {
     let config = maps::config()?;
     if !skb.is_ip() {
         return Err(DropReason::UnsupportedEtherType);
+    }
+    if skb.is_replayed() {
+        let verdict = hold::replay(skb);
+        if verdict != PASS {
+            return Ok(verdict);
+        }
     }
     let mut packet = Packet::new(skb, config, Headers::room()?);
     packet.read()?;
@@ -66,6 +72,7 @@ fn note_asked(packet: &Packet, scratch: &mut Scratch) {
     };
     scratch.asked = match maps::original_destination(&key) {
         Some(original) => original.address,
+        None if packet.skb.is_replayed() => return,
         None => Address::UNSPECIFIED,
     };
 }

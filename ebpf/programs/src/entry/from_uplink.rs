@@ -6,7 +6,7 @@
 //! port are dropped.
 
 use orch_ebpf_common::headers::{ETHERTYPE_ARP, ETHERTYPE_IPV4, Ipv4Header, Ipv6Header};
-use orch_ebpf_common::{Address, DropReason, EndpointKey, Floating, FrontendKey, Vni};
+use orch_ebpf_common::{Address, DropReason, EndpointKey, Floating, Frontend, FrontendKey, Vni};
 
 use crate::conntrack::recent::Way;
 use crate::conntrack::{find_socket, floating, flow, follow, fragment, recent};
@@ -173,7 +173,7 @@ fn reply_path(ifindex: u32) -> ReplyPath {
 #[inline(always)]
 fn is_left_to_host(packet: &Packet, scratch: &mut Scratch) -> bool {
     let is_within = packet.kind == Kind::Tcp && !packet.opens();
-    let serves = maps::frontend(&scratch.frontend).is_some_and(|frontend| frontend.count > 0);
+    let serves = maps::frontend(&scratch.frontend).is_some_and(Frontend::takes_clients);
     (is_within || !serves)
         && scratch.floating == 0
         && find_socket::of_host(packet.skb, &scratch.key, &mut scratch.socket)

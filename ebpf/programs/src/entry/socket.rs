@@ -174,7 +174,7 @@ impl Socket {
         // If the service has no backend, a TCP connection is not redirected. It goes to another
         // program that listens on the host, or the kernel refuses it. A UDP socket is redirected
         // anyway, because the process may still use it when the service has backends again.
-        (frontend.count > 0 || protocol != TCP)
+        (frontend.takes_clients() || protocol != TCP)
             // Sockets are redirected to one fixed address per IP family, the mesh address. One that
             // would reach the wrong service there keeps its destination.
             && frontend::at_mesh(config, &mut at_mesh, (address, is_v4), protocol, port).is_some()

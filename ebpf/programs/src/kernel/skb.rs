@@ -174,6 +174,12 @@ impl Skb {
         unsafe { (*self.0).mark }
     }
 
+    /// Whether the daemon has held this packet, and sends it again.
+    #[inline(always)]
+    pub fn is_replayed(self) -> bool {
+        self.mark() == orch_ebpf_common::hold::REPLAY_MARK
+    }
+
     /// Sets the packet's firewall mark. The packet keeps the mark when it is redirected to another
     /// device in the host's network namespace.
     #[inline(always)]

@@ -2,6 +2,7 @@
 
 pub mod backend;
 pub mod frontend;
+pub mod hold;
 pub mod quota;
 pub mod refusal;
 pub mod search;

@@ -5,11 +5,11 @@ use orch_ebpf_common::{
 };
 
 use crate::conntrack::floating;
-use crate::lb::backend;
 use crate::lb::refusal::{can_be_served, count_refused, refuse};
+use crate::lb::{backend, hold};
 use crate::parse::packet::{Kind, Packet};
 use crate::policy::clients;
-use crate::route::decision::{ECHOED, HOST_UNREACHABLE, OPEN, Outcome, verdict};
+use crate::route::decision::{ECHOED, HOLD, HOST_UNREACHABLE, OPEN, Outcome, verdict};
 use crate::route::{deliver, egress};
 use crate::state::maps;
 use crate::state::scratch::Scratch;
@@ -63,6 +63,9 @@ fn try_balance(packet: &Packet, scratch: &mut Scratch, frontend: &Frontend) -> O
     let within = matches!(packet.kind, Kind::Tcp | Kind::Sctp) && !packet.opens();
     scratch.frontend = FrontendKey::vip(key.vni, key.destination);
     scratch.client = key.source;
+    if hold::applies(packet, frontend) {
+        return Ok(HOLD);
+    }
     if within || !backend::choose(packet, scratch, frontend)? {
         return refuse(packet, scratch, frontend.service);
     }
@@ -115,6 +118,9 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let is_outside = scratch.reply_path.delivery == Delivery::Uplink as u8 && !is_hidden;
     clients::admit(packet, scratch, frontend, is_outside)
         .inspect_err(|_| count_refused(frontend.service))?;
+    if hold::applies(packet, frontend) {
+        return Ok(HOLD);
+    }
     let is_mid_stream = packet.is_stateful() && !packet.opens();
     let is_known = is_mid_stream && keep_backend(scratch);
     if !is_known && !backend::choose(packet, scratch, frontend)? {

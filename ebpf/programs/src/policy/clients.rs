@@ -46,9 +46,13 @@ pub fn admit(
     if is_banned() {
         return Err(DropReason::Banned);
     }
-    // Connections that move here from another node are not new.
+    // Connections that move here from another node are not new, and held ones were counted before.
     let rate = frontend.rate;
-    if rate.burst != 0 && packet.may_open() && exceeds_rate(rate.burst, rate.interval) {
+    if rate.burst != 0
+        && packet.may_open()
+        && !packet.skb.is_replayed()
+        && exceeds_rate(rate.burst, rate.interval)
+    {
         return Err(DropReason::RateLimited);
     }
     Ok(())
@@ -134,7 +138,7 @@ fn is_node(address: &Address) -> bool {
 /// microseconds. An IPv6 client can choose any address of its /64.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn exceeds_rate(burst: u32, interval: u32) -> bool {
+pub extern "C" fn exceeds_rate(burst: u32, interval: u32) -> bool {
     let Ok(scratch) = scratch() else {
         return false;
     };

@@ -64,6 +64,8 @@ decisions! {
     CUT, Cut = 0x88;
     /// The packet has been turned into a response: send it back the way it came.
     SEND_BACK, SendBack = 0x89;
+    /// Hand the packet to the daemon, see [`crate::lb::hold`].
+    HOLD, Hold = 0x8a;
 }
 
 /// A result that is at least this number means that the packet is dropped: the result minus

@@ -6,7 +6,7 @@ use orch_ebpf_common::headers::{Part, Unreachable};
 use orch_ebpf_common::{Config, DropReason};
 
 use crate::conntrack::new_flow;
-use crate::lb::service;
+use crate::lb::{hold, service};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::respond::{icmp, refusals, sctp_abort, tcp_reset};
 use crate::route::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, SEND_BACK, verdict};
@@ -61,6 +61,9 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
     let Some(decision) = Decision::of(decision) else {
         return Ok(decision);
     };
+    if decision == Decision::Hold {
+        return Ok(hold::hold(packet, scratch));
+    }
     if decision == Decision::Cut {
         return Ok(cut::into_fragments(packet, scratch));
     }
@@ -98,6 +101,7 @@ fn respond(packet: &Packet, scratch: &mut Scratch, decision: Decision) -> Outcom
         | Decision::Open
         | Decision::Forward
         | Decision::Cut
+        | Decision::Hold
         | Decision::SendBack => return Ok(TC_ACT_SHOT),
     };
     Ok(icmp::unreachable(packet, scratch, what))

@@ -99,9 +99,10 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
             let id = upload.blobs.first().map(|blob| blob.digest.to_string());
             upload.name.clone().or(id)
         }
-        Command::RemoveImage(name) | Command::Volume(VolumeCommand::Remove(name)) => {
-            Some(name.clone())
-        }
+        Command::RemoveImage(name)
+        | Command::Sleep(name)
+        | Command::Wake(name)
+        | Command::Volume(VolumeCommand::Remove(name)) => Some(name.clone()),
         Command::UpdateNode { id, .. } | Command::RemoveNode { id, .. } => node(id),
         Command::Receiver(ReceiverCommand::Add(receiver)) => Some(receiver.name.clone()),
         Command::Address(AddressCommand::Create { address, .. }) => Some(address.to_string()),

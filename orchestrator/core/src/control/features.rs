@@ -338,6 +338,8 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Token(_)
         | Command::Backup(_)
         | Command::Receiver(_)
+        | Command::Sleep(_)
+        | Command::Wake(_)
         | Command::Ban(_)
         | Command::RestrictNetwork { .. }
         | Command::RemoveService(_)

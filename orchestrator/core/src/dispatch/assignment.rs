@@ -150,7 +150,9 @@ impl AssignmentChange {
                 ..difference.clone()
             };
             let network = difference.network.as_ref();
-            !others.is_any() && !network.is_some_and(|network| network.has_other_ports())
+            !others.is_any()
+                && !network
+                    .is_some_and(|network| network.has_other_ports() || network.has_other_gates())
         });
         self.unreadable.is_none() && is_of_traffic
     }

@@ -321,6 +321,12 @@ differences! {
 }
 
 impl NetworkDifference {
+    /// Whether a sleep group has changed. After a restart, a node must not let clients into a group
+    /// that it has confirmed as closed.
+    pub(crate) fn has_other_gates(&self) -> bool {
+        self.sleep.is_some()
+    }
+
     /// Whether a port is published that was not before, or the other way round.
     pub(crate) fn has_other_ports(&self) -> bool {
         let frontends = self.frontends.iter();

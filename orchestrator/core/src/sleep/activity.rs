@@ -25,8 +25,18 @@ pub struct Activity {
     pub is_open: bool,
     /// Whether a first packet waits. While the group wakes, those of its own tasks count too.
     pub is_holding: bool,
-    /// An outside client that is there now, or has been since the last report that was delivered.
+    /// An outside client that is there now, or has been since the node last looked.
     pub client: Option<Client>,
+}
+
+impl Activity {
+    /// No client in this epoch.
+    pub fn idle(epoch: u64) -> Self {
+        Self {
+            epoch,
+            ..Self::default()
+        }
+    }
 }
 
 /// What a leader remembers of a group. Times are on the steady clock, and an election resets them.

@@ -4,17 +4,21 @@
 //! packets by it. See docs/design/sleep.md.
 
 mod activity;
+mod backlog;
 mod memory;
 mod queue;
 #[cfg(test)]
 mod tests;
+mod visits;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use activity::Record;
 pub use activity::{Activity, ActivityReport, REPORT_PERIOD};
+pub use backlog::{Attempt, Backlog, Probe, Steps};
 pub use memory::needed_memory;
+pub use visits::{Visit, outside_activity};
 
 use crate::control::begin_phase;
 use crate::ids::NodeId;

@@ -64,6 +64,7 @@ impl ChangedEntries {
             // The maps do not have these.
             swarm_names: _,
             draining: _,
+            sleep: _,
         } = now;
         let others = (&before.peers, &before.down, before.packet_bytes);
         if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {

@@ -27,6 +27,22 @@ pub(crate) fn frontend_key(frontend: &network::Frontend) -> FrontendKey {
     }
 }
 
+/// The reverse of [`frontend_key`].
+pub(crate) fn frontend_of(key: &FrontendKey) -> Option<network::Frontend> {
+    let (address, port) = (key.address.into(), key.port.get());
+    let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
+    let protocol = protocols.find(|known| protocol_number(*known) == key.protocol);
+    Some(match (network_of(key.vni), protocol) {
+        (Some(vni), None) => network::Frontend::Vip { vni, address },
+        (Some(vni), Some(_)) => network::Frontend::Route { vni, address, port },
+        (None, protocol) => network::Frontend::Published {
+            protocol: protocol?,
+            port,
+            address,
+        },
+    })
+}
+
 /// The kernel's form of a network's number.
 pub(crate) fn common_vni(vni: network::Vni) -> Vni {
     Vni::new(vni.0)

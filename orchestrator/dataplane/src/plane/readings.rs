@@ -14,6 +14,8 @@ use crate::diagnose::trace;
 use crate::error::Error;
 use crate::maps::shares::{self, FlowShares};
 use crate::maps::targets::Targets;
+use crate::sleep::clients::Clients;
+use crate::sleep::held::HeldPackets;
 
 /// How full a table is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,6 +98,28 @@ impl DataPlane {
     /// The load balancer's targets, which outlive this value and can be used on another thread.
     pub fn targets(&self) -> Targets {
         Targets::new(&self.pins.maps())
+    }
+
+    /// The packets that the programs hold for sleeping services. There may be only one reader.
+    ///
+    /// # Errors
+    ///
+    /// When the ring cannot be opened.
+    pub fn held_packets(&self) -> Result<HeldPackets, Error> {
+        HeldPackets::open(&self.pins.maps())
+    }
+
+    /// The clients of the services in sleep groups, to be read on another thread.
+    pub fn sleeper_clients(&self) -> Clients {
+        let gates = self
+            .desired
+            .iter()
+            .flat_map(|desired| desired.sleep.values());
+        let names = gates.flat_map(|gate| &gate.services);
+        Clients {
+            maps: self.pins.maps(),
+            services: names.map(|name| self.services.number(name)).collect(),
+        }
     }
 
     /// The events of connections from now on. There may be only one reader. Events come while

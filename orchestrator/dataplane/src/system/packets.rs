@@ -51,6 +51,12 @@ impl PacketSocket {
         Ok(socket)
     }
 
+    /// Gives the frames that it sends a firewall mark.
+    pub fn with_mark(self, mark: u32) -> io::Result<Self> {
+        self.set(libc::SOL_SOCKET, libc::SO_MARK, &mark)?;
+        Ok(self)
+    }
+
     /// Sends a frame out of the device. A device fills in the checksum of the UDP header at the
     /// offset `udp`, if there is one.
     pub fn send(&self, frame: &[u8], udp: Option<usize>) -> io::Result<()> {

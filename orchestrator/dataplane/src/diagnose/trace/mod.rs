@@ -134,6 +134,8 @@ pub enum Outcome {
     Outside(Packet),
     /// The program answers itself.
     Answered(Answer),
+    /// It waits for a sleeping service.
+    Held,
     /// It is dropped, and counted under this reason.
     Dropped(DropReason),
 }
@@ -204,9 +206,11 @@ pub fn trace(cluster: &Cluster, node: IpAddr, sender: Sender, packet: Packet) ->
                 .host_of(packet.destination)
                 .filter(|host| *host != node)
                 .map(|host| (host, Entry::Uplink, *packet)),
-            Outcome::Delivered(..) | Outcome::Host | Outcome::Answered(_) | Outcome::Dropped(_) => {
-                None
-            }
+            Outcome::Delivered(..)
+            | Outcome::Host
+            | Outcome::Held
+            | Outcome::Answered(_)
+            | Outcome::Dropped(_) => None,
         });
         // The hosts follow in the order of the backends.
         let next: Vec<_> = next.collect();
@@ -310,6 +314,7 @@ impl Cluster {
             Outcome::Answered(Answer::HostUnreachable) => {
                 "refused: ICMP host unreachable".to_owned()
             }
+            Outcome::Held => "held until the service is awake".to_owned(),
             Outcome::Dropped(reason) => format!("dropped: {}", reason.name()),
         }
     }
@@ -325,6 +330,7 @@ impl Outcome {
             Self::Outside(_) => "outside",
             Self::Answered(Answer::Echo) => "answered",
             Self::Answered(_) => "refused",
+            Self::Held => "held",
             Self::Dropped(_) => "dropped",
         }
     }

@@ -296,7 +296,7 @@ impl<'a> Decision<'a> {
             let step = "the host has no address to translate the client's to";
             return self.drop(step, DropReason::NoSourceAddress);
         };
-        if pool.backends.is_empty() {
+        if pool.backends.is_empty() && !pool.holds {
             return self.refuse(
                 "it has no healthy tasks, so only a host process listening on that port would \
                  respond",
@@ -322,6 +322,9 @@ impl<'a> Decision<'a> {
 
     /// Sends the packet to each backend that may be chosen.
     fn lead_to(&mut self, pool: &Pool, asked: Asked, packet: Packet) -> Vec<Outcome> {
+        if pool.backends.is_empty() && pool.holds && self.packet.transport != Transport::Ping {
+            return self.end("it is asleep, and this packet would wake it", Outcome::Held);
+        }
         if pool.backends.is_empty() {
             return self.refuse("it has no healthy tasks");
         }

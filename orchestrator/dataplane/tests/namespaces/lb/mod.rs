@@ -2,6 +2,7 @@
 
 mod balance;
 pub mod floating;
+mod hold;
 mod loopback;
 pub mod mesh;
 pub mod published;

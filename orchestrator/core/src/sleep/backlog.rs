@@ -1,0 +1,151 @@
+//! Decides when a node lets the first packets go that its data plane has held.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::activity::{Activity, ActivityReport};
+use super::visits::is_outside;
+use crate::network::{DesiredNetwork, Frontend, Pool, SleepGate, Vni};
+use crate::objects::SleepPhase;
+use crate::objects::sleep::Client;
+use crate::time::Timestamp;
+
+/// The attempts that are kept for each frontend. Further clients wait for their retransmissions.
+const CAPACITY: usize = 512;
+/// A client that has not retransmitted for this long has given up. Linux pauses for at most 64 s.
+const ABANDONED: Duration = Duration::from_secs(70);
+
+/// The first packet of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attempt {
+    /// Its frontend.
+    pub frontend: Frontend,
+    /// The client's network; `None` for the host's own.
+    pub vni: Option<Vni>,
+    /// Its source.
+    pub client: SocketAddr,
+    /// Its destination.
+    pub server: SocketAddr,
+    /// What the data plane needs to replay it. Without that, the packet only wakes the group.
+    pub syn: Option<Vec<u8>>,
+}
+
+/// A task's port in one epoch of its group. In the next one, another task may have the address.
+pub type Probe = (u64, SocketAddr);
+
+/// What a node has to do for its waiting clients.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Steps {
+    /// The packets to replay. The data plane then delivers or refuses them.
+    pub replay: Vec<Vec<u8>>,
+    /// The ports to try.
+    pub probes: BTreeSet<Probe>,
+    /// The groups for which clients still wait.
+    pub report: ActivityReport,
+}
+
+/// The clients that wait at one node.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    /// With the time of the last retransmission, oldest first.
+    waiting: BTreeMap<Frontend, Vec<(Attempt, Timestamp)>>,
+    listening: BTreeSet<Probe>,
+}
+
+impl Backlog {
+    /// Takes a held packet. A retransmission replaces the original.
+    pub fn add(&mut self, attempt: Attempt, now: Timestamp) {
+        let connection = |attempt: &Attempt| (attempt.vni, attempt.client, attempt.server);
+        let waiting = self.waiting.entry(attempt.frontend).or_default();
+        waiting.retain(|(known, _)| connection(known) != connection(&attempt));
+        if waiting.len() == CAPACITY {
+            waiting.remove(0);
+        }
+        waiting.push((attempt, now));
+    }
+
+    /// Notes that a port accepts connections.
+    pub fn set_listening(&mut self, probe: Probe) {
+        self.listening.insert(probe);
+    }
+
+    /// Decides on every client, by the `network` that the data plane has applied.
+    pub fn review(&mut self, network: &DesiredNetwork, now: Timestamp) -> Steps {
+        let gates = &network.sleep;
+        self.listening
+            .retain(|(epoch, _)| gates.values().any(|gate| gate.epoch == *epoch));
+        let mut steps = Steps::default();
+        for (frontend, waiting) in &mut self.waiting {
+            let holder = holder(network, frontend);
+            waiting.retain(|(_, since)| now.since(*since) < ABANDONED);
+            waiting.retain_mut(|(attempt, _)| {
+                let waits = holder.is_some_and(|holder| {
+                    holder.detains(attempt, network, &self.listening, &mut steps)
+                });
+                if !waits {
+                    steps.replay.extend(attempt.syn.take());
+                }
+                waits
+            });
+        }
+        self.waiting.retain(|_, waiting| !waiting.is_empty());
+        steps
+    }
+}
+
+/// A frontend that holds packets, and its group.
+#[derive(Clone, Copy)]
+struct Holder<'a> {
+    group: &'a String,
+    gate: &'a SleepGate,
+    pool: &'a Pool,
+}
+
+fn holder<'a>(network: &'a DesiredNetwork, frontend: &Frontend) -> Option<Holder<'a>> {
+    let pool = network.frontends.get(frontend).filter(|pool| pool.holds)?;
+    let mut gates = network.sleep.iter();
+    let (group, gate) = gates.find(|(_, gate)| gate.services.contains(&pool.service))?;
+    Some(Holder { group, gate, pool })
+}
+
+impl Holder<'_> {
+    /// Whether the client must wait. If so, adds to `steps` what brings it further.
+    fn detains(
+        self,
+        attempt: &Attempt,
+        network: &DesiredNetwork,
+        listening: &BTreeSet<Probe>,
+        steps: &mut Steps,
+    ) -> bool {
+        let (epoch, client) = (self.gate.epoch, attempt.client.ip());
+        let is_outside = is_outside(network, self.gate, attempt.vni, client);
+        let waits = match self.gate.phase {
+            SleepPhase::Waking if attempt.syn.is_none() => false,
+            SleepPhase::Waking => {
+                // The load balancer may choose any of them.
+                let ports = self.pool.backends.iter().map(|backend| {
+                    let port = backend.port.unwrap_or(attempt.server.port());
+                    (epoch, SocketAddr::new(backend.address, port))
+                });
+                let unproven = Vec::from_iter(ports.filter(|port| !listening.contains(port)));
+                steps.probes.extend(&unproven);
+                self.pool.backends.is_empty() || !unproven.is_empty()
+            }
+            // A task that shuts down may need its database, and must not wake the group again.
+            _ => is_outside,
+        };
+        if waits {
+            let entry = steps.report.entry(self.group.clone());
+            let activity = entry.or_insert(Activity::idle(epoch));
+            activity.is_holding = true;
+            if is_outside {
+                activity.client = Some(Client::Address(client));
+            }
+        }
+        waits
+    }
+}
+
+#[cfg(test)]
+mod tests;

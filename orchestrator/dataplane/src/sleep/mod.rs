@@ -1,0 +1,4 @@
+//! What sleeping services need from the kernel: their held packets, and their clients.
+
+pub(crate) mod clients;
+pub(crate) mod held;
