@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use orch_core::fitness::FitnessReport;
+use orch_core::sleep::ActivityReport;
 use orch_core::usage::NodeSample;
-use orch_proto::{ReportFitnessRequest, ReportUsageRequest};
+use orch_proto::{ReportActivityRequest, ReportFitnessRequest, ReportUsageRequest};
 
 use super::client::{ManagerClient, dispatcher};
 use super::limits::in_time;
@@ -25,6 +26,13 @@ impl ManagerClient {
         let sample = wire::encode(sample)?;
         let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
         send(client.report_usage(ReportUsageRequest { sample })).await
+    }
+
+    /// Reports the clients of sleep groups.
+    pub async fn report_activity(&self, report: &ActivityReport) -> Result<(), RpcError> {
+        let report = wire::encode(report)?;
+        let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
+        send(client.report_activity(ReportActivityRequest { report })).await
     }
 }
 

@@ -353,6 +353,7 @@ impl Leader {
                 alive,
             } => answer(alive, lead.beat(&node, &session, now)),
             SessionEvent::Measured { node, sample } => lead.measured(&node, *sample, now),
+            SessionEvent::Observed { node, report } => lead.observed(&node, &report, now),
             SessionEvent::ReadUsage(reply) => answer(reply, lead.usage().clone()),
             SessionEvent::Broken { node, session } => lead.broken(&node, &session, now),
             SessionEvent::Asked { node, answered } => lead.asked(node, answered, now),

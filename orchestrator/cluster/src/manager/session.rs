@@ -2,6 +2,7 @@
 
 use orch_core::dispatch::{Claimant, Verdict};
 use orch_core::ids::NodeId;
+use orch_core::sleep::ActivityReport;
 use orch_core::usage::{NodeSample, Usage};
 use tokio::sync::oneshot;
 
@@ -39,6 +40,13 @@ pub enum SessionEvent {
         node: NodeId,
         /// What it and its tasks use.
         sample: Box<NodeSample>,
+    },
+    /// The node reported the clients of sleep groups.
+    Observed {
+        /// The node.
+        node: NodeId,
+        /// Its report.
+        report: ActivityReport,
     },
     /// A reader asks for the samples of all nodes.
     ReadUsage(oneshot::Sender<Usage>),

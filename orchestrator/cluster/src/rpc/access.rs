@@ -64,6 +64,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/ReportHost", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportFitness", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportUsage", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportActivity", ANY_MEMBER),
     ("/orch.node.v1.Managers/Carry", Access::Peers),
     ("/orch.node.v1.Managers/Enroll", MANAGERS),
     ("/orch.node.v1.Managers/Control", MANAGERS),

@@ -21,15 +21,15 @@ use orch_proto::{
     AcknowledgeRequest, AcknowledgeResponse, AttachRequest, AttachResponse, ClaimRequest,
     ClaimResponse, DetachRequest, DetachResponse, HeartbeatRequest, HeartbeatResponse,
     LeaveRequest, LeaveResponse, LogLine, LogRequest, NameAttachmentRequest,
-    NameAttachmentResponse, ReportAddressesRequest, ReportAddressesResponse,
-    ReportArtifactsRequest, ReportArtifactsResponse, ReportEncryptionRequest,
-    ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse, ReportHostRequest,
-    ReportHostResponse, ReportPortsRequest, ReportPortsResponse, ReportRangesRequest,
-    ReportRangesResponse, ReportStorageRequest, ReportStorageResponse, ReportTasksRequest,
-    ReportTasksResponse, ReportTlsRequest, ReportTlsResponse, ReportUsageRequest,
-    ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse, SendLogResponse,
-    SessionMessage, SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse,
-    WatchLogRequestsRequest, dispatcher_server,
+    NameAttachmentResponse, ReportActivityRequest, ReportActivityResponse, ReportAddressesRequest,
+    ReportAddressesResponse, ReportArtifactsRequest, ReportArtifactsResponse,
+    ReportEncryptionRequest, ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse,
+    ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
+    ReportRangesRequest, ReportRangesResponse, ReportStorageRequest, ReportStorageResponse,
+    ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
+    ReportUsageRequest, ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse,
+    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
+    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -182,6 +182,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let measured = SessionEvent::Measured { node, sample };
         self.manager.session(measured).await;
         Ok(Response::new(ReportUsageResponse {}))
+    }
+
+    async fn report_activity(
+        &self,
+        request: Request<ReportActivityRequest>,
+    ) -> Result<Response<ReportActivityResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let report = wire::decode_request("activity report", &request.into_inner().report)?;
+        let observed = SessionEvent::Observed { node, report };
+        self.manager.session(observed).await;
+        Ok(Response::new(ReportActivityResponse {}))
     }
 
     async fn heartbeat(

@@ -29,6 +29,7 @@ mod process;
 mod proxy;
 mod ranges;
 mod saved;
+mod sleep;
 mod swarm;
 mod tasks;
 
@@ -141,6 +142,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     loops.essential("assignments", intake);
     let host = report_host(&mut loops, (&options, address), &plane, &client, &assigned);
     node.watch_engine(&mut loops);
+    sleep::start(&mut loops, (&node_id, &engine), &plane, &client, &assigned);
     let files = Files::below(&options.run_dir);
     serve_containers(&mut loops, &plane, &ledger, &assigned, &files);
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());

@@ -21,6 +21,7 @@ mod mount;
 mod network;
 mod process;
 mod security;
+mod shells;
 mod stop;
 mod swarm;
 mod transport;

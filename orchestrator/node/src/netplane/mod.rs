@@ -21,8 +21,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
-use orch_core::network::{DesiredNetwork, Frontend, Pool, Vni};
+use orch_core::network::DesiredNetwork;
 use orch_core::objects::floating::AddressReports;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{
@@ -83,15 +82,7 @@ enum Command {
 }
 
 /// The desired state that the kernel holds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
-    /// Version of the desired state.
-    pub version: u64,
-    /// Its endpoints that drain.
-    pub draining: BTreeSet<(Vni, IpAddr)>,
-    /// Its frontends.
-    pub frontends: OrdMap<Frontend, Pool>,
-}
+pub type Applied = Arc<DesiredNetwork>;
 
 /// Handle to the data plane's owner.
 #[derive(Clone)]

@@ -169,11 +169,7 @@ impl Owner {
         if self.settled(result).is_some() {
             tracing::debug!(version = desired.version, "desired network applied");
             self.ask_hosts();
-            self.done.send_replace(Some(Applied {
-                version: desired.version,
-                draining: desired.draining,
-                frontends: desired.frontends,
-            }));
+            self.done.send_replace(Some(Applied::new(desired)));
         }
     }
 
