@@ -67,4 +67,5 @@ mod unfit;
 mod updates;
 mod usage;
 mod volumes;
+mod waking;
 mod watch;

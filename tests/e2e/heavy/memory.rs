@@ -87,7 +87,7 @@ fn fill_lose_and_update(daemon: Daemon) -> Result<u64> {
 }
 
 /// The kernel's own count. Heavy scenarios run alone.
-fn oom_kills() -> Result<u64> {
+pub(super) fn oom_kills() -> Result<u64> {
     let counters = std::fs::read_to_string("/proc/vmstat")?;
     let count = counters
         .lines()

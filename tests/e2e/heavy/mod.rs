@@ -1,5 +1,6 @@
 //! Gigabyte transfers and kill matrices, which `cargo xtask test heavy` runs outside of CI.
 
+mod branches;
 mod database;
 mod disaster;
 mod memory;

@@ -36,6 +36,7 @@ fn labels_route_names_to_their_own_services_only() -> Result<()> {
             networks(stage),
             unrouted_ports(stage),
             two_stacks(stage),
+            sleeping(stage),
             deployer(stage),
             traefik_labels(stage),
             disable(stage),
@@ -73,6 +74,28 @@ fn paths(stage: &Stage) -> Result<()> {
     responds(stage, "https://paths.lab.test/v1.0/api", &[NOT_FOUND])?;
     orchctl(stage, "service scale -d api=0")?;
     responds(stage, "https://web.lab.test/api", &["HTTP/2 503"]).map(drop)
+}
+
+fn sleeping(stage: &Stage) -> Result<()> {
+    let labels = "-l orch.sleep.after=1h -l com.docker.stack.namespace=nap";
+    create(stage, "nap_web", labels)?;
+    stage.running("nap_web", 1)?;
+    route(stage, "nap_web", "nap.lab.test")?;
+    for host in stage.cluster.hosts() {
+        proxy_serves(stage, *host, "nap.lab.test")?;
+    }
+    wait::until("the proxy to close its idle connections", SOON, || {
+        lab::orchctl(stage.host(1)?).words("stack sleep nap").ok()
+    })?;
+    orch_lab::sleep::await_stopped(stage.cluster.hosts(), "nap")?;
+    responds(stage, "https://unknown.lab.test", &[NOT_FOUND])?;
+    stage.says(
+        "another name wakes nothing",
+        &orchctl(stage, "stack ls")?,
+        &["asleep"],
+    )?;
+    let first = https::curl(&stage.host(2)?.address()).words("-m 50 https://nap.lab.test");
+    stage.says("the first request wakes", &first.ok()?, &[OK, "nap_web"])
 }
 
 fn networks(stage: &Stage) -> Result<()> {

@@ -28,6 +28,7 @@ mod report;
 mod results;
 mod scene;
 mod shares;
+mod sleep;
 mod starting;
 mod statistics;
 mod swarm;
@@ -87,6 +88,8 @@ pub enum Subject {
     Policy,
     /// Delay of a new host name, and requests per second compared with plain Traefik
     Http,
+    /// Delay and reliability of waking a stack, and the cost of sleeping ones
+    Sleep,
 }
 
 /// Options of `cargo xtask bench`.
@@ -160,6 +163,10 @@ pub fn run(options: &Options) -> Result<()> {
         Subject::Failover => {
             prepare(workspace::build)?;
             failover::run(options.pairs)
+        }
+        Subject::Sleep => {
+            prepare(workspace::build)?;
+            sleep::run(options.pairs)
         }
         Subject::Policy => {
             prepare(workspace::build_released)?;

@@ -7,5 +7,6 @@ pub mod floating;
 pub mod isolation;
 pub mod lab;
 pub mod releases;
+pub mod sleep;
 pub mod story;
 pub mod vm;
