@@ -1,6 +1,7 @@
 //! Tracked volumes with the real rsync and restic. The kill matrix and S3 are in `heavy`.
 
 mod backups;
+mod captures;
 pub mod moves;
 mod records;
 mod verification;

@@ -53,6 +53,7 @@ const LAB: &[Need] = &[
     program("redis-cli", &["redis-tools"]),
     file("/bin/busybox", &["busybox-static"]),
     program("mkfs.ext4", &["e2fsprogs"]),
+    program("mkfs.xfs", &["xfsprogs"]),
     program("faketime", &["faketime"]),
     program("curl", &["curl"]),
 ];

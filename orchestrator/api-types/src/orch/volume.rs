@@ -48,6 +48,9 @@ pub struct Volume {
     pub backup_repository: String,
     /// Why its old snapshots could not be deleted; otherwise empty.
     pub retention_error: String,
+    /// Says so if its backups pause its tasks for too much of the time; otherwise empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backup_warning: String,
 }
 
 /// A copy of a volume on one node.

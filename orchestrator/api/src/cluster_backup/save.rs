@@ -13,7 +13,7 @@ use orch_core::snapshots::{VolumeSnapshot, host};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::backup::Backup;
-use orchd_node::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic};
+use orchd_node::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, UnusedData};
 
 use super::blobs::Collector;
 use super::staging::Staging;
@@ -129,6 +129,7 @@ async fn save(
         tags: snapshot.tags(),
         time: taken_at,
         deletions: Deletions::Fail,
+        parent: None,
     });
     snapshot.id = saving.await?;
     drop(staging);
@@ -164,5 +165,7 @@ async fn open(api: &Api, job: &Job, repository: &Repository) -> Result<Restic> {
 async fn apply_retention(restic: &Restic, job: &Job, latest: &Snapshot) -> Result<()> {
     let all = Snapshot::all(&restic.snapshots(&[TAG]).await?);
     let expired = snapshots::expired(&all, latest, &job.settings.keep);
-    restic.forget(&expired, RETENTION_LOCK_TIMEOUT).await
+    restic
+        .forget(&expired, UnusedData::Prune, RETENTION_LOCK_TIMEOUT)
+        .await
 }

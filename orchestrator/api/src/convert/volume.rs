@@ -9,7 +9,7 @@ use orch_core::objects::volume::{CopyStatus, Fate, Outcome};
 use orch_core::objects::{Node, Volume};
 use orch_core::store::State;
 use orch_core::volume_binding::{self, describe_operation};
-use orch_core::volume_lifecycle::{default_repository, users_by_volume};
+use orch_core::volume_lifecycle::{default_repository, pause_warning, users_by_volume};
 
 use super::scalar::rfc3339;
 
@@ -147,6 +147,7 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
         backup_error: backups.error.clone().unwrap_or_default(),
         installing: (volume.current.iter()).any(|copy| copy.status == CopyStatus::Staged),
         backup_repository: default_repository(state, volume).unwrap_or_default(),
+        backup_warning: pause_warning(state, volume).unwrap_or_default(),
         retention_error: backups.retention_error.clone().unwrap_or_default(),
     }
 }

@@ -47,7 +47,7 @@ fn part(state: &State, volume: orch::Volume) -> Value {
     } else if volume.services.is_empty() {
         ("unused", "idle", String::new())
     } else {
-        ("in use", "good", String::new())
+        ("in use", "good", volume.backup_warning)
     };
     let nodes = |current: bool| {
         let copies = volume.copies.iter().filter(|copy| copy.current == current);

@@ -1,6 +1,7 @@
 //! A task has only one container, which is never started twice, unless it [`resumes`]. After a
 //! restart of the daemon, the container is found again by its label.
 
+pub mod capture;
 pub mod deletion;
 pub mod failed_logs;
 pub mod holdings;

@@ -21,7 +21,10 @@ pub(super) fn assigned(state: &State, node: &NodeId) -> Assigned {
     let volumes = volumes.map(|volume| (volume.name.clone(), Arc::clone(volume)));
     let operations = operations().map(|operation| {
         let quiet = Operation {
-            meta: Meta::default(),
+            meta: Meta {
+                created_at: operation.meta.created_at,
+                ..Meta::default()
+            },
             progress: None,
             ..Operation::clone(operation)
         };

@@ -22,6 +22,10 @@ use crate::volume_binding::{Group, unavailability};
 
 /// A backup is late this long after its time, or at the next time if that is earlier.
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
+/// The share of the time that backups may freeze a task for without a warning.
+const MAX_PAUSE_PERCENT: u32 = 2;
+/// How many times of a schedule are looked at. Its intervals may differ, as over a weekend.
+const SAMPLED_TIMES: usize = 200;
 
 /// The secret with this name, if it describes a repository.
 pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
@@ -78,6 +82,30 @@ pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
     let due = next_time(state, &timetable, since)?;
     let next = next_time(state, &timetable, due);
     Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
+}
+
+/// The times between a volume's next scheduled backups.
+pub(crate) fn backup_intervals(state: &State, volume: &Volume) -> impl Iterator<Item = Duration> {
+    let timetable = schedule(state, volume).map(|(_, timetable)| timetable);
+    let mut time = volume.backups.plan.as_ref().map(|plan| plan.next_at);
+    let intervals = std::iter::from_fn(move || {
+        let next = next_time(state, timetable.as_ref()?, time?)?;
+        Some(next.since(time.replace(next)?))
+    });
+    intervals.take(SAMPLED_TIMES)
+}
+
+/// Says so if scheduled backups freeze a volume's tasks for too much of the time.
+pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
+    let pause = volume.backups.pause?;
+    let interval = backup_intervals(state, volume).next()?;
+    (pause > interval / 100 * MAX_PAUSE_PERCENT).then(|| {
+        format!(
+            "its last backup paused its tasks for {:.1}s, over {MAX_PAUSE_PERCENT}% of the \
+             interval: back up less often, or use a file system with reflinks, such as XFS",
+            pause.as_secs_f64()
+        )
+    })
 }
 
 /// Begins a backup that is due. One that was missed, as while the node was down, is made up once.

@@ -30,7 +30,7 @@ mod warnings;
 
 pub use crate::objects::operation::RestoreRequest;
 pub(crate) use backups::find_repository;
-pub use backups::{backup_deadline, read_repository};
+pub use backups::{backup_deadline, pause_warning, read_repository};
 pub(crate) use operations::{abort_stuck, other_user};
 pub(crate) use queue::{begin, cancel, enqueue};
 pub(crate) use rebuild::distrust_records;

@@ -282,7 +282,11 @@ pub(super) fn report(
             operation.progress = Some(progress);
             tx.put(operation);
         }
-        OperationEvent::Saved { snapshots, message } => saved(tx, &operation, &snapshots, &message),
+        OperationEvent::Saved {
+            snapshots,
+            message,
+            pause,
+        } => saved(tx, &operation, &snapshots, &message, pause),
         OperationEvent::Done(progress) => {
             operation.progress = Some(progress);
             match (phase, operation.kind()) {
@@ -347,6 +351,7 @@ fn saved(
     operation: &Operation,
     snapshots: &BTreeMap<String, String>,
     message: &str,
+    pause: Option<Duration>,
 ) {
     let Work::Backup(backup) = &operation.work else {
         return;
@@ -358,6 +363,7 @@ fn saved(
         }
         if let Some(id) = snapshots.get(&volume.name) {
             volume.backups.error = None;
+            volume.backups.pause = pause;
             volume.backups.last = Some(Snapshot {
                 id: id.clone(),
                 repository: backup.method.repository.clone(),

@@ -18,6 +18,7 @@ use orch_units::decimal_size;
 use orchd_trust::durable;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::copier::Copier;
 use super::freeze::Pause;
 use super::layout::{Description, MARKER, sync_file_system};
 use super::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, Tree};
@@ -37,6 +38,15 @@ fn too_long(limit: Duration) -> anyhow::Error {
     )
 }
 
+/// The local copies of a backup. It has none if restic reads the live files.
+#[derive(Default)]
+struct Captured {
+    /// Also empty after a restart of orchd.
+    copiers: Vec<Copier>,
+    /// How long the containers were frozen.
+    pause: Option<Duration>,
+}
+
 impl Worker {
     pub(super) async fn back_up(&self, backup: &Backup) -> Result<()> {
         let waiting = || "waiting for other backups".to_owned();
@@ -47,17 +57,19 @@ impl Worker {
         let restic = self.open_for_backup(backup, repository.clone()).await?;
         let method = &backup.method;
         let is_resumed = self.phase() == Phase::Uploading;
-        let note = match method.consistency {
-            Consistency::Pause => self.copy_paused(method.max_pause).await?,
-            Consistency::Stop => self.copy_stopped(method.max_pause).await?,
-            Consistency::Hook => self.run_hooks(backup).await?,
-            Consistency::None => String::new(),
-        };
+        let Captured { copiers, pause } = self.capture(backup).await?;
+        let written_at = Instant::now().into_std();
         let captured_at = match is_resumed {
             true => self.operation.meta.created_at,
             false => SystemTime::now().into(),
         };
-        let snapshots = self.upload(&restic, backup, captured_at).await?;
+        let snapshots = self.upload(&restic, backup, &copiers, captured_at).await?;
+        // Both are in the order of the volumes' names.
+        for (copier, (name, snapshot)) in copiers.into_iter().zip(&snapshots) {
+            if let Some(capture) = copier.into_capture(snapshot.clone(), written_at) {
+                self.volumes.keep_capture(name.clone(), capture).await?;
+            }
+        }
         let target = Target {
             repository,
             cluster: backup.cluster.clone(),
@@ -68,10 +80,32 @@ impl Worker {
         let saved = snapshots
             .iter()
             .map(|(name, id)| format!("{name} as snapshot {id:.8}"));
+        let note = pause.map(|pause| format!(", with a pause of {:.1}s", pause.as_secs_f64()));
+        let note = note.unwrap_or_default();
         let message = format!("saved {}{note}", Vec::from_iter(saved).join(", "));
-        self.report(self.phase(), OperationEvent::Saved { snapshots, message })
-            .await;
+        let event = OperationEvent::Saved {
+            snapshots,
+            message,
+            pause,
+        };
+        self.report(self.phase(), event).await;
         Ok(())
+    }
+
+    async fn capture(&self, backup: &Backup) -> Result<Captured> {
+        match backup.method.consistency {
+            Consistency::Pause => return self.copy_paused(backup.method.max_pause).await,
+            Consistency::Stop => return self.copy_stopped(backup.method.max_pause).await,
+            Consistency::Hook => self.run_hooks(backup).await?,
+            Consistency::None => {}
+        }
+        // The mode may have changed since the last backup.
+        let names = self.operation.volumes.clone();
+        (self
+            .volumes
+            .release_captures(move |name, _| names.contains(name)))
+        .await;
+        Ok(Captured::default())
     }
 
     /// Saves each volume and then the receipt. Returns the snapshots' IDs by volume.
@@ -79,6 +113,7 @@ impl Worker {
         &self,
         restic: &Restic,
         backup: &Backup,
+        copiers: &[Copier],
         captured_at: Timestamp,
     ) -> Result<BTreeMap<String, String>> {
         let upload = Upload {
@@ -97,12 +132,14 @@ impl Worker {
                 }
             };
             let record = self.volumes.assignment().volumes.get(name).cloned();
+            let copier = copiers.iter().find(|copier| copier.name() == name);
             let snapshot = NewSnapshot {
                 tree: Tree::Volume(copy),
                 host: host.clone(),
                 tags: upload.tags(name, record.as_ref().and_then(|record| record.timeline())),
                 time: captured_at,
                 deletions,
+                parent: copier.and_then(Copier::parent),
             };
             let id = self.save(restic, name, snapshot).await;
             ids.insert(name.clone(), id.with_context(|| format!("volume {name}"))?);
@@ -115,6 +152,7 @@ impl Worker {
             // So that it is not what `restic restore latest` takes.
             time: captured_at.before(Duration::from_secs(1)),
             deletions: Deletions::Fail,
+            parent: None,
         };
         let saved = self.save(restic, "the receipt", receipt).await;
         saved.context("cannot mark the backup as complete")?;
@@ -167,7 +205,7 @@ impl Worker {
     }
 
     /// Completes a local copy while every container with one of the volumes is frozen.
-    async fn copy_paused(&self, limit: Duration) -> Result<String> {
+    async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
         let (mut copiers, ..) = self.pre_copy(true).await?;
         let (names, mut permits) = (&self.operation.volumes, Vec::new());
         for name in names {
@@ -185,13 +223,12 @@ impl Worker {
                 Pause::Expired => return Err(too_long(limit)),
             }
         }
-        Ok(format!(
-            ", with a pause of {:.1}s",
-            began.elapsed().as_secs_f64()
-        ))
+        let pause = Some(began.elapsed());
+        Ok(Captured { copiers, pause })
     }
 
-    async fn copy_stopped(&self, limit: Duration) -> Result<String> {
+    async fn copy_stopped(&self, limit: Duration) -> Result<Captured> {
+        let mut captured = Captured::default();
         if self.phase() < Phase::Uploading {
             let (mut copiers, _) = self.copy_until_stopped(true).await?;
             let finished = timeout(limit, self.pass(&mut copiers, "final pass", true)).await;
@@ -203,11 +240,12 @@ impl Worker {
             }
             self.done(Phase::Finishing, String::new(), None).await?;
             self.reach(Phase::Uploading).await;
+            captured.copiers = copiers;
         }
-        Ok(String::new())
+        Ok(captured)
     }
 
-    async fn run_hooks(&self, backup: &Backup) -> Result<String> {
+    async fn run_hooks(&self, backup: &Backup) -> Result<()> {
         for (id, command) in &backup.hooks {
             let assignment = self.volumes.assignment();
             let task = assignment.tasks.iter().find(|task| task.id == *id);
@@ -229,7 +267,7 @@ impl Worker {
                 "the hook has failed with exit code {code}: {last}"
             );
         }
-        Ok(String::new())
+        Ok(())
     }
 
     pub(super) async fn restore(&self, restore: &Restore) -> Result<()> {

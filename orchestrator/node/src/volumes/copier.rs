@@ -4,6 +4,7 @@
 //! changes are handled before that: small ones are backdated, and large ones are updated in place.
 //! Whatever a later pass has written is then compared with the source by content.
 
+mod local;
 mod verify;
 
 use std::io;
@@ -24,6 +25,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
 
 use super::admit::HAS_OPTIONS;
+use super::captures::Inherited;
 use super::layout::DATA;
 use super::programs::RSYNC;
 use super::protocol::{
@@ -78,6 +80,8 @@ pub(super) struct Copier {
     name: String,
     /// Whether this node is the source too.
     is_local: bool,
+    /// Set if the copy began as the capture of an earlier backup.
+    inherited: Option<Inherited>,
     layout: Layout,
     pub usage: Usage,
     /// The scan before the last complete pass.
@@ -190,10 +194,15 @@ impl Copier {
         received: &Arc<AtomicU64>,
     ) -> Result<Self> {
         sandbox::require("rsync")?;
+        let inherited = match is_local {
+            true => volumes.inherit_capture(operation, name).await?,
+            false => None,
+        };
+        let since = inherited.as_ref().map(|capture| capture.since);
         let mut retries = Retries::new(RETRY_TIMEOUT, received);
         let survey: Survey = loop {
             let scan = Action::Scan {
-                since: None,
+                since,
                 is_final: false,
             };
             match Line(volumes, operation, is_local).request(name, scan).await {
@@ -218,7 +227,8 @@ impl Copier {
             is_local,
             layout,
             usage: survey.usage,
-            since: None,
+            since,
+            inherited,
             first: Some(survey),
             unverified: Unverified::default(),
             received: Arc::clone(received),
@@ -292,7 +302,11 @@ impl Copier {
         // A file that rsync skips in an empty copy is missing, so the next pass notices it.
         let data = self.layout.partial(&self.operation).join(DATA);
         let is_fresh = !tokio::fs::try_exists(&data).await?;
-        let is_complete = self.transfer(&survey, is_final).await?;
+        let knows_changes = survey.suspects.is_some() || (is_fresh && survey.is_incremental);
+        let is_complete = match self.is_local && knows_changes {
+            true => self.transfer_locally(&survey, is_final).await?,
+            false => self.transfer(&survey, is_final).await?,
+        };
         // Without change times, the final pass writes all files again.
         let is_worth_verifying = is_final || (survey.is_incremental && !is_fresh);
         let mut damaged = None;
@@ -354,6 +368,10 @@ impl Copier {
         command
             .args(["-c", RECEIVER, "rsync"])
             .args(mode.receiver_options(version).split(' '));
+        if self.is_local && mode == Mode::Tree && !is_final {
+            // It would write a whole file again that a task has changed since its update.
+            command.arg("--ignore-existing");
+        }
         command
             .args([format!("source:{VOLUME}/"), format!("{VOLUME}/")])
             .stdin(other);

@@ -94,7 +94,7 @@ fn digest(
 }
 
 /// `None` unless there is a regular file.
-fn open(data: &Path, relative: &Path) -> io::Result<Option<File>> {
+pub(super) fn open(data: &Path, relative: &Path) -> io::Result<Option<File>> {
     let mut components = relative.components();
     if !components.all(|component| matches!(component, Component::Normal(_))) {
         return Err(io::Error::other("it is outside of the volume"));

@@ -110,11 +110,13 @@ impl Volumes {
                 (self.restore_sources()).remove(&(copy.id.clone(), found.name.clone()));
             }
         }
+        let captures = Arc::clone(&self.captures);
         // That may take minutes, so it holds no lock of the volume.
         let emptying = on_disk(move || {
             layout
                 .trash()
                 .iter()
+                .filter(|path| !captures.contains(path))
                 .try_for_each(|path| durable::remove(path))?;
             Ok(layout.is_vacant().then_some(layout))
         });
@@ -264,13 +266,16 @@ impl Volumes {
         Ok(verdict)
     }
 
-    /// Fails unless a volume's disk has room for this many bytes. The sources of verified moves
-    /// give way before their day is over.
+    /// Fails unless a volume's disk has room for this many bytes. Kept captures give way, and then
+    /// the sources of verified moves, before their day is over.
     pub(super) async fn ensure_space(&self, layout: &Layout, bytes: u64) -> Result<()> {
         let check = || {
             let root = layout.root().to_owned();
             on_disk(move || check_space(&root, bytes))
         };
+        let root = layout.root().to_owned();
+        self.release_captures(move |_, _| check_space(&root, bytes).is_err())
+            .await;
         if check().await.is_ok() {
             return Ok(());
         }

@@ -86,6 +86,11 @@ impl Layout {
         self.beside(id).with_extension(PARTIAL)
     }
 
+    /// The directory of a copy that has become garbage.
+    pub(super) fn discarded(&self, id: &CopyId) -> PathBuf {
+        self.beside(id).with_extension(TRASH)
+    }
+
     /// The data directories of all complete copies, beginning with the engine's own.
     pub fn directories(&self) -> Vec<(Option<CopyId>, PathBuf)> {
         let marker = self.marker().ok().flatten();
@@ -225,7 +230,7 @@ impl Layout {
         {
             self.clear(Marker::Vacant)?;
         }
-        let trash = self.beside(id).with_extension(TRASH);
+        let trash = self.discarded(id);
         for copy in [self.beside(id), self.partial(id)] {
             if copy.exists() {
                 durable::remove(&trash)?;

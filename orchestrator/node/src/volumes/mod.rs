@@ -15,10 +15,12 @@
 //! | `digest`, `unverified` | compare the two ends of a copy by content |
 //! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
+//! | `captures`, `mirror` | keep a backup's local copy for the next one, and update it |
 //! | `sandbox` | confines the programs that read or write a container's files |
 
 mod admit;
 mod backup;
+mod captures;
 mod copier;
 mod digest;
 mod disposal;
@@ -26,6 +28,7 @@ mod freeze;
 mod inventory;
 mod keeper;
 mod layout;
+mod mirror;
 mod programs;
 mod protocol;
 #[cfg(test)]
@@ -77,6 +80,7 @@ pub struct Volumes {
     /// By name. Held while a volume's directory changes, a task starts on it, or it is frozen.
     locks: Locks<String>,
     baselines: source::Baselines,
+    captures: Arc<captures::Captures>,
     /// The containers that a backup has paused.
     frozen: Arc<Mutex<BTreeSet<String>>>,
     restic_jobs: Arc<Semaphore>,
@@ -107,6 +111,7 @@ impl Volumes {
             assigned,
             locks: Locks::default(),
             baselines: Arc::default(),
+            captures: Arc::default(),
             frozen: Arc::default(),
             restic_jobs: Arc::new(Semaphore::new(RESTIC_JOBS)),
             retention: Arc::default(),
@@ -128,7 +133,7 @@ impl Volumes {
             volumes.keep().await
         });
         loops.keep("old copies", self.clone(), async |volumes| {
-            volumes.sweep().await
+            tokio::join!(volumes.sweep(), volumes.watch_captures());
         });
         loops.keep("volume sizes", self.clone(), async |volumes| {
             volumes.measure().await

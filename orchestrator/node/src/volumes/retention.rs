@@ -2,7 +2,7 @@
 //!
 //! That needs the repository's exclusive lock, which any backup denies, and can take hours. It is
 //! therefore no part of the operation, and holds up no move. If orchd restarts, the next backup
-//! asks again.
+//! asks again. Only the prune takes long, so that is done about once a day.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,17 +12,20 @@ use anyhow::Result;
 use orch_core::ids::ClusterId;
 use orch_core::objects::Repository;
 use orch_core::objects::operation::VolumeReport;
+use orch_core::objects::repository::Location;
 use orch_core::snapshots::{self, Rules};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Volumes;
-use super::restic::{Failure, LOCK_TIMEOUT, Restic};
+use super::restic::{Failure, LOCK_TIMEOUT, Restic, UnusedData};
 
 const FIRST_RETRY: Duration = Duration::from_secs(3);
 const MAX_RETRY: Duration = Duration::from_secs(50);
 /// How long a request waits for the lock. It is reported as failed after [`LOCK_TIMEOUT`].
 const MAX_WAIT: Duration = Duration::from_secs(24 * 3600);
+/// Less than a day, so that each daily backup prunes.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(20 * 3600);
 /// A leader of 0.4.0 never accepts the report.
 const REPORT_ATTEMPTS: usize = 5;
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -48,6 +51,8 @@ struct Request {
 pub(super) struct Queue {
     by_volume: Mutex<BTreeMap<String, Request>>,
     added: Notify,
+    /// When this process last pruned each repository.
+    pruned_at: Mutex<BTreeMap<Location, Instant>>,
 }
 
 impl Queue {
@@ -70,6 +75,17 @@ impl Queue {
     fn requests(&self) -> MutexGuard<'_, BTreeMap<String, Request>> {
         let requests = self.by_volume.lock();
         requests.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pruned_at(&self) -> MutexGuard<'_, BTreeMap<Location, Instant>> {
+        (self.pruned_at.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unused_data(&self, location: &Location, now: Instant) -> UnusedData {
+        match self.pruned_at().get(location) {
+            Some(last) if now < *last + PRUNE_INTERVAL => UnusedData::Leave,
+            Some(_) | None => UnusedData::Prune,
+        }
     }
 
     fn targets(&self) -> Vec<Target> {
@@ -157,13 +173,33 @@ impl Volumes {
     async fn delete_expired(&self, target: &Target, rules: &BTreeMap<String, Rules>) -> Result<()> {
         let restic = Restic::new(&self.options, target.repository.clone()).await?;
         let expired = snapshots::expired(&restic.snapshots(&[]).await?, &target.cluster, rules);
-        restic.forget(&expired, Duration::ZERO).await
+        let (location, now) = (target.repository.location(), Instant::now());
+        let unused = self.retention.unused_data(&location, now);
+        restic.forget(&expired, unused, Duration::ZERO).await?;
+        if unused == UnusedData::Prune && !expired.is_empty() {
+            self.retention.pruned_at().insert(location, now);
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_repository_is_pruned_once_a_day() {
+        let [pruned, other] = ["/a", "/b"].map(|path| {
+            let secret = format!("RESTIC_REPOSITORY={path}\nRESTIC_PASSWORD=p");
+            Repository::parse(secret.as_bytes()).unwrap().location()
+        });
+        let (queue, now) = (Queue::default(), Instant::now());
+        queue.pruned_at().insert(pruned.clone(), now);
+        let after = |hours: u64| now + Duration::from_secs(hours * 3600);
+        assert_eq!(queue.unused_data(&pruned, after(12)), UnusedData::Leave);
+        assert_eq!(queue.unused_data(&pruned, after(23)), UnusedData::Prune);
+        assert_eq!(queue.unused_data(&other, now), UnusedData::Prune);
+    }
 
     #[test]
     fn request_outlasts_a_lock_and_its_wait_is_reported_once() {

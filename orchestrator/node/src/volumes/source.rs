@@ -240,7 +240,14 @@ impl Volumes {
         }
     }
 
-    fn take_baselines(&self, key: &(CopyId, String)) -> BTreeMap<u64, Baseline> {
+    /// Returns the token by which a scan names it.
+    pub(super) fn put_baseline(&self, key: (CopyId, String), baseline: Baseline) -> u64 {
+        let (token, all) = (rand::random(), self.baselines.lock());
+        (all.unwrap_or_else(PoisonError::into_inner)).insert(key, [(token, baseline)].into());
+        token
+    }
+
+    pub(super) fn take_baselines(&self, key: &(CopyId, String)) -> BTreeMap<u64, Baseline> {
         let mut all = self
             .baselines
             .lock()

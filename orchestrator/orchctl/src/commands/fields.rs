@@ -21,7 +21,7 @@ pub const NODE: &str = r#"{
 
 pub const VOLUME: &str = r#"{
     "Name": "", "Policy": "", "Services": [""], "Problem": "", "NextBackup": "", "BackupError": "",
-    "BackupRepository": "", "RetentionError": "",
+    "BackupRepository": "", "RetentionError": "", "BackupWarning": "",
     "Copies": [{
         "Node": "", "ID": "", "Current": false, "Size": 0, "Path": "",
         "UnusedSince": "", "DeleteAt": "", "AsOf": "", "Incomplete": false

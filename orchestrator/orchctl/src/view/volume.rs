@@ -98,6 +98,7 @@ fn status(volume: &Volume) -> String {
         (None, problem, _) if problem.is_empty() && !volume.retention_error.is_empty() => {
             format!("its old snapshots remain: {}", volume.retention_error)
         }
+        (None, problem, _) if problem.is_empty() => volume.backup_warning.clone(),
         (None, problem, _) => problem.clone(),
     };
     orch_api_types::text::printable(&text)

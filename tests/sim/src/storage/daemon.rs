@@ -228,6 +228,7 @@ impl Daemon<'_> {
         self.store(backup, upload.receipt_tags(&BTreeMap::new()), "", 0);
         Some(OperationEvent::Saved {
             snapshots: ids,
+            pause: None,
             message: String::new(),
         })
     }

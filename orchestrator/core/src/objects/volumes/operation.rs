@@ -263,6 +263,9 @@ pub enum OperationEvent {
         snapshots: BTreeMap<String, String>,
         /// For users.
         message: String,
+        /// How long the containers were frozen.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pause: Option<Duration>,
     },
     /// The operation has failed, for this reason.
     Failed(String),

@@ -1,6 +1,7 @@
 //! A tracked volume: the one copy of a named volume that tasks may use, and the other copies.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -183,6 +184,9 @@ pub struct Backups {
     /// Why its old snapshots could not be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_error: Option<String>,
+    /// How long the last complete one has frozen the containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Duration>,
 }
 
 /// When a volume is backed up.

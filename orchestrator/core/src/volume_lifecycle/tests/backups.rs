@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::*;
+use crate::agent::capture::{Provenance, has_room};
 use crate::dispatch::assignment;
 use crate::objects::{Content, FileKind, FileSpec, Labels};
-use crate::volume_lifecycle::{RestoreRequest, backup_deadline};
+use crate::volume_lifecycle::{RestoreRequest, backup_deadline, pause_warning};
 
 const HOUR: u64 = 3600;
 
@@ -36,6 +37,7 @@ pub(super) fn save(bench: &mut Bench) {
     bench.tell(OperationEvent::Saved {
         snapshots,
         message: String::new(),
+        pause: Some(Duration::from_secs(2)),
     });
 }
 
@@ -177,4 +179,50 @@ fn incomplete_and_contradictory_options_are_refused() {
         let set = |spec: &mut ServiceSpec| drop(spec.labels.insert(label.into(), value.into()));
         assert_says(&bench.update(&id, set).unwrap_err().to_string(), &[cause]);
     }
+}
+
+#[test]
+fn pause_is_a_warning_only_if_it_is_long_for_the_schedule() {
+    for (schedule, is_long) in [("@every 1m", true), ("@every 2m", false)] {
+        let (mut bench, _) = with_backups(&[("orch.volumes.backup", schedule)]);
+        bench.run_for(120);
+        save(&mut bench);
+        let warning = pause_warning(&bench.state, &bench.volume("data"));
+        assert_eq!(warning.is_some(), is_long, "{schedule}");
+    }
+}
+
+#[test]
+fn capture_is_kept_for_the_same_copy_and_a_backup_within_a_day_while_there_is_room() {
+    let (bench, _) = with_backups(&[]);
+    let (mut volume, now) = (
+        crate::objects::Volume::clone(&bench.volume("data")),
+        bench.now,
+    );
+    let capture = Provenance {
+        source: volume.current.clone().unwrap().id,
+        made_at: now,
+    };
+    let tomorrow = now + Duration::from_secs(24 * HOUR);
+    assert!(capture.is_useful(&volume, now));
+    assert!(!capture.is_useful(&volume, tomorrow));
+    let mut replaced = volume.clone();
+    replaced.current.as_mut().unwrap().id = crate::ids::CopyId::from_random(7);
+    assert!(!capture.is_useful(&replaced, now));
+    volume.backups.plan.as_mut().unwrap().next_at = tomorrow;
+    assert!(!capture.is_useful(&volume, now));
+    volume.backups.plan = None;
+    assert!(!capture.is_useful(&volume, now));
+    assert!(has_room(30 << 30, 100 << 30));
+    assert!(!has_room(9 << 30, 100 << 30) && !has_room(900 << 20, 1 << 30));
+}
+
+/// An upload that continues after a restart gives its snapshot that time.
+#[test]
+fn worker_knows_when_its_backup_began() {
+    let (mut bench, _) = with_backups(&[]);
+    bench.run_for(HOUR);
+    let (stored, assigned) = (bench.operation(), assignment(&bench.state, &bench.node(0)));
+    let began_at = assigned.unwrap().operations[&stored.id].meta.created_at;
+    assert_eq!(began_at, stored.meta.created_at);
 }

@@ -86,6 +86,18 @@ pub struct NewSnapshot {
     pub time: Timestamp,
     /// See [`Deletions`].
     pub deletions: Deletions,
+    /// An earlier snapshot of the same tree, to which only orchd has written since. restic then
+    /// skips the files with the same inode and change time. Otherwise it reads all of them.
+    pub parent: Option<String>,
+}
+
+/// What [`Restic::forget`] does with the data that no snapshot needs any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnusedData {
+    /// It is deleted, which reads every snapshot's directories and can take hours.
+    Prune,
+    /// It stays until the next prune.
+    Leave,
 }
 
 /// This node's restic, and a repository.
@@ -180,17 +192,21 @@ impl Restic {
         self.attempt(&run).await?.success().map(drop)
     }
 
-    /// Saves files, and returns the snapshot's ID, which older versions of restic abbreviate. File
-    /// times prove nothing, so all files are read. A failure can leave an incomplete snapshot.
+    /// Saves files, and returns the snapshot's ID, which older versions of restic abbreviate.
+    /// A failure can leave an incomplete snapshot.
     pub async fn back_up(&self, new: NewSnapshot) -> Result<String> {
         let time = jiff::Timestamp::from_nanosecond(new.time.as_nanos().into())?;
         let time = time.strftime("%F %T%.f").to_string();
-        let mut arguments = vec!["backup", "--json", "--force", "."];
+        let mut arguments = vec!["backup", "--json", "."];
         arguments.extend(["--host", &new.host, "--time", &time]);
         arguments.extend(new.tags.iter().flat_map(|tag| ["--tag", tag]));
-        let run = Run::new(&arguments).within(new.tree, View::Read);
-        self.bytes_done.store(0, Ordering::Relaxed);
-        let exit = self.write(&run, LOCK_TIMEOUT).await?;
+        let parent = new.parent.as_deref();
+        let mut exit = self.save(&arguments, &new.tree, parent).await?;
+        // The parent may have been deleted, or be in another repository.
+        let has_begun = self.bytes_done() > 0 || exit.is_incomplete();
+        if parent.is_some() && exit.has_failed() && exit.lock().is_none() && !has_begun {
+            exit = self.save(&arguments, &new.tree, None).await?;
+        }
         let (id, size) = exit.snapshot().unzip();
         self.bytes_done.store(size.unwrap_or(0), Ordering::Relaxed);
         if !exit.is_incomplete() {
@@ -210,11 +226,27 @@ impl Restic {
         id.context("restic has named no snapshot")
     }
 
-    /// Deletes snapshots, and the data that no other one needs. That takes the exclusive lock, and
-    /// fails with [`Failure::Locked`] if that is not free within `lock_timeout`.
-    pub async fn forget(&self, ids: &[String], lock_timeout: Duration) -> Result<()> {
+    async fn save(&self, arguments: &[&str], tree: &Tree, parent: Option<&str>) -> Result<Exit> {
+        let arguments = match parent {
+            Some(parent) => [arguments, &["--parent", parent]].concat(),
+            None => [arguments, &["--force"]].concat(),
+        };
+        let run = Run::new(&arguments).within(tree.clone(), View::Read);
+        self.bytes_done.store(0, Ordering::Relaxed);
+        self.write(&run, LOCK_TIMEOUT).await
+    }
+
+    /// Deletes snapshots. That takes the exclusive lock, and fails with [`Failure::Locked`] if
+    /// that is not free within `lock_timeout`.
+    pub async fn forget(
+        &self,
+        ids: &[String],
+        unused: UnusedData,
+        lock_timeout: Duration,
+    ) -> Result<()> {
         for batch in ids.chunks(FORGET_BATCH) {
-            let mut arguments = vec!["forget", "--prune"];
+            let mut arguments = vec!["forget"];
+            arguments.extend((unused == UnusedData::Prune).then_some("--prune"));
             arguments.extend(batch.iter().map(String::as_str));
             let exit = self.write(&Run::new(&arguments), lock_timeout).await?;
             exit.success()?;
