@@ -44,6 +44,7 @@ mod notifications;
 mod observability;
 mod page;
 mod policy;
+mod primary;
 mod real_hosts;
 mod registry;
 mod remote;

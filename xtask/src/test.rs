@@ -221,6 +221,9 @@ fn run_part(
             for program in programs {
                 let mut names = program.tests(filter)?;
                 names.retain(|name| part.selects(program, name));
+                if names.iter().any(|name| name.starts_with("heavy::patroni")) {
+                    lab::projects::PATRONI_BASE.prepare()?;
+                }
                 if part == Part::Upgrade {
                     releases::prepare_for(&names)?;
                 }

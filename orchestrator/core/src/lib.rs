@@ -36,6 +36,7 @@ pub mod orchestrate;
 pub mod outage;
 pub mod plan;
 pub mod planted;
+pub mod primary;
 pub mod problems;
 #[cfg(test)]
 mod properties;

@@ -1,4 +1,4 @@
-//! Ends TCP connections whose other end was on a host that is lost.
+//! Ends TCP connections whose other end was on a host that is lost, or is a demoted primary.
 //!
 //! If the remaining end sends something, the programs refuse it, with the numbers that make the
 //! sender accept the refusal. If it only waits, it sends nothing, so it gets a segment that it must
@@ -15,13 +15,13 @@ use std::{io, thread};
 use aya::maps::{HashMap, MapData};
 use orch_core::network::Vni;
 use orch_ebpf_common::headers::TCP;
-use orch_ebpf_common::{Address, Delivery, Flow, FlowKey};
+use orch_ebpf_common::{Address, Delivery, Flow, FlowKey, Origin, Phase};
 
 use crate::attachment::Attachment;
 use crate::challenge::{challenge, enter};
 use crate::error::Error;
-use crate::maps::keys::{network_of, socket};
-use crate::maps::pins::pinned;
+use crate::maps::keys::{network_of, rewritten, socket};
+use crate::maps::pins::{for_each_entry, pinned};
 use crate::sockets::{Connection, connections};
 
 /// More than one, because a packet may be lost, or a connection may have sent such an answer just
@@ -37,6 +37,8 @@ pub(crate) struct Losses {
     pub hosts: BTreeSet<IpAddr>,
     /// The tasks that they ran.
     pub tasks: BTreeSet<(Vni, IpAddr)>,
+    /// Tasks that lose only the connections that a frontend has routed to them.
+    pub standbys: BTreeSet<(Vni, IpAddr)>,
     /// The endpoints of this host's containers.
     pub attachments: Vec<Attachment>,
     /// Where the maps are pinned.
@@ -52,11 +54,15 @@ impl Losses {
     /// before what is lost.
     pub fn end_connections(self) -> Result<(), Error> {
         let work = move || match self.run() {
+            Ok(0) if !self.standbys.is_empty() => {}
+            Ok(count) if !self.standbys.is_empty() => {
+                tracing::info!(count, "reset connections to demoted tasks")
+            }
             Ok(count) => {
                 tracing::info!(hosts = ?self.hosts, count, "reset connections to lost hosts")
             }
             Err(error) => {
-                tracing::warn!(%error, hosts = ?self.hosts, "cannot reset connections to lost hosts")
+                tracing::warn!(%error, hosts = ?self.hosts, "cannot reset connections")
             }
         };
         let thread = thread::Builder::new().name("lost-hosts".to_owned());
@@ -68,7 +74,18 @@ impl Losses {
     fn run(&self) -> Result<usize, Error> {
         let action = || Error::io(format!("enter {OWN_NAMESPACE}"));
         let host = File::open(OWN_NAMESPACE).map_err(action())?;
-        let by_flow = self.with_flows()?;
+        let has_losses = !self.hosts.is_empty() || !self.tasks.is_empty();
+        let mut by_flow = if has_losses {
+            self.with_flows()?
+        } else {
+            Waiting::new()
+        };
+        if !self.standbys.is_empty() {
+            self.remove_flows_to_standbys(&mut by_flow)?;
+        }
+        if !has_losses && by_flow.is_empty() {
+            return Ok(0);
+        }
         let mut most = 0;
         for round in 0..ROUNDS {
             if round > 0 {
@@ -111,17 +128,47 @@ impl Losses {
         let flows: HashMap<MapData, FlowKey, Flow> = pinned(&self.maps, "FLOWS")?;
         let mut waiting = Waiting::new();
         for (key, flow) in flows.iter().take(LIMIT).filter_map(Result::ok) {
-            if key.protocol != TCP || !self.is_end_of(&flow) {
-                continue;
+            if key.protocol == TCP && self.is_end_of(&flow) {
+                self.add_sender(&key, &mut waiting);
             }
-            let connection = Connection {
-                local: socket(key.source, key.source_port),
-                peer: socket(key.destination, key.destination_port),
-            };
-            let sandbox = self.sandbox_of(network_of(key.vni), connection.local.ip());
-            waiting.entry(sandbox).or_default().insert(connection);
         }
         Ok(waiting)
+    }
+
+    /// A standby stays reachable, so its flows must go. The next packet of such a connection is
+    /// refused by the programs, or by the new primary.
+    fn remove_flows_to_standbys<'a>(&'a self, waiting: &mut Waiting<'a>) -> Result<(), Error> {
+        // Flows move from the first table to the second.
+        for name in ["OPENING", "FLOWS"] {
+            let mut found = Vec::new();
+            for_each_entry(&self.maps, name, |key: &FlowKey, flow: &Flow| {
+                let is_balanced =
+                    flow.origin == Origin::Vip as u8 || flow.origin == Origin::Published as u8;
+                let is_standby = |vni| self.standbys.contains(&(vni, flow.destination.into()));
+                if is_balanced && network_of(flow.vni).is_some_and(is_standby) {
+                    found.push((*key, *flow));
+                }
+            })?;
+            let mut table = pinned::<FlowKey, Flow>(&self.maps, name)?;
+            for (key, flow) in found {
+                // The kernel may have evicted either.
+                _ = table.remove(&key);
+                _ = table.remove(&rewritten(&key, &flow).reversed(flow.vni));
+                if name == "FLOWS" && key.protocol == TCP && flow.phase != Phase::Closed as u8 {
+                    self.add_sender(&key, waiting);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_sender<'a>(&'a self, key: &FlowKey, waiting: &mut Waiting<'a>) {
+        let connection = Connection {
+            local: socket(key.source, key.source_port),
+            peer: socket(key.destination, key.destination_port),
+        };
+        let sandbox = self.sandbox_of(network_of(key.vni), connection.local.ip());
+        waiting.entry(sandbox).or_default().insert(connection);
     }
 
     /// Whether a flow goes to a lost task or to a process of a lost host.

@@ -233,7 +233,8 @@ impl DataPlane {
         let is_due = self.revoker.is_due;
         let revoked = self.revoke();
         self.revoker.is_due |= is_due && applied.is_err();
-        applied.and(revoked).and(learned)
+        let demoted = self.demote(&desired.standbys - &before.standbys);
+        applied.and(revoked).and(demoted).and(learned)
     }
 
     async fn apply_state(&mut self, desired: &DesiredNetwork) -> Result<(), Error> {

@@ -22,6 +22,9 @@ pub struct Reasons {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_volumes: Vec<String>,
     pub volume_switches: Vec<String>,
+    /// The task that gets the clients by `orch.endpoint.primary`, such as `db.1 on n2`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<String>,
     /// The status message of an update in its canary phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<String>,

@@ -13,6 +13,7 @@ use orch_core::objects::task::TaskOwner;
 use orch_core::objects::{Service, Task};
 use orch_core::orchestrate::{exhausted_slots, hindrance};
 use orch_core::plan::{self, Plan, Step};
+use orch_core::primary;
 use orch_core::schedule;
 use orch_core::store::State as Store;
 use orch_core::task_state::TaskState;
@@ -127,6 +128,7 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
             .filter(|status| status.canary.is_some())
             .map(|status| status.message.clone()),
         canary_failure: None,
+        primary: primary::of(state, service).map(|task| primary::describe(state, service, task)),
         ejections: None,
         memory: Some(next_task(usage, service)),
         routes: https::routes(state, now(), |routed| routed.id == service.id),

@@ -3,12 +3,29 @@
 use crate::objects::ServiceSpec;
 use crate::objects::options::balancing::{BALANCE, PREFER};
 use crate::objects::options::endpoint::{has_traefik_label, keeps_traefik_off_tasks};
+use crate::objects::options::primary::PRIMARY;
 use crate::objects::options::update::CANARY;
 use crate::objects::service::EndpointMode;
 use crate::store::State;
 
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    bypass(spec).into_iter().chain(unknown_label(state, spec))
+    bypass(spec)
+        .into_iter()
+        .chain(bypass_of_primary(spec))
+        .chain(unknown_label(state, spec))
+}
+
+fn bypass_of_primary(spec: &ServiceSpec) -> Option<String> {
+    spec.options().endpoint.primary.as_ref()?;
+    let risk = if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
+        "with DNS round robin, open connections and cached addresses stay with a demoted task: \
+         use --endpoint-mode vip"
+    } else if has_traefik_label(&spec.labels) && !keeps_traefik_off_tasks(&spec.labels) {
+        "Traefik also connects to standbys: add the label traefik.swarm.lbswarm=true"
+    } else {
+        return None;
+    };
+    Some(format!("service {} has {PRIMARY}, but {risk}", spec.name))
 }
 
 fn bypass(spec: &ServiceSpec) -> Option<String> {

@@ -4,6 +4,7 @@ use crate::dispatch::TaskReport;
 use crate::ids::NodeId;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Task, task::TaskStatus};
+use crate::primary;
 use crate::store::{Tx, continues};
 use crate::task_state::{Actor, TaskState, may_move};
 
@@ -24,7 +25,11 @@ pub fn report_tasks(tx: &mut Tx<'_>, node: &NodeId, reports: &[TaskReport]) {
         if went_with_the_cluster(&task, &status, tx.version()) {
             status.state = TaskState::Shutdown;
         }
-        if let Some(task) = advanced(task, &status, tx.now()) {
+        let is_promoted = status.claims_primary() && !task.status.claims_primary();
+        if let Some(mut task) = advanced(task, &status, tx.now()) {
+            if is_promoted {
+                primary::promote(tx, &mut task);
+            }
             tx.put(task);
         }
     }
@@ -49,6 +54,7 @@ fn advanced(mut task: Task, status: &TaskStatus, now: crate::time::Timestamp) ->
     if status.state == old.state {
         let changed = status.message != old.message
             || status.error != old.error
+            || status.primary_answer != old.primary_answer
             || container != old.container;
         if !changed || old.state.is_terminal() {
             return None;

@@ -14,6 +14,7 @@ use crate::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
 use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
 use crate::objects::artifact::{AssignedArtifact, Digest};
 use crate::objects::node::Role;
+use crate::objects::options::primary::PrimaryCheck;
 use crate::objects::task::ContainerSpec;
 use crate::objects::{
     ImageRef, Network, Operation, PullPolicy, RegistryCredentials, Service, StoredFile, Task,
@@ -52,6 +53,9 @@ pub struct Assignment {
     /// The pull policies of tasks that are not prepared yet, unless they have the default.
     #[serde(default)]
     pub pull_policies: BTreeMap<TaskId, PullPolicy>,
+    /// The primary checks of the tasks that have not ended.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub primary_checks: BTreeMap<TaskId, PrimaryCheck>,
     /// The pushed images and files that the node holds, or that its tasks still need.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub artifacts: BTreeMap<Digest, AssignedArtifact>,
@@ -96,6 +100,7 @@ differences! {
         host_ports: BTreeMap<TaskId, BTreeSet<(Protocol, u16)>>,
         credentials: BTreeMap<TaskId, RegistryCredentials>,
         pull_policies: BTreeMap<TaskId, PullPolicy>,
+        primary_checks: BTreeMap<TaskId, PrimaryCheck>,
         artifacts: BTreeMap<Digest, AssignedArtifact>,
         volumes: BTreeMap<String, Arc<Volume>>,
         operations: BTreeMap<CopyId, Arc<Operation>>,
@@ -114,6 +119,7 @@ impl Whole for AssignedArtifact {}
 impl Whole for Volume {}
 impl Whole for Operation {}
 impl Whole for PullPolicy {}
+impl Whole for PrimaryCheck {}
 impl Whole for RegistryCredentials {}
 
 impl Differ for Option<Trust> {
@@ -374,6 +380,9 @@ pub(super) fn assemble<'a>(
         operations,
         credentials: credentials.collect(),
         pull_policies: pull_policies.collect(),
+        primary_checks: live()
+            .filter_map(|task| primary_check(state, task))
+            .collect(),
         files: files
             .into_iter()
             .filter_map(|id| state.file(id))
@@ -395,6 +404,12 @@ pub(super) fn assemble<'a>(
         unreadable: BTreeMap::new(),
         tasks,
     })
+}
+
+fn primary_check(state: &State, task: &Task) -> Option<(TaskId, PrimaryCheck)> {
+    let options = state.service(task.service()?)?.spec.options();
+    let check = options.endpoint.primary.clone()?;
+    Some((task.id.clone(), check))
 }
 
 fn assigned_artifacts(

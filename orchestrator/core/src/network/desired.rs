@@ -6,6 +6,7 @@ mod hosts;
 mod names;
 mod policies;
 mod pools;
+mod primary;
 mod routes;
 mod sleep;
 
@@ -186,10 +187,12 @@ impl<'a> View<'a> {
         for service in self.services.clone() {
             let tasks = serving.get(&service.id).map_or(&[][..], Vec::as_slice);
             let options = &service.spec.options().endpoint;
-            self.add_vips(service, options, tasks);
-            self.add_published(service, options, tasks, PublishMode::Ingress);
-            self.add_routes(service, tasks);
-            self.add_service_names(service, tasks);
+            let backends = self.backends(service, tasks);
+            self.add_vips(service, options, &backends);
+            self.add_published(service, options, &backends, PublishMode::Ingress);
+            self.add_routes(service, &backends);
+            self.add_service_names(service, tasks, &backends);
+            self.add_standbys(service);
         }
         self.add_removed();
         self.add_retired(&serving);
@@ -427,6 +430,7 @@ impl<'a> View<'a> {
             let mut gone = leaving.remove(&service.id).unwrap_or_default();
             gone.extend(retired);
             let tasks = serving.get(&service.id).map_or(&[][..], Vec::as_slice);
+            let tasks = self.backends(service, tasks);
             let living: Vec<_> = tasks.iter().flat_map(|t| self.addresses(t)).collect();
             for (vni, address) in gone.into_iter().filter(|gone| !held.contains(gone)) {
                 let pool = Pool {

@@ -181,6 +181,10 @@ pub struct DesiredNetwork {
     /// reports how many it still routes there.
     #[serde(default)]
     pub draining: BTreeSet<(Vni, IpAddr)>,
+    /// Endpoints of tasks that are not their service's primary. Connections that a frontend has
+    /// routed to them are reset.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub standbys: BTreeSet<(Vni, IpAddr)>,
     /// Underlay addresses of the hosts that count as down. Connections with such a host end once it
     /// does not answer this host either.
     #[serde(default)]
@@ -304,6 +308,7 @@ differences! {
         swarm_names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
         reverse_names: OrdMap<(Vni, String), String>,
         draining: BTreeSet<(Vni, IpAddr)>,
+        standbys: BTreeSet<(Vni, IpAddr)>,
         down: BTreeSet<IpAddr>,
         awaited_hosts: BTreeSet<IpAddr>,
         awaited: BTreeSet<(Vni, IpAddr)>,

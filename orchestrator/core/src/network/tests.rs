@@ -5,6 +5,7 @@ mod encryption;
 mod groups;
 mod names;
 mod policy;
+mod primary;
 mod retired;
 
 use std::collections::BTreeSet;

@@ -45,6 +45,8 @@ pub fn why_fixed(spec: &ServiceSpec) -> Option<&'static str> {
         "it runs on every node"
     } else if has_data {
         "its tasks have volumes, which stay on their nodes"
+    } else if spec.options().endpoint.primary.is_some() {
+        "moving its primary would cause a failover"
     } else if restart == Some(RestartCondition::None) {
         "its restart condition is \"none\""
     } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {

@@ -6,6 +6,7 @@ use super::slots::{Slot, Slots};
 use super::tasks::new_in_pass;
 use crate::ids::NodeId;
 use crate::objects::{Service, SlotId};
+use crate::primary;
 use crate::store::Tx;
 use crate::task_state::{DesiredState, TaskState};
 
@@ -15,7 +16,9 @@ pub(super) fn scale(tx: &mut Tx<'_>, service: &Service, replicas: u64, slots: &m
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let live: Vec<SlotId> = slots.live().map(|(id, _)| id.clone()).collect();
     if live.len() > wanted {
-        for id in victims(slots, live.len() - wanted) {
+        let spared = primary::of(tx, service).filter(|_| wanted > 0);
+        let spared = spared.and_then(|task| task.slot());
+        for id in victims(slots, live.len() - wanted, spared) {
             remove(tx, slots, &id);
         }
     } else {
@@ -46,9 +49,9 @@ fn remove(tx: &mut Tx<'_>, slots: &mut Slots, id: &SlotId) {
 
 /// The slots to empty: first those without a node or with several tasks, then those on the node
 /// with the most slots, among these first those that do not run, and then the highest numbers.
-fn victims(slots: &Slots, count: usize) -> Vec<SlotId> {
+fn victims(slots: &Slots, count: usize, spared: Option<&SlotId>) -> Vec<SlotId> {
     let mut per_node = BTreeMap::<Option<NodeId>, Vec<(bool, &SlotId)>>::new();
-    for (id, slot) in slots.live() {
+    for (id, slot) in slots.live().filter(|(id, _)| Some(*id) != spared) {
         let on_node = per_node.entry(only_node(slot)).or_default();
         on_node.push((!is_running(slot), id));
     }

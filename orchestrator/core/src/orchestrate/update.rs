@@ -17,6 +17,7 @@ use crate::objects::service::{
     FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task, TaskSpec};
+use crate::primary;
 use crate::references;
 use crate::schedule;
 use crate::store::{Object, State, Tx};
@@ -205,12 +206,17 @@ pub(super) fn turns(
     if dirty.is_empty() {
         return Vec::new();
     }
-    dirty.sort_by_cached_key(|id| turn(tx, &slots.0[id]));
+    let primary = primary::of(tx, service).and_then(|task| task.slot().cloned());
+    let is_primary = |id: &SlotId| primary.as_ref() == Some(id);
+    dirty.sort_by_cached_key(|id| match is_primary(id) {
+        true => Turn::Primary,
+        false => turn(tx, &slots.0[id]),
+    });
     let Some(since) = begin(tx, service) else {
         return Vec::new();
     };
     let config = config(service);
-    let busy = concerned(tx, slots)
+    let mut busy = concerned(tx, slots)
         .filter(|(_, slot)| is_busy(tx, since, service, slot, alarm))
         .count();
     let mut free = match config.parallelism {
@@ -221,11 +227,15 @@ pub(super) fn turns(
     };
     let mut wishes = Vec::new();
     for id in dirty {
+        if is_primary(&id) && busy > 0 {
+            break;
+        }
         let slot = &slots.0[&id];
         // A slot that has failed has had its turn, and is retried beside the others.
         let turns = usize::from(first_failure(service, slot).is_none());
         if let Some(left) = free.checked_sub(turns) {
             free = left;
+            busy += turns;
             wishes.push((id, wish(tx, service, slot, config.order)));
         }
     }
@@ -282,6 +292,8 @@ enum Turn {
     First,
     /// All of its tasks run.
     Then,
+    /// It has the primary, and waits until the others can take over, whatever the parallelism is.
+    Primary,
     /// It waits for room, and no update is the reason, as on a node that is too small for a task of
     /// a global service. The new task may wait as well, and must not hold up the other slots.
     Last,

@@ -4,6 +4,7 @@
 //! canaries that go as planned have none.
 
 mod cluster;
+mod primary;
 mod service;
 #[cfg(test)]
 mod tests;

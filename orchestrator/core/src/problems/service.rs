@@ -32,6 +32,7 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
     let found = [
         of_condition(state, service).or_else(|| stuck_task(state, service, now)),
         crash_loop(state, service, now),
+        super::primary::of_service(state, service),
         is_unhealthy.then(|| Problem::new(Kind::Unhealthy, name, "")),
         switch.map(|switch| Problem::new(Kind::VolumeSwitched, name, switch).at_once()),
         skipped_run(service),

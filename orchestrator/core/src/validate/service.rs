@@ -7,6 +7,7 @@ use crate::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self};
 use crate::objects::options::policy;
+use crate::objects::options::primary::PRIMARY;
 use crate::objects::options::sleep::AFTER;
 use crate::objects::options::update::CANARY;
 use crate::objects::options::volumes::Consistency;
@@ -46,6 +47,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     }
     canary(spec)?;
     routes(spec)?;
+    primary(spec)?;
     sleep(spec)?;
     endpoint(spec)
 }
@@ -83,6 +85,24 @@ fn sleep(spec: &ServiceSpec) -> Verdict {
         return Ok(());
     };
     invalid(format!("label {AFTER} cannot be used with {obstacle}"))
+}
+
+fn primary(spec: &ServiceSpec) -> Verdict {
+    let mut ports = spec.endpoint.ports.iter();
+    let obstacle = if !spec.labels.contains_key(PRIMARY) {
+        return Ok(());
+    } else if spec.mode.is_job() {
+        "a job"
+    } else if spec.is_on_host() || ports.any(|port| port.mode == PublishMode::Host) {
+        "host-mode ports or the host network: their connections are not load balanced"
+    } else if !spec.needs_network() {
+        "a service that has no network"
+    } else if spec.labels.contains_key(CANARY) {
+        "a canary, which needs a share of the clients"
+    } else {
+        return Ok(());
+    };
+    invalid(format!("label {PRIMARY} cannot be used with {obstacle}"))
 }
 
 /// A canary runs beside the stable task of its slot, possibly on the same node.

@@ -65,6 +65,7 @@ impl ChangedEntries {
             swarm_names: _,
             draining: _,
             sleep: _,
+            standbys: _,
         } = now;
         let others = (&before.peers, &before.down, before.packet_bytes);
         if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {

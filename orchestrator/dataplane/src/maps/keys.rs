@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use orch_core::network::{self, Protocol};
-use orch_ebpf_common::{Address, Be16, FrontendKey, Vni};
+use orch_ebpf_common::{Address, Be16, Flow, FlowKey, FrontendKey, Vni};
 
 /// The kernel's form of a frontend.
 pub(crate) fn frontend_key(frontend: &network::Frontend) -> FrontendKey {
@@ -65,4 +65,16 @@ pub(crate) fn socket(address: Address, port: Be16) -> SocketAddr {
 /// The cluster's form of a network's number.
 pub(crate) fn network_of(vni: Vni) -> Option<network::Vni> {
     (vni != Vni::HOST).then(|| network::Vni(vni.get()))
+}
+
+/// The key of packets after their flow has rewritten them.
+pub(crate) fn rewritten(key: &FlowKey, flow: &Flow) -> FlowKey {
+    FlowKey {
+        vni: flow.vni,
+        source: flow.source,
+        destination: flow.destination,
+        source_port: flow.source_port,
+        destination_port: flow.destination_port,
+        ..*key
+    }
 }

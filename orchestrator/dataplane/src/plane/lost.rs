@@ -1,4 +1,4 @@
-//! Handles connections to hosts that the managers count as lost.
+//! Handles connections to hosts that the managers count as lost, and to demoted tasks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -77,12 +77,33 @@ impl DataPlane {
         if hosts.is_empty() && tasks.is_empty() {
             return Ok(());
         }
-        let losses = Losses {
+        Losses {
+            hosts,
             tasks,
+            ..self.no_losses()
+        }
+        .end_connections()
+    }
+
+    /// Resets the connections that frontends have routed to these tasks.
+    pub(super) fn demote(&self, standbys: BTreeSet<(Vni, IpAddr)>) -> Result<(), Error> {
+        if standbys.is_empty() {
+            return Ok(());
+        }
+        Losses {
+            standbys,
+            ..self.no_losses()
+        }
+        .end_connections()
+    }
+
+    fn no_losses(&self) -> Losses {
+        Losses {
+            hosts: BTreeSet::new(),
+            tasks: BTreeSet::new(),
+            standbys: BTreeSet::new(),
             attachments: self.attachments().cloned().collect(),
             maps: self.pins.maps(),
-            hosts,
-        };
-        losses.end_connections()
+        }
     }
 }

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use super::connections::{Open, Survey};
 use crate::challenge::{challenge, enter};
 use crate::error::Error;
+use crate::maps::keys::rewritten;
 use crate::maps::pins::pinned;
 use crate::maps::policy::id_of;
 use crate::maps::targets::Targets;
@@ -180,15 +181,7 @@ fn mark(survey: &Survey, denied: &[Open<'_>]) -> Result<(), Error> {
         pinned(&survey.maps, "OPENING")?,
     ];
     for open in denied {
-        // The packets of the client, after their flow has rewritten them.
-        let rewritten = open.flow.map(|flow| FlowKey {
-            vni: flow.vni,
-            source: flow.source,
-            destination: flow.destination,
-            source_port: flow.source_port,
-            destination_port: flow.destination_port,
-            ..open.key
-        });
+        let rewritten = open.flow.map(|flow| rewritten(&open.key, &flow));
         for key in [open.key]
             .iter()
             .chain(&rewritten)

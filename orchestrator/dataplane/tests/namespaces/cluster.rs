@@ -307,6 +307,13 @@ impl<'a> Cluster<'a> {
         self
     }
 
+    /// Makes these tasks standbys, and no others.
+    pub fn standbys(&mut self, addresses: &[IpAddr]) -> &mut Self {
+        let endpoints = self.desired.endpoints.keys().copied();
+        self.desired.standbys = endpoints.filter(|(_, at)| addresses.contains(at)).collect();
+        self
+    }
+
     /// Marks a host as no longer lost.
     pub fn up(&mut self, host: &Host) -> &mut Self {
         self.desired.down.remove(&host.address);

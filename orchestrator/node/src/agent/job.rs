@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, Shared};
 use orch_core::agent::{self, Action, Container, ContainerState, Refusal, Step, container_name};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
+use orch_core::objects::options::primary::{PrimaryAnswer, PrimaryCheck};
 use orch_core::objects::task::TaskStatus;
 use orch_core::task_state::{DesiredState, TaskState};
 use orch_core::time::Timestamp;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 use super::ending::Ending;
 use super::executor::{Executor, Subject};
+use super::primary::{Probe, Target};
 
 /// What this node has to do with one task.
 pub(super) struct Job {
@@ -30,6 +32,8 @@ pub(super) struct Job {
     is_first_sight: bool,
     /// Ends when the log of the failed task is saved. `None` until that begins.
     saving: Option<Saving>,
+    /// Runs the primary check.
+    probe: Option<Probe>,
 }
 
 type Saving = Shared<BoxFuture<'static, ()>>;
@@ -57,6 +61,7 @@ impl Job {
             work: Work::Idle,
             is_first_sight: true,
             saving: None,
+            probe: None,
         }
     }
 
@@ -136,7 +141,7 @@ impl Job {
     pub fn report(
         &mut self,
         id: &TaskId,
-        status: TaskStatus,
+        mut status: TaskStatus,
         outbox: &mut BTreeMap<TaskId, TaskStatus>,
     ) {
         tracing::info!(
@@ -145,8 +150,48 @@ impl Job {
             error = status.error,
             "{}", status.message
         );
+        status.primary_answer = self.status.primary_answer;
         self.status = status.clone();
         outbox.insert(id.clone(), status);
+    }
+
+    /// Starts, replaces or ends the primary check.
+    pub fn follow_check(
+        &mut self,
+        check: Option<&PrimaryCheck>,
+        start: impl FnOnce(Target) -> Probe,
+        outbox: &mut BTreeMap<TaskId, TaskStatus>,
+    ) {
+        let target = check
+            .and_then(|check| Target::new(self.task.as_ref()?, self.container.as_ref()?, check));
+        if target.as_ref() != self.probe.as_ref().map(|probe| &probe.target) {
+            self.probe = target.map(start);
+        }
+        if check.is_none() {
+            self.report_answer(None, outbox);
+        }
+    }
+
+    /// Reports a result of the primary check, unless the managers have it already.
+    pub fn report_answer(
+        &mut self,
+        answer: Option<PrimaryAnswer>,
+        outbox: &mut BTreeMap<TaskId, TaskStatus>,
+    ) {
+        let Some(task) = self
+            .task
+            .as_ref()
+            .filter(|_| !self.status.state.is_terminal())
+        else {
+            return;
+        };
+        let is_new = std::mem::replace(&mut self.status.primary_answer, answer) != answer;
+        if is_new {
+            tracing::info!(task = %task.id, ?answer, "the primary check has a new result");
+        }
+        if is_new || task.status.primary_answer != answer {
+            outbox.insert(task.id.clone(), self.status.clone());
+        }
     }
 
     pub fn subject(&self) -> Option<Subject> {

@@ -25,6 +25,7 @@ mod logs;
 mod networks;
 mod observer;
 mod ports;
+mod primary;
 mod process;
 mod proxy;
 mod ranges;

@@ -13,6 +13,7 @@ use orch_core::dispatch::{Assignment, TaskReport};
 use orch_core::ids::TaskId;
 use orch_core::objects::Problem;
 use orch_core::objects::Task;
+use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::task_state::TaskState;
 use tokio::sync::{mpsc, watch};
@@ -25,6 +26,7 @@ use super::executor::Executor;
 use super::fitness::Status;
 use super::job::{Job, Work, unknown};
 use super::observer::{Look, Observation, Observer};
+use super::primary::Probe;
 use super::process;
 use crate::engine::EngineError;
 use crate::loops::Loop;
@@ -62,6 +64,9 @@ pub struct Tasks {
     outbox: BTreeMap<TaskId, TaskStatus>,
     /// Tasks whose containers are to be inspected.
     looks: BTreeSet<TaskId>,
+    /// The results of primary checks.
+    answers: mpsc::Receiver<(TaskId, PrimaryAnswer)>,
+    answer_sender: mpsc::Sender<(TaskId, PrimaryAnswer)>,
 }
 
 impl Loop for Tasks {
@@ -82,6 +87,11 @@ impl Loop for Tasks {
                     None => return,
                 },
                 Some((id, progress)) = self.progress.recv() => self.progressed(&id, progress),
+                Some((id, answer)) = self.answers.recv() => {
+                    if let Some(job) = self.jobs.get_mut(&id) {
+                        job.report_answer(Some(answer), &mut self.outbox);
+                    }
+                }
                 Some(finished) = self.workers.join_next() => {
                     // An aborted worker was handled when it was aborted.
                     if let Ok(finished) = finished {
@@ -118,6 +128,7 @@ impl Tasks {
         reports: mpsc::Sender<TaskReport>,
         host: watch::Receiver<Status>,
     ) -> Self {
+        let (answer_sender, answers) = mpsc::channel(64);
         Self {
             executor,
             observer,
@@ -131,6 +142,8 @@ impl Tasks {
             listed: false,
             outbox: BTreeMap::new(),
             looks: BTreeSet::new(),
+            answers,
+            answer_sender,
         }
     }
 
@@ -387,6 +400,8 @@ impl Tasks {
             }
             return;
         }
+        let start = |target| Probe::start(target, &self.executor, &self.answer_sender);
+        job.follow_check(assignment.primary_checks.get(id), start, &mut self.outbox);
         while matches!(job.work, Work::Idle) {
             let saving = job.save_log(&self.executor);
             let Ok(step) = panics::contain_now(|| job.next_step()) else {

@@ -203,7 +203,9 @@ impl Project {
                     !device.is_empty() && (!device.starts_with('/') || device.starts_with("//"));
                 let is_local = ["", "local"].contains(&text(&volume["driver"]))
                     && (!is_remote || device == "tmpfs");
-                is_local.then(|| text(&volume["name"]).to_owned())
+                let name = text(&volume["name"]);
+                let is_per_replica = name.contains(".Task.Slot") && !is_shared(&mount);
+                (is_local && !is_per_replica).then(|| name.to_owned())
             }
             Source::Anonymous(owner) => is_shared(&mount).then(|| format!("{}_{owner}", self.name)),
             Source::Directory(path) => {

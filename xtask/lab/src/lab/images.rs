@@ -56,7 +56,7 @@ pub fn import(host: Host) -> Result<()> {
 
 impl Image {
     /// Makes the image's tar file, unless it exists.
-    pub(super) fn prepare(&self) -> Result<()> {
+    pub fn prepare(&self) -> Result<()> {
         let tar = self.tar();
         if tar.exists() {
             return Ok(());

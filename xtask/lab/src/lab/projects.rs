@@ -11,6 +11,7 @@ use xtask_base::wait::secs;
 use xtask_base::{compose, workspace};
 
 use super::Kind;
+use super::full::debian;
 use super::host::Host;
 use super::images::{Image, add_programs, busybox};
 
@@ -32,6 +33,15 @@ pub const POSTGRES: Image = Image {
     file: "postgres-v2.tar",
     command: "CMD [\"start-postgres\"]\nVOLUME /var/lib/postgresql/data\nSTOPSIGNAL SIGINT",
     fill: postgres,
+};
+
+/// Stands in for the base image of the packaged PostgreSQL stack. It has that stack's packages
+/// already, because a build in the lab cannot download them. Making it takes minutes.
+pub const PATRONI_BASE: Image = Image {
+    name: "debian:13-slim",
+    file: "patroni-base-v1.tar",
+    command: r#"CMD ["sh"]"#,
+    fill: patroni_base,
 };
 
 const START_POSTGRES: &str = r#"#!/bin/sh
@@ -110,6 +120,18 @@ pub fn prepare() -> Result<()> {
     NGINX.prepare()?;
     super::volumes::MMAP_WRITER.prepare()?;
     POSTGRES.prepare()
+}
+
+fn patroni_base(tree: &Path) -> Result<()> {
+    fs::remove_dir_all(tree)?;
+    debian::make_with(
+        tree,
+        "postgresql-17,patroni,python3-etcd,etcd-server,etcd-client,curl",
+    )?;
+    // PostgreSQL's JIT compiler and Debian's own database are half of the image.
+    let trim = "rm -rf etc/apt/sources.list dev/* var/lib/postgresql/17 usr/lib/*/libLLVM* \
+                usr/lib/*/libz3* usr/lib/postgresql/17/lib/llvmjit* usr/lib/postgresql/17/lib/bitcode";
+    Cmd::new("sh").args(["-c", trim]).dir(tree).ok().map(drop)
 }
 
 fn nginx(tree: &Path) -> Result<()> {

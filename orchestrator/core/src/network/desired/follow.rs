@@ -341,6 +341,7 @@ fn take(next: &mut DesiredNetwork, part: &DesiredNetwork, key: &Key) {
             for (to, from) in [
                 (&mut next.draining, &part.draining),
                 (&mut next.awaited, &part.awaited),
+                (&mut next.standbys, &part.standbys),
             ] {
                 match from.contains(&at) {
                     true => to.insert(at),
@@ -389,6 +390,8 @@ fn task_looks_alike(a: &Task, b: &Task) -> bool {
             task.is_fallback(),
             task.is_leaving(),
             task.is_wanted(),
+            task.status.claims_primary(),
+            task.later_primaries,
         )
     };
     looks(a) == looks(b)

@@ -25,7 +25,12 @@ type Names = BTreeMap<(Vni, String), BTreeSet<IpAddr>>;
 impl View<'_> {
     /// A service has DNS names in the networks of its spec. A service without networks there has
     /// none, as in Swarm: its tasks do not look for each other.
-    pub(super) fn add_service_names(&mut self, service: &Service, serving: &[&Arc<Task>]) {
+    pub(super) fn add_service_names(
+        &mut self,
+        service: &Service,
+        serving: &[&Arc<Task>],
+        backends: &[&Arc<Task>],
+    ) {
         for config in service.spec.networks() {
             let (network, aliases) = (&config.target, &config.aliases);
             let Some(vni) = self.vni(network) else {
@@ -36,7 +41,10 @@ impl View<'_> {
                 .flat_map(|t| t.addresses_in(network))
                 .collect();
             let of_service = match service.endpoint.spec.mode {
-                EndpointMode::DnsRoundRobin => of_tasks.clone(),
+                EndpointMode::DnsRoundRobin => backends
+                    .iter()
+                    .flat_map(|task| task.addresses_in(network))
+                    .collect(),
                 EndpointMode::Vip => virtual_addresses(service, network),
             };
             let aliases = aliases

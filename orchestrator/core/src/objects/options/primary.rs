@@ -1,5 +1,7 @@
 //! The check that says which task of a service is its primary.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 pub use orch_common::labels::endpoint::PRIMARY;
@@ -7,8 +9,7 @@ pub use orch_common::labels::endpoint::PRIMARY;
 /// How a node asks a task whether it is the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PrimaryCheck {
-    /// A `GET` to the task's own address returns a status from 200 to 299. It has no host, because
-    /// a node passes all network policy.
+    /// A `GET` to the task's own address returns a status from 200 to 299.
     Http {
         /// The port inside the task.
         port: u16,
@@ -36,6 +37,52 @@ impl PrimaryCheck {
                 Ok(Self::Http { port, path })
             }
             Ok(_) | Err(_) => Err(RIGHT),
+        }
+    }
+}
+
+/// The result of a [`PrimaryCheck`]. It never has the task's output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PrimaryAnswer {
+    /// The check has passed.
+    Primary,
+    /// The response had this status.
+    Status(u16),
+    /// The command had this exit code.
+    Exit(i64),
+    /// The connection was refused, or ended without an HTTP response.
+    Refused,
+    /// The check took too long.
+    TimedOut,
+}
+
+impl PrimaryAnswer {
+    /// What an HTTP status means.
+    pub fn of_status(status: u16) -> Self {
+        match status {
+            200..300 => Self::Primary,
+            _ => Self::Status(status),
+        }
+    }
+
+    /// What an exit code means.
+    pub fn of_exit(code: i64) -> Self {
+        match code {
+            0 => Self::Primary,
+            _ => Self::Exit(code),
+        }
+    }
+}
+
+/// What a sentence says after the task's name.
+impl fmt::Display for PrimaryAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Primary => f.write_str("passes the check"),
+            Self::Status(status) => write!(f, "returns HTTP {status}"),
+            Self::Exit(code) => write!(f, "returns exit code {code}"),
+            Self::Refused => f.write_str("does not serve HTTP on that port"),
+            Self::TimedOut => f.write_str("times out"),
         }
     }
 }

@@ -3,6 +3,7 @@
 use orch_common::{Cause, Check, Problem};
 use serde::{Deserialize, Serialize};
 
+use crate::objects::options::primary::PrimaryAnswer;
 use crate::task_state::TaskState;
 use crate::time::Timestamp;
 
@@ -26,6 +27,9 @@ pub struct TaskStatus {
     pub cannot_stop: bool,
     /// Its container, once there is one.
     pub container: Option<ContainerStatus>,
+    /// The last result of its service's primary check. Level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary_answer: Option<PrimaryAnswer>,
 }
 
 impl TaskStatus {
@@ -39,6 +43,7 @@ impl TaskStatus {
             cause: None,
             cannot_stop: false,
             container: None,
+            primary_answer: None,
         }
     }
 
@@ -62,6 +67,11 @@ impl TaskStatus {
         }
     }
 
+    /// Whether the task has passed its last primary check.
+    pub fn claims_primary(&self) -> bool {
+        self.primary_answer == Some(PrimaryAnswer::Primary)
+    }
+
     /// Whether the task's health check has failed. It counts as failed only after the exit.
     pub fn is_unhealthy(&self) -> bool {
         self.cause.is_some_and(Cause::is_unhealthy)
@@ -80,6 +90,8 @@ struct Stored {
     #[serde(default)]
     cannot_stop: bool,
     container: Option<ContainerStatus>,
+    #[serde(default)]
+    primary_answer: Option<PrimaryAnswer>,
 }
 
 impl From<Stored> for TaskStatus {
@@ -93,6 +105,7 @@ impl From<Stored> for TaskStatus {
             message: stored.message,
             error: stored.error,
             container: stored.container,
+            primary_answer: stored.primary_answer,
         }
     }
 }

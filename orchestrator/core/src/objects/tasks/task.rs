@@ -92,6 +92,13 @@ pub struct Task {
     /// Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_slept: bool,
+    /// How many tasks have claimed to be its service's primary since it did. Level 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub later_primaries: u32,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// What the connections of a stopping task need after its service was removed.
@@ -136,6 +143,7 @@ impl Task {
             is_canary: false,
             replaces_in_place: false,
             has_slept: false,
+            later_primaries: 0,
         }
     }
 

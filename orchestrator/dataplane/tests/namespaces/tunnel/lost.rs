@@ -165,3 +165,47 @@ fn connections_to_a_task_of_a_lost_host_are_reset_only_when_the_task_is_given_up
     cluster.up(two).awaiting(&[]).apply_on(one);
     talk(&kept, "hello");
 }
+
+#[test]
+fn demoted_primary_loses_only_its_balanced_connections() {
+    let lab = Lab::new(2);
+    let [one, two] = lab.hosts();
+    let client = one.container(2);
+    let tasks = [two.container(3), two.container(4), one.container(5)];
+    let _servers = tasks
+        .each_ref()
+        .map(|task| Server::start(&task.namespace, "task", PORT));
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &tasks[0], &tasks[1], &tasks[2]]);
+    cluster
+        .vip(&[&tasks[0]])
+        .publish_v4(Protocol::Tcp, &[&tasks[0]])
+        .apply();
+    let (inside, outside) = (&client.namespace, &lab.client);
+    let to = |namespace, address, port| {
+        let stream = connect(namespace, address, port).unwrap();
+        greeting(&stream);
+        stream
+    };
+    // The last one has no successor.
+    for (index, old) in tasks.iter().enumerate() {
+        let direct = to(inside, old.address, PORT);
+        let balanced = [
+            ("the virtual IP", to(inside, overlay(VIP), PORT)),
+            ("the same by IPv6", to(inside, overlay_v6(VIP), PORT)),
+            ("the published port", to(inside, one.address, PUBLISHED)),
+            ("a client outside", to(outside, one.address, PUBLISHED)),
+            ("one of IPv6", to(outside, underlay_v6(1), PUBLISHED)),
+            ("the host", to(&one.namespace, one.address, PUBLISHED)),
+        ];
+        let next = Vec::from_iter(tasks.get(index + 1));
+        cluster
+            .vip(&next)
+            .publish_v4(Protocol::Tcp, &next)
+            .standbys(&[old.address, old.address_v6])
+            .apply();
+        for (label, stream) in &balanced {
+            assert_reset(&format!("task {index}: {label}"), stream);
+        }
+        talk(&direct, "hello");
+    }
+}

@@ -35,7 +35,9 @@ pub async fn down(
             let declared = project
                 .volumes()
                 .filter(|(_, is_external)| !is_external && args.services.is_empty());
-            volumes.extend(declared.map(|(name, _)| name.to_owned()));
+            for (volume, _) in declared {
+                volumes.extend(of_all_replicas(cluster, &name, volume).await?);
+            }
         }
         images = pushed_images(cluster, project, args).await?;
     }
@@ -154,6 +156,22 @@ async fn remove_services(
 
 fn volumes_path(project: &str) -> String {
     format!("/orch/stacks/{}/volumes", segment(project))
+}
+
+/// The volumes that a declared name stands for: itself, or one for each replica.
+async fn of_all_replicas(cluster: &Cluster, project: &str, name: &str) -> Result<Vec<String>> {
+    let Some((prefix, suffix)) = name.split_once("{{.Task.Slot}}") else {
+        return Ok(vec![name.to_owned()]);
+    };
+    let slot = |name: &str| {
+        name.strip_prefix(prefix)?
+            .strip_suffix(suffix)?
+            .parse::<u64>()
+            .ok()
+    };
+    let found: StackVolumes = cluster.client.get(&volumes_path(project)).json().await?;
+    let names = found.volumes.into_iter().map(|volume| volume.name);
+    Ok(names.filter(|name| slot(name).is_some()).collect())
 }
 
 /// The anonymous volumes of these services; those of the whole project, if none is named.

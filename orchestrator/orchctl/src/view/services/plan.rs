@@ -26,6 +26,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         exhausted,
         lost_volumes,
         volume_switches,
+        primary,
         canary,
         canary_failure,
         ejections,
@@ -35,6 +36,7 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         services: _,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
+    out.extend(primary.iter().map(|task| format!("primary: {task}\n")));
     let is_noted = |detail| volume_switches.contains(detail) || lost_volumes.contains(detail);
     out.extend(
         problems

@@ -75,14 +75,24 @@ pub fn prepare() -> Result<()> {
     Ok(())
 }
 
-fn make(tree: &Path) -> Result<()> {
+/// Makes the file tree of a minimal Debian with these comma-separated packages.
+pub fn make_with(tree: &Path, packages: &str) -> Result<()> {
+    setup::debian()?;
+    mmdebstrap(tree)?
+        .arg(format!("--include={packages}"))
+        .arg(RELEASE)
+        .arg(tree)
+        .arg(format!("deb {} {RELEASE} main", suite::mirror()))
+        .ok()?;
+    Ok(fs::remove_file(tree.with_extension("apt"))?)
+}
+
+/// The command with its common options. The caller removes the file `TREE.apt` afterwards.
+fn mmdebstrap(tree: &Path) -> Result<Cmd> {
     // Downloads use the apt settings of this machine, such as its proxy.
     let settings = tree.with_extension("apt");
     fs::write(&settings, apt_settings()?)?;
-    let preferences = tree.with_extension("preferences");
-    fs::write(&preferences, engine_first())?;
-    let mirror = suite::mirror();
-    Cmd::new("mmdebstrap")
+    Ok(Cmd::new("mmdebstrap")
         .args([
             "--variant=apt",
             "--aptopt=Apt::Install-Recommends \"false\"",
@@ -94,6 +104,14 @@ fn make(tree: &Path) -> Result<()> {
             format!("--dpkgopt=path-exclude=/usr/share/{kind}/*")
         }))
         .arg("--dpkgopt=force-unsafe-io")
+        .limit(secs(1800)))
+}
+
+fn make(tree: &Path) -> Result<()> {
+    let preferences = tree.with_extension("preferences");
+    fs::write(&preferences, engine_first())?;
+    let mirror = suite::mirror();
+    mmdebstrap(tree)?
         .arg(format!(
             "--setup-hook=cp {} \"$1\"/etc/apt/preferences.d/engine",
             preferences.display()
@@ -106,9 +124,8 @@ fn make(tree: &Path) -> Result<()> {
         .arg(RELEASE)
         .arg(tree)
         .args([RELEASE, ENGINE_RELEASE].map(|release| format!("deb {mirror} {release} main")))
-        .limit(secs(1800))
         .ok()?;
-    fs::remove_file(settings)?;
+    fs::remove_file(tree.with_extension("apt"))?;
     fs::remove_file(preferences)?;
     Ok(())
 }

@@ -1,0 +1,19 @@
+set -eu
+name=$(hostname)
+state=new
+export ETCDCTL_ENDPOINTS=etcd-1:2379,etcd-2:2379,etcd-3:2379
+
+# A member that has lost its volume has forgotten its votes, and must join as a new one.
+if [ ! -d /data/etcd/member/wal ] && members=$(etcdctl --command-timeout 3s member list); then
+    state=existing
+    former=$(echo "$members" | grep "//$name:2379" | cut -d, -f1)
+    [ -z "$former" ] || etcdctl member remove "$former"
+    etcdctl member list | grep -q "//$name:2380" ||
+        etcdctl member add "$name" --peer-urls "http://$name:2380"
+fi
+
+exec etcd --name "$name" --data-dir /data/etcd --auto-compaction-retention 1h --log-level warn \
+    --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls "http://$name:2379" \
+    --listen-peer-urls http://0.0.0.0:2380 --initial-advertise-peer-urls "http://$name:2380" \
+    --initial-cluster etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380,etcd-3=http://etcd-3:2380 \
+    --initial-cluster-state $state
