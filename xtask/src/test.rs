@@ -223,6 +223,7 @@ fn run_part(
                 names.retain(|name| part.selects(program, name));
                 if names.iter().any(|name| name.starts_with("heavy::patroni")) {
                     lab::projects::PATRONI_BASE.prepare()?;
+                    lab::debian::prepare()?;
                 }
                 if part == Part::Upgrade {
                     releases::prepare_for(&names)?;

@@ -19,6 +19,15 @@ pub fn of<'a>(state: &'a State, service: &'a Service) -> Option<&'a Arc<Task>> {
         .min_by_key(|task| (!is_confirmed(state, task), task.later_primaries))
 }
 
+/// Whether a service has tasks that could serve, but refuses clients because none is its primary.
+pub(crate) fn is_awaited(state: &State, service: &Service) -> bool {
+    service.spec.options().endpoint.primary.is_some()
+        && of(state, service).is_none()
+        && state
+            .tasks_of(Some(&service.id))
+            .any(|task| task.is_active())
+}
+
 /// The tasks that could serve, and have passed their last check.
 pub(crate) fn claimants<'a>(
     state: &'a State,

@@ -1,4 +1,4 @@
-//! The packaged PostgreSQL stack loses no acknowledged row. Prints how long each fault stops writes.
+//! The packaged PostgreSQL stack loses no acknowledged row. Prints the downtime of each fault.
 
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;

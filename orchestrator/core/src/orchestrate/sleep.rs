@@ -12,6 +12,7 @@ use super::wish::{Request, Successor, Wish};
 use super::{cron, replace};
 use crate::ids::ServiceId;
 use crate::objects::{Reason, Service, SleepPhase, SlotId, Task};
+use crate::primary;
 use crate::store::{State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 
@@ -77,7 +78,7 @@ fn is_available(state: &State, service: &Service) -> bool {
     };
     service.runs_once()
         || service.spec.replicas() == Some(0)
-        || tasks().any(|task| task.is_serving())
+        || (tasks().any(|task| task.is_serving()) && !primary::is_awaited(state, service))
         || slots.0.values().any(has_ended)
 }
 

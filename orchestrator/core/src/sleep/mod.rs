@@ -25,6 +25,7 @@ use crate::ids::NodeId;
 use crate::objects::{Level, SleepGroup, SleepPhase, Task};
 use crate::orchestrate::sleep_obstacle;
 use crate::planted::{self, Fault};
+use crate::primary;
 use crate::store::{ObjectKey, State, Tx};
 use crate::time::Timestamp;
 
@@ -139,8 +140,14 @@ pub fn idle_timeout(state: &State, group: &str) -> Option<Duration> {
     options.map(|sleep| sleep.after).max()
 }
 
-/// The name of a service of the group that has a task which should serve, and does not.
+/// The name of a service of the group that lacks its primary, or a task that should serve.
 pub fn unready_service<'a>(state: &'a State, group: &str) -> Option<&'a str> {
+    if let Some(service) = state
+        .sleepers(group)
+        .find(|service| primary::is_awaited(state, service))
+    {
+        return Some(&service.spec.name);
+    }
     let is_missed = |task: &Task| task.is_wanted() && !task.runs_once && !task.is_serving();
     let task = state.sleeper_tasks(group).find(|task| is_missed(task))?;
     Some(&state.service(task.service()?)?.spec.name)

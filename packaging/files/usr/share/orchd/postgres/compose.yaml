@@ -31,7 +31,8 @@ services:
     depends_on:
       etcd: {condition: service_healthy}
     healthcheck:
-      test: curl -fs http://127.0.0.1:8008/readiness
+      # An update continues only when the new standby replicates.
+      test: curl -fs http://127.0.0.1:8008/patroni | grep -qE '"(primary|streaming)"'
       interval: 5s
       start_period: 10m
     deploy:
