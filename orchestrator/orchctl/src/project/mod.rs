@@ -22,6 +22,7 @@ pub mod outline;
 mod placement;
 mod proxies;
 mod recall;
+pub mod remembered;
 mod routes;
 mod salvage;
 pub mod swaps;
