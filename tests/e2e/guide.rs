@@ -74,6 +74,8 @@ const BACKUP: &str = "backup-and-restore.md";
 const MOVING: &str = "moving-from-swarm.md";
 /// This page needs Traefik, so `cargo xtask test proxies` plays it.
 const PRODUCTION: &str = "production.md";
+/// This page changes the current context, so it has its own cluster.
+pub const BRANCHES: &str = "branches.md";
 /// These pages are tested by the scenario in `schedules.rs`.
 pub const OF_SCHEDULES: [&str; 2] = ["scheduled-jobs.md", "rebalancing.md"];
 /// Words by which commands that only read are recognized. Such a command is repeated, because the
@@ -180,7 +182,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     let played: BTreeSet<&str> = PAGES
         .into_iter()
         .chain(OF_SCHEDULES)
-        .chain([LOST_HOSTS, BACKUP, MOVING, PRODUCTION])
+        .chain([LOST_HOSTS, BACKUP, MOVING, PRODUCTION, BRANCHES])
         .collect();
     let mut typed = String::new();
     let mut sentences = String::new();

@@ -8,6 +8,7 @@ mod nonsense;
 mod problems;
 mod released;
 mod roles;
+mod sleep;
 
 use std::path::Path;
 

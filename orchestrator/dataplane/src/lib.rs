@@ -45,6 +45,7 @@ pub mod wireguard;
 
 pub use attachment::Attachment;
 pub use config::{Config, EncryptionConfig, TableSizes};
+pub use devices::HOST_LINK;
 pub use devices::host_ranges::host_ranges;
 pub use devices::outside::visible_addresses;
 pub use devices::underlay::packet_bytes;

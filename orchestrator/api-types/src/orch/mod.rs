@@ -15,6 +15,7 @@ mod plan;
 mod policy;
 mod problem;
 mod service;
+mod sleep;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -45,6 +46,7 @@ pub use policy::{
 };
 pub use problem::{Alert, Notification, Problem, Receiver, ReceiverSpec};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
+pub use sleep::{Sleep, SleepPhase};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
     LostVolume, SurvivingCopy, Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HttpRoute, Problem, TaskMemory};
+use super::{HttpRoute, Problem, Sleep, TaskMemory};
 
 /// `GET /orch/why`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,8 @@ pub struct Reasons {
     /// Only for a stack, whose name is then in `service`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<StackService>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<Sleep>,
 }
 
 /// A service in the [`Reasons`] of its stack.

@@ -4,9 +4,9 @@ pub mod attempts;
 pub mod event_log;
 pub mod images;
 pub mod logins;
+pub mod quota;
 pub mod recorded;
 pub mod requests;
-pub mod shells;
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ pub struct Api {
     pub encoded: Arc<Encoded>,
     pub places: Places,
     pub requests: requests::Requests,
-    pub shells: shells::Shells,
+    pub shells: quota::Quota,
+    pub forwards: quota::Quota,
     pub images: images::Images,
     pub logins: logins::Logins,
     pub recorded: recorded::Recorded,
@@ -73,7 +74,8 @@ impl Api {
             encoded: Arc::default(),
             places: Places::new(Limits::default()),
             requests: requests::Requests::default(),
-            shells: shells::Shells::default(),
+            shells: quota::Quota::of_shells(),
+            forwards: quota::Quota::of_forwards(),
             images: images::Images::default(),
             logins: logins::Logins::default(),
             recorded: recorded::Recorded::default(),

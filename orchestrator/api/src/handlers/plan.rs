@@ -29,7 +29,7 @@ use crate::convert::usage::{next_task, open_nodes};
 use crate::error::ApiError;
 use crate::handlers::net::ejections;
 use crate::handlers::problems::{self, Target};
-use crate::handlers::services;
+use crate::handlers::{services, sleep};
 use crate::wire::extract::{JsonBody, Params};
 use crate::wire::version::ClientVersion;
 
@@ -50,7 +50,12 @@ pub async fn why(
     let of = params.text("of");
     let (service, only) = match problems::find(&state, caller.scope(), of)? {
         Target::Service(service, only) => (service, only),
-        Target::Stack => return Ok(Json(problems::of_stack(&usage, of))),
+        Target::Stack => {
+            return Ok(Json(orch::Reasons {
+                sleep: sleep::show(&state, caller.scope(), of),
+                ..problems::of_stack(&usage, of)
+            }));
+        }
     };
     caller.check_sees(of, &service.spec.labels)?;
     let mut tasks: Vec<&Task> = state
@@ -59,6 +64,10 @@ pub async fn why(
         .collect();
     tasks.retain(|task| only.as_ref().is_none_or(|only| task.id == only.id));
     let mut reasons = reasons(&usage, &service, tasks.clone());
+    reasons.sleep = service
+        .spec
+        .sleep_group()
+        .and_then(|name| sleep::show(&state, caller.scope(), name));
     if params.truth("ejections")? {
         let reports = ejections::collect(&manager, &state, &tasks).await;
         reasons.ejections = Some(reports.of_tasks(&state, &tasks));
@@ -134,6 +143,7 @@ fn reasons(usage: &Usage, service: &Service, tasks: Vec<&Task>) -> orch::Reasons
         routes: https::routes(state, now(), |routed| routed.id == service.id),
         problems: problems::of_service(state, service),
         services: Vec::new(),
+        sleep: None,
         is_job: service.runs_once(),
         lost_volumes: match exhausted.is_empty() {
             true => Vec::new(),

@@ -347,7 +347,9 @@ fn status(state: &Store, service: &Service) -> Value {
     let unfinished = wanted.filter(|t| t.status.state != TaskState::Complete);
     // A slot has two tasks while one takes over from the other.
     let unfinished: BTreeSet<_> = unfinished.map(|task| task.slot()).collect();
+    let is_asleep = state.is_asleep(service);
     let desired = match service.spec.mode {
+        _ if is_asleep => 0,
         ServiceMode::Replicated { .. } if service.runs_once() => unfinished.len() as u64,
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
@@ -366,7 +368,15 @@ fn status(state: &Store, service: &Service) -> Value {
             .filter(is_missing)
             .find_map(|t| hindrance(state, t))
     };
-    if let Some(error) = latest_error(&tasks).map(str::to_owned).or_else(node_fault) {
+    let error = if is_asleep {
+        status["Asleep"] = json!(true);
+        state
+            .wake_refusal(service)
+            .map(|cause| format!("could not wake: {cause}"))
+    } else {
+        latest_error(&tasks).map(str::to_owned).or_else(node_fault)
+    };
+    if let Some(error) = error {
         status["Error"] = json!(error);
     }
     let switches = crate::handlers::volumes::switches(state, service);

@@ -90,6 +90,11 @@ fn services(state: &State, sheet: &mut Sheet) {
     gauge("orchd_service_tasks_wanted", help, |_, health| {
         Some(health.wanted)
     });
+    let help = "Whether a service with orch.sleep.after is asleep.";
+    gauge("orchd_service_asleep", help, |service, health| {
+        let is_asleep = health.condition == Condition::Asleep;
+        service.spec.sleep_group().map(|_| is_asleep.into())
+    });
     let help = "When the last task of a service failed; 0 if none has.";
     gauge(
         "orchd_service_last_failure_timestamp_seconds",

@@ -170,6 +170,16 @@ fn sentence(services: &[(&Service, Health<'_>)]) -> (String, &'static str) {
         };
         return (format!("{count}{name} {does}{why}"), "busy");
     }
+    let asleep = services
+        .iter()
+        .filter(|(_, health)| health.condition == Condition::Asleep);
+    if let count @ 1.. = asleep.count() {
+        let sentence = format!(
+            "No problems. Asleep: {count} of {} services.",
+            services.len()
+        );
+        return (sentence, "good");
+    }
     let sentence = match (with("good").count(), with("idle").count()) {
         (0, 0) => return ("There are no services yet.".to_owned(), "idle"),
         (0, _) => return ("All services are stopped.".to_owned(), "idle"),

@@ -23,7 +23,7 @@ use crate::handlers::{
     tokens, usage, volumes,
 };
 use crate::handlers::{backup_schedule, bans, certificates, containers, https, prune};
-use crate::handlers::{failed_logs, metrics, problems, receivers, stack_rights};
+use crate::handlers::{failed_logs, forward, metrics, problems, receivers, sleep, stack_rights};
 use crate::page;
 use crate::peers::remote;
 
@@ -181,6 +181,11 @@ fn of_monitoring() -> Router<Api> {
 /// Routes for `orchctl image` and `orchctl compose`.
 fn of_projects() -> Router<Api> {
     Router::new()
+        .merge(sleep::routes())
+        .route(
+            "/orch/services/{id}/connect",
+            get(forward::check).post(forward::connect),
+        )
         .route("/orch/artifacts", get(artifacts::list))
         .route(
             "/orch/images",

@@ -106,6 +106,15 @@ pub fn choose_container<'a>(
     near: &NodeId,
 ) -> Result<TaskContainer<'a>, ControlError> {
     if let Some(service) = state.service_by_name(text) {
+        if let Some(group) = service
+            .spec
+            .sleep_group()
+            .filter(|_| state.is_asleep(service))
+        {
+            return Err(ControlError::FailedPrecondition(format!(
+                "service {text} is asleep: run \"orchctl stack wake {group}\""
+            )));
+        }
         let running = state
             .tasks_of(Some(&service.id))
             .filter(|task| task.is_active());

@@ -178,6 +178,9 @@ const FEATURES: &[Feature] = &[
     fifth("updating a token", |_, command| {
         matches!(command, Command::Token(TokenCommand::Update(_)))
     }),
+    fifth("a pattern of stacks", |_, command| {
+        has_stack_pattern(command)
+    }),
     fifth("the grant --logs", |_, command| grants_logs(command)),
     // An older node refuses the clients of a sleeping service.
     Feature {
@@ -280,6 +283,11 @@ fn asks_for_policy(command: &Command) -> bool {
     }
     matches!(command, Command::RestrictNetwork { .. })
         || policy::LABELS.iter().any(|it| has_label(command, it))
+}
+
+fn has_stack_pattern(command: &Command) -> bool {
+    matches!(command, Command::Token(TokenCommand::Create(token))
+        if token.rights.stacks.iter().any(|stack| stack.contains('*')))
 }
 
 fn grants_logs(command: &Command) -> bool {

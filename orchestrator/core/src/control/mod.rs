@@ -20,6 +20,7 @@ mod features;
 mod file;
 mod find;
 mod floating;
+mod forward;
 mod http;
 mod image;
 mod manager;
@@ -56,6 +57,7 @@ pub use encryption::{
 pub use file::{create_file, label_file, remove_file, replace_file};
 pub use find::{find_file, find_live_node, find_network, find_node, find_service, find_task};
 pub use floating::{AddressCommand, report_addresses};
+pub use forward::forward_address;
 pub use http::HttpCommand;
 pub use image::{Manifest, TagLookup};
 pub use manager::{

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::ControlError;
 use crate::ids::TokenId;
 use crate::objects::net::Protocol;
-use crate::objects::token::{Grants, RemoteApi, Rights, Role};
+use crate::objects::token::{Grants, RemoteApi, Rights, Role, pattern_prefix};
 use crate::objects::{Cluster, Token};
 use crate::store::{ObjectKey, State, Tx};
 use crate::time::Timestamp;
@@ -221,7 +221,22 @@ fn check_rights(rights: &Rights) -> Result<(), ControlError> {
     let mut names = named
         .iter()
         .flat_map(|(kind, names)| names.iter().map(move |it| (kind, it)));
-    names.try_for_each(|(kind, name)| check_name(kind, name))
+    names.try_for_each(
+        |(kind, name)| match *kind == "stack" && name.contains('*') {
+            true => check_pattern(name),
+            false => check_name(kind, name),
+        },
+    )
+}
+
+fn check_pattern(pattern: &str) -> Result<(), ControlError> {
+    let prefix = pattern_prefix(pattern).ok_or_else(|| {
+        ControlError::invalid(format!(
+            "invalid stack pattern {pattern:?}: use lowercase letters, digits and hyphens, and end \
+             with \"-*\", as in shop-*"
+        ))
+    })?;
+    check_name("stack", prefix)
 }
 
 fn set_remote_api(

@@ -36,6 +36,9 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
         is_unhealthy.then(|| Problem::new(Kind::Unhealthy, name, "")),
         switch.map(|switch| Problem::new(Kind::VolumeSwitched, name, switch).at_once()),
         skipped_run(service),
+        state
+            .wake_refusal(service)
+            .map(|cause| Problem::new(Kind::WakeRefused, name, cause).at_once()),
     ];
     let stack = stack_of(&service.spec.labels);
     found

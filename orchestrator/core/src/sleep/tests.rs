@@ -14,6 +14,7 @@ use crate::objects::service::{ServiceMode, UpdateState};
 use crate::objects::sleep::Client;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::STACK;
+use crate::problems::{self, Kind};
 use crate::task_state::{DesiredState, TaskState};
 
 struct Scene {
@@ -108,6 +109,16 @@ impl Scene {
 
     fn group(&self, name: &str) -> &SleepGroup {
         self.bench.state.sleep_group(&name.to_owned()).unwrap()
+    }
+
+    fn problems(&self, service: &str) -> Vec<Kind> {
+        let state = &self.bench.state;
+        let found = problems::of_service(
+            state,
+            state.service_by_name(service).unwrap(),
+            self.bench.now,
+        );
+        found.iter().map(|problem| problem.key.kind).collect()
     }
 
     fn holds(&self) -> bool {
@@ -254,9 +265,11 @@ fn longest_idle_stack_makes_room_and_without_one_the_client_is_refused() {
         phases,
         [SleepPhase::Awake, SleepPhase::Asleep, SleepPhase::Waking]
     );
+    assert_eq!(scene.problems("b_web"), []);
     (scene.open, scene.held) = (vec!["a", "c"], vec!["b"]);
     scene.wait(30);
     assert_eq!(scene.group("b").phase, SleepPhase::Refused);
+    assert_eq!(scene.problems("b_web"), [Kind::WakeRefused]);
     assert!(
         scene
             .group("b")

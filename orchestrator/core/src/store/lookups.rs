@@ -109,6 +109,20 @@ impl State {
         group.map(|group| group.phase).unwrap_or_default()
     }
 
+    /// Whether a service has no tasks until its group wakes. Jobs end by themselves.
+    pub fn is_asleep(&self, service: &Service) -> bool {
+        self.sleep_phase(service).is_stopped()
+            && !service.runs_once()
+            && service.spec.replicas() != Some(0)
+    }
+
+    /// Why a sleeping service could not wake the last time that it was asked to.
+    pub fn wake_refusal(&self, service: &Service) -> Option<&str> {
+        let group = self.sleep_group(&service.spec.sleep_group()?.to_owned())?;
+        let is_refused = self.is_asleep(service) && group.phase != SleepPhase::Queued;
+        group.setback.as_deref().filter(|_| is_refused)
+    }
+
     /// The node labels that services name in `orch.endpoint.prefer`.
     pub(crate) fn locality_labels(&self) -> impl Iterator<Item = &String> {
         let pairs = &self.index.locality_labels;

@@ -52,7 +52,7 @@ pub(crate) use underlay::{Underlay, ways};
 /// The tunnel to the other hosts.
 const TUNNEL: &str = "orch-vx";
 /// The end of the host link that the host's stack uses.
-pub(crate) const HOST_LINK: &str = "orch0";
+pub const HOST_LINK: &str = "orch0";
 /// The end of the host link that the programs use.
 const HOST_LINK_PEER: &str = "orch0p";
 /// The two ends of the splitter.

@@ -39,7 +39,7 @@ pub struct TokenCreate {
     #[arg(long, value_name = "ROLE", ignore_case = true,
         value_parser = ["viewer", "deployer", "operator", "admin", "bouncer"])]
     pub role: String,
-    /// Limit a viewer or deployer to this stack [default: all stacks]
+    /// Limit a viewer or deployer to this stack, or a pattern like 'shop-*' [default: all stacks]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
     pub stack: Vec<String>,
     /// Let a deployer join this shared network

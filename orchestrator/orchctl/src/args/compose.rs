@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::compose_deployed::{DeployedCommand, Process, Scale, StopTimeout};
+use super::forward::ComposeForward;
 use crate::flags::PortSpec;
 
 /// `compose`
@@ -62,6 +63,8 @@ pub enum ComposeCommand {
     Pull(ComposePull),
     /// Print the stack that the project becomes, and its warnings
     Config(ComposeConfig),
+    /// Forward the TCP ports in the project's files from this machine to its services
+    Forward(ComposeForward),
     /// List the projects on the cluster
     Ls {
         /// Also show projects without a running task
@@ -155,6 +158,12 @@ pub struct ComposeUp {
     /// List the files of a local directory, then copy them over its data on the cluster
     #[arg(long, value_name = "PATH")]
     pub sync: Vec<PathBuf>,
+    /// Sleep after this time without connections, or "off"; stays until "file" is given
+    #[arg(long, value_name = "DURATION", value_parser = sleep_after)]
+    pub sleep_after: Option<String>,
+    /// Publish on automatic ports, or not at all; stays until "file" is given
+    #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "file"])]
+    pub ports: Option<String>,
     /// Wait for services to be running or healthy; implies detached mode
     #[arg(long)]
     pub wait: bool,
@@ -164,6 +173,16 @@ pub struct ComposeUp {
     /// Services [default: all]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
+}
+
+/// The manager checks the range. Its label has no unit for days.
+fn sleep_after(text: &str) -> Result<String, &'static str> {
+    if ["off", "file"].contains(&text) || orch_units::parse_duration(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    orch_units::parse_long_duration(text)
+        .map(|time| format!("{}s", time.as_secs()))
+        .ok_or("expected a duration such as 20m, \"off\" or \"file\"")
 }
 
 /// `compose down`

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Publish and connect", &["http", "certificate", "address", "network", "policy", "ban"]),
     ("Monitor", &["ui", "notify", "top", "stats", "events"]),
     ("Troubleshoot", &["why", "plan", "flows", "net"]),
-    ("Work with a task", &["logs", "exec", "attach", "cp"]),
+    ("Work with a task", &["logs", "exec", "attach", "cp", "forward"]),
     ("Control access", &["token", "api", "audit"]),
     ("Set up this client", &["context", "completion", "man", "version"]),
 ];

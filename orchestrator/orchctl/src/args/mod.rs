@@ -14,6 +14,7 @@ mod context;
 #[cfg(test)]
 mod documented;
 mod file;
+mod forward;
 mod help;
 mod http;
 mod image;
@@ -54,6 +55,7 @@ pub use compose_deployed::{
 pub use connection::{ConnectionFlags, PRECEDENCE};
 pub use context::ContextCommand;
 pub use file::{FileCommand, FileCreate, FileInspect, FileUpdate};
+pub use forward::{ComposeForward, Forward, PortPair};
 pub use http::{CertificateCommand, HttpCommand, HttpEnable, MiddlewareCommand, NameListFlags};
 pub use image::ImageCommand;
 pub use net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
@@ -76,7 +78,9 @@ pub use service_spec::{
     CreateLists, HealthFlags, HostFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags,
     UpdateFlags, UpdateLists,
 };
-pub use stack::{ComposeFiles, ResolveImage, StackCommand, StackDeploy, StackPs};
+pub use stack::{
+    ComposeFiles, ResolveImage, StackCommand, StackDeploy, StackPrune, StackPs, StackVerb,
+};
 pub use swarm::{
     Availability, BackupScheduleCommand, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand,
     SwarmInit, SwarmJoin, SwarmRestore, SwarmSettings, TokenRole, UnlockKey,
@@ -146,7 +150,7 @@ pub enum Command {
     Volume(VolumeCommand),
     /// Manage stacks deployed from Compose files
     #[command(subcommand)]
-    Stack(StackCommand),
+    Stack(StackVerb),
     /// Run a Docker Compose project on the cluster
     Compose(Compose),
     /// Manage images that the cluster stores without a registry
@@ -175,6 +179,8 @@ pub enum Command {
     Attach(Attach),
     /// Copy files between a task and the local filesystem
     Cp(Cp),
+    /// Forward local TCP ports to a service
+    Forward(Forward),
     /// Fetch the logs of a task
     Logs(Logs),
     /// Display a live stream of task resource usage statistics

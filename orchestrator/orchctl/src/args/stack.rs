@@ -9,7 +9,42 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{FilterFlag, ListFlags, LogFlags, TaskViewFlags};
-use crate::flags::GoDuration;
+use crate::flags::{GoDuration, Lifetime};
+
+/// `stack`
+#[derive(Debug, Subcommand)]
+pub enum StackVerb {
+    /// A verb that needs to know nothing about Compose projects.
+    #[command(flatten)]
+    Plain(StackCommand),
+    /// Remove the stacks that have been asleep for a long time
+    Prune(StackPrune),
+}
+
+/// `stack prune`
+#[derive(Debug, Args)]
+pub struct StackPrune {
+    /// The least time that a stack has been asleep, such as 7d
+    #[arg(long, value_name = "DURATION")]
+    pub asleep: Lifetime,
+    /// Also remove their volumes and data directories from all nodes, except shared ones
+    #[arg(long)]
+    pub volumes: bool,
+    /// Also remove the pushed images that are named after them
+    #[arg(long)]
+    pub images: bool,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    pub force: bool,
+}
+
+/// The stacks of `stack sleep` and `stack wake`.
+#[derive(Debug, Args)]
+pub struct StackNames {
+    /// Stack names, or names of services outside of stacks
+    #[arg(required = true, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    pub stacks: Vec<String>,
+}
 
 /// Verbs on stacks.
 #[derive(Debug, Subcommand)]
@@ -58,6 +93,10 @@ pub enum StackCommand {
         #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         detach: Option<bool>,
     },
+    /// Stop the tasks of stacks until a client connects
+    Sleep(StackNames),
+    /// Wake sleeping stacks, and wait until they are ready
+    Wake(StackNames),
     /// Output the final config file, after doing merges and interpolations
     Config {
         /// The files.

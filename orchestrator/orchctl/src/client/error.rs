@@ -140,6 +140,11 @@ impl Error {
         matches!(self, Self::Daemon { status, .. } if *status == StatusCode::FORBIDDEN)
     }
 
+    /// Whether the daemon does not accept the credentials.
+    pub fn is_unauthorized(&self) -> bool {
+        matches!(self, Self::Daemon { status, .. } if *status == StatusCode::UNAUTHORIZED)
+    }
+
     /// The suggestion of another name, for callers that write the rest of the message themselves.
     pub fn hint(&self) -> &str {
         if let Self::Daemon { hint, .. } = self {

@@ -174,6 +174,7 @@ impl Transport {
             .map_or_else(|| self.authority(host, port), |address| address.to_string());
         let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let socket = socket.map_err(|_| no_response(CONNECT_TIMEOUT))??;
+        socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
             return Ok(boxed(socket));
         };

@@ -22,13 +22,13 @@ mod volume;
 
 use cluster::{access, backup, backup_schedule, node, node_add, notify, swarm, swarm_ca};
 use containers::{attach, cp, exec, stats, task};
-use networking::{address, ban, flows, net, network, policy};
+use networking::{address, ban, flows, forward, net, network, policy};
 use services::{plan, rebalance, schedule, service, service_logs, why};
 
 use anyhow::{Result, bail};
 
 use crate::{
-    args::{Cli, Command, NodeCommand},
+    args::{Cli, Command, NodeCommand, StackVerb},
     client::{Client, Endpoint, environment, use_config, with_causes},
     output,
 };
@@ -52,7 +52,8 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Http(command) => http::run(&client()?, command).await,
         Command::Certificate(command) => http::certificate(&client()?, command).await,
         Command::Volume(command) => volume::run(&client()?, command).await,
-        Command::Stack(command) => stack::run(&client()?, command).await,
+        Command::Stack(StackVerb::Prune(args)) => compose::prune::run(client()?, &args).await,
+        Command::Stack(StackVerb::Plain(command)) => stack::run(&client()?, command).await,
         Command::Compose(args) => compose::run(endpoint(), args).await,
         Command::Image(command) => image::run(endpoint()?, command).await,
         Command::Secret(command) => file::run(&client()?, "/secrets", command).await,
@@ -65,6 +66,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Exec(args) => exec::run(&client()?, &args).await,
         Command::Attach(args) => attach::run(&client()?, &args).await,
         Command::Cp(args) => cp::run(&client()?, &args).await,
+        Command::Forward(args) => forward::run(&client()?, &args).await,
         Command::Logs(args) => task::logs(&client()?, &args).await,
         Command::Stats(args) => stats::run(&client()?, &args).await,
         Command::Notify(command) => notify::run(&client()?, command).await,

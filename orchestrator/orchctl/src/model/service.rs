@@ -75,4 +75,6 @@ pub struct ServiceStatus {
     pub volume_switches: Vec<String>,
     /// Only with labels that ask for a schedule. Docker's API has no such field either.
     pub schedule: Option<Schedule>,
+    /// Whether it has no tasks until a client connects. Only orchd has this field.
+    pub asleep: bool,
 }

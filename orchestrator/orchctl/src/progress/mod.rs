@@ -5,6 +5,7 @@ mod converge;
 mod display;
 mod rotation;
 mod runs;
+pub mod sleep;
 
 use std::{
     collections::BTreeSet,
@@ -181,7 +182,12 @@ async fn ask(client: &Client, followed: Followed<'_>) -> anyhow::Result<(Service
         .query("filters", &filters.to_string())
         .json()
         .await?;
-    let progress = observe(&service, followed.wish, &tasks, &up);
+    let mut progress = observe(&service, followed.wish, &tasks, &up);
+    if matches!(progress.verdict, Verdict::Waiting)
+        && let Some(delay) = sleep::delay(client, &service).await?
+    {
+        progress.overall = delay;
+    }
     Ok((service, progress))
 }
 

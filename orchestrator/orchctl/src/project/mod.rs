@@ -11,6 +11,7 @@
 //! Pure: files, images and the cluster's state come from the caller.
 
 mod abandoned;
+mod branch;
 pub mod directory;
 mod keys;
 mod links;

@@ -9,6 +9,7 @@ use orch_api_types::{
 use orch_common::labels::container::DEVICES;
 use orch_common::labels::container::PRIVILEGED;
 use orch_common::labels::container::SECURITY_OPT;
+use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
 use orch_compose::{Diagnostic, Fields, Node, Place};
 
 use super::declared::{Declared, StoredFile};
@@ -214,6 +215,10 @@ impl Reader<'_, '_> {
             .map_err(|error| fields.fault_in("ports", format!("is invalid: {error}")))?;
         spec.endpoint_spec.ports = ports.iter().map(PublishedPort::to_api).collect();
         let depends_on = depends_on(&mut fields)?;
+        if spec.labels.contains_key(AFTER) && !depends_on.is_empty() {
+            let names = Vec::from_iter(depends_on.keys().cloned()).join(",");
+            spec.labels.entry(DEPENDS_ON.to_owned()).or_insert(names);
+        }
         let privileges = privileges(&spec.task_template.container_spec, &fields);
         let path = fields.path().to_owned();
         fields.end()?;

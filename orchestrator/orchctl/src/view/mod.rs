@@ -16,7 +16,7 @@ mod volume;
 
 use cluster::{access, backup_schedule, doctor, info, node, node_pretty, notify, swarm};
 use networking::{address, ban, flows, net, network, ports, trace};
-use services::{plan, project, schedule, service, service_pretty, stack, task, waiting};
+use services::{plan, project, schedule, service, service_pretty, sleep, stack, task, waiting};
 
 use orch_api_types::{failure, image};
 
@@ -45,7 +45,8 @@ pub use project::{PROJECTS, REPLICAS, replica_row, task_error};
 pub use schedule::{local_time, schedule_summary};
 pub use service::{mode_name, service_list};
 pub use service_pretty::service_pretty;
-pub use stack::{STACKS, stack_rows};
+pub use sleep::{sleep_state, sleep_status, sleeping_memory};
+pub use stack::stack_list;
 pub use stats::{STATS, stats_row};
 pub use swarm::{backed_up, initialized, join_command, restored, unlock_instructions};
 pub use task::{TASKS, TaskNames, task_rows};

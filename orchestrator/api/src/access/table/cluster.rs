@@ -4,7 +4,7 @@ use orch_core::objects::FileKind::{Config, Secret};
 use orch_core::objects::token::Role::{Admin, Bouncer, Deployer, Operator, Viewer};
 
 use super::Target::{File, Network, Service, Stack, Task};
-use super::{Route, change, read, view};
+use super::{Route, change, read, shell, view};
 
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
@@ -31,6 +31,11 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/services/{id}/start", Deployer, "service.start").of(Service),
     change("POST /orch/services/{id}/volumes/accept", Deployer, "volume.accept").of(Service),
     change("POST /orch/services/{id}/volumes/revert", Deployer, "volume.revert").of(Service),
+    read("GET /orch/services/{id}/connect", Deployer, "service.forward").of(Service),
+    shell("POST /orch/services/{id}/connect", Deployer, "service.forward").of(Service),
+    view("GET /orch/sleep", "stack.list", "Sleep"),
+    change("POST /orch/stacks/{name}/sleep", Deployer, "stack.sleep").of(Stack),
+    change("POST /orch/stacks/{name}/wake", Deployer, "stack.wake").of(Stack),
     view("GET /orch/why", "service.why", "Reasons"),
     view("GET /orch/problems", "problem.list", "Problem"),
     read("GET /orch/metrics/targets", Viewer, "metrics"),

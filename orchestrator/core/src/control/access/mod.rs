@@ -5,6 +5,7 @@
 //! both as it is and as it will be.
 
 mod container;
+mod pattern;
 mod service;
 mod stack;
 #[cfg(test)]
@@ -155,6 +156,15 @@ impl Actor {
             spec.task = (*task.spec).clone();
             deployer.check_service(&spec)
         })
+    }
+
+    /// Fails unless the caller may open a shell in every task that a connection may reach.
+    pub fn authorize_forward(&self, state: &State, service: &Service) -> Verdict {
+        self.as_deployer(state, |deployer| deployer.check_existing(service))?;
+        state
+            .tasks_of(Some(&service.id))
+            .filter(|task| !task.status.state.is_terminal())
+            .try_for_each(|task| self.authorize_shell(state, task))
     }
 
     /// Fails unless the caller may list or remove a volume of a stack.

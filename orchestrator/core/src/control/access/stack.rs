@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
+use super::pattern::{is_only_matched, is_used};
 use super::verdict::{
     Verdict, all, needs_edit, needs_grant, needs_operator, refuse, refuse_if, refuse_setting,
 };
@@ -61,8 +62,14 @@ impl<'a> Deployer<'a> {
             }),
             Some(name) => {
                 let own = self.own_names();
+                let note = if own.contains('*') {
+                    ", with only a-z, 0-9 and - for the *"
+                } else {
+                    ""
+                };
                 let what = format!(
-                    "use {own} as the name of the stack or project (compose -p). The name {name}"
+                    "use {own} as the name of the stack or project (compose -p){note}. The name \
+                     {name}"
                 );
                 Err(needs_grant(field, &what, &format!("--stack {name}")))
             }
@@ -334,8 +341,16 @@ impl Stack<'_> {
             .others()
             .iter()
             .filter(|it| it.len() >= stack.len());
-        let is_taken =
-            longer.any(|other| is_in(&known, other) || (is_open && other.starts_with(&known)));
+        let state = self.deployer.state;
+        let stays_own = |other: &str| {
+            other.len() > stack.len()
+                && !is_open
+                && is_only_matched(state, other)
+                && is_used(state, |user| user == Some(stack), |used| used == known)
+        };
+        let is_taken = longer.any(|other| {
+            (is_in(&known, other) || (is_open && other.starts_with(&known))) && !stays_own(other)
+        }) || self.yields(&known, is_open);
         match is_taken {
             true => Err(needs_edit(
                 field,
@@ -344,6 +359,20 @@ impl Stack<'_> {
             )),
             false => Ok(()),
         }
+    }
+
+    /// Whether the deployer has this stack by a pattern, and a name is in use by a shorter stack
+    /// or outside of stacks.
+    fn yields(&self, known: &str, is_open: bool) -> bool {
+        let Deployer { state, scope, .. } = self.deployer;
+        let has_precedence = |user: Option<&str>| {
+            !scope.has_stack(user)
+                && user.is_none_or(|user| self.name.starts_with(&user.to_lowercase()))
+        };
+        matches!(scope, Scope::Stacks(names) if !names.contains(self.name))
+            && is_used(state, has_precedence, |used| {
+                used == known || (is_open && used.starts_with(known))
+            })
     }
 
     pub(super) fn check_volume(&self, field: &str, name: &str) -> Verdict {

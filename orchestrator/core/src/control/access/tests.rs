@@ -1,6 +1,7 @@
 //! What a deployer of the stack `shop` can and cannot do beside the stacks `blog` and `shop_eu`.
 
 mod grants;
+mod patterns;
 mod specs;
 
 use std::collections::BTreeSet;

@@ -36,6 +36,28 @@ pub fn owner_of_file(labels: &Labels) -> Option<&str> {
     stack_of(labels).or(of_record.map(String::as_str))
 }
 
+/// The `shop-` of a pattern of stacks such as `shop-*`. Level 5.
+pub fn pattern_prefix(entry: &str) -> Option<&str> {
+    entry
+        .strip_suffix('*')
+        .filter(|prefix| prefix.ends_with('-') && is_plain(prefix))
+}
+
+/// Whether `entry` is a pattern that covers a stack.
+pub fn matches_pattern(entry: &str, stack: &str) -> bool {
+    pattern_prefix(entry)
+        .and_then(|prefix| stack.strip_prefix(prefix))
+        .is_some_and(is_plain)
+}
+
+/// With `_`, a stack would have names of a shorter one, and with capitals those of its namesake.
+fn is_plain(part: &str) -> bool {
+    !part.is_empty()
+        && part
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
 /// An API token. Level 4.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
@@ -69,7 +91,7 @@ impl Token {
 pub struct Rights {
     /// The role.
     pub role: Role,
-    /// The stacks of a viewer or deployer; empty for all.
+    /// The stacks of a viewer or deployer, by name or by pattern; empty for all.
     pub stacks: BTreeSet<String>,
     /// What it may do beyond its role.
     pub grants: Grants,
@@ -126,7 +148,10 @@ impl Scope {
         match self {
             Self::Cluster => true,
             Self::AllStacks => stack.is_some_and(|name| !name.is_empty()),
-            Self::Stacks(names) => stack.is_some_and(|name| names.contains(name)),
+            Self::Stacks(names) => stack.is_some_and(|name| {
+                (names.contains(name) && pattern_prefix(name).is_none())
+                    || names.iter().any(|entry| matches_pattern(entry, name))
+            }),
         }
     }
 

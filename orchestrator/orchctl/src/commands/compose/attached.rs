@@ -11,6 +11,7 @@ use crate::args::{ComposeLogs, ComposeUp};
 use crate::commands::stack::started::tasks;
 use crate::model::{Service, Task};
 use crate::output;
+use crate::progress::sleep;
 use crate::project::Project;
 use crate::shell::{self, Exit};
 use crate::stack::NAMESPACE;
@@ -159,7 +160,13 @@ async fn until_ended(
         let mut tasks = tasks(&cluster.client, json!({"service": ids})).await?;
         tasks.retain(|task| !since.ended.contains(&task.id));
         if let Some(code) = ending.code(services, &tasks) {
-            return Ok(code);
+            let mut may_wake = false;
+            for service in services {
+                may_wake |= sleep::is_resting(&cluster.client, service).await?;
+            }
+            if !may_wake {
+                return Ok(code);
+            }
         }
         tokio::time::sleep(POLL).await;
     }

@@ -13,6 +13,7 @@ use crate::commands::stack::started::task::until_stopped;
 use crate::commands::stack::{self, remove_one};
 use crate::commands::{fail_with, image};
 use crate::model::Service;
+use crate::progress::sleep;
 use crate::project::{ANONYMOUS, Project, is_anonymous_of};
 use crate::{input, output};
 
@@ -52,25 +53,16 @@ pub async fn down(
         return Ok(all.try_for_each(|object| output::line(&format!("Would remove {object}")))?);
     }
     if args.timeout.timeout.is_some() || !args.services.is_empty() {
-        lifecycle::stop(
-            cluster,
-            lifecycle::in_order(services.clone()),
-            args.timeout.timeout,
-        )
-        .await?;
+        // Stopping a sleeping service would wake its stack.
+        let running = lifecycle::with_tasks(cluster, services.values().cloned().collect()).await?;
+        lifecycle::stop(cluster, running, args.timeout.timeout).await?;
     }
     match args.services.is_empty() {
         true => remove_project(cluster, &name, services).await?,
         false => remove_services(cluster, &name, &services).await?,
     }
     for image in images {
-        output::line(&format!("Removing image {image}"))?;
-        cluster
-            .client
-            .delete("/orch/images")
-            .query("name", &image)
-            .done()
-            .await?;
+        remove_image(cluster, &image).await?;
     }
     remove_volumes(cluster, &name, volumes).await
 }
@@ -85,7 +77,10 @@ pub async fn rm(
         lifecycle::stop(cluster, lifecycle::in_order(services.clone()), None).await?;
     }
     for (name, service) in services.clone() {
-        if !lifecycle::live_tasks(cluster, &service).await?.is_empty() {
+        if !lifecycle::live_tasks(cluster, &service).await?.is_empty()
+            || (!lifecycle::is_stopped(&service.spec)
+                && sleep::is_resting(&cluster.client, &service).await?)
+        {
             services.remove(&name);
         }
     }
@@ -223,6 +218,12 @@ async fn pushed_images(
     );
     names.retain(|name| services.iter().any(|service| service.image == *name));
     Ok(names)
+}
+
+pub async fn remove_image(cluster: &Cluster, name: &str) -> Result<()> {
+    output::line(&format!("Removing image {name}"))?;
+    let call = cluster.client.delete("/orch/images").query("name", name);
+    Ok(call.done().await?)
 }
 
 pub async fn remove_volumes(

@@ -15,6 +15,7 @@ use crate::commands::{cp, task};
 use crate::copy::Side;
 use crate::format::Row;
 use crate::model::{Node, Service, Task};
+use crate::progress::sleep;
 use crate::project::{ONE_OFF, cluster_name};
 use crate::stack::NAMESPACE;
 use crate::{output, view};
@@ -59,11 +60,18 @@ async fn replicas(
             )
         });
         let latest: BTreeMap<_, &Task> = tasks.iter().map(|task| (replica(task), task)).collect();
-        for task in latest.into_values().filter(|task| all || !task.is_over()) {
+        let group = sleep::group_of(&cluster.client, &service).await?;
+        for task in latest.into_values() {
+            let sleep = group
+                .as_ref()
+                .filter(|sleep| sleep.phase.is_stopped() && task.status.state == "shutdown");
+            if !all && task.is_over() && sleep.is_none() {
+                continue;
+            }
             let node = nodes.iter().find(|node| node.id == task.node_id);
             rows.push((
                 name.clone(),
-                view::replica_row((&name, &service), task, node, Timestamp::now()),
+                view::replica_row((&name, &service), task, node, sleep, Timestamp::now()),
             ));
         }
     }
@@ -78,7 +86,7 @@ pub async fn ls(cluster: &Cluster, all: bool, format: Option<&str>, quiet: bool)
         .get("/services")
         .query("status", "true")
         .query("filters", &filters);
-    let mut projects: BTreeMap<String, [u64; 2]> = BTreeMap::new();
+    let mut projects: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for service in call.json::<Vec<Service>>().await? {
         if let Some(project) = service
             .spec
@@ -86,19 +94,18 @@ pub async fn ls(cluster: &Cluster, all: bool, format: Option<&str>, quiet: bool)
             .get(NAMESPACE)
             .filter(|_| !service.spec.labels.contains_key(ONE_OFF))
         {
-            let [exited, running] = projects.entry(project.clone()).or_default();
-            let tasks = service
-                .service_status
-                .map_or(0, |status| status.running_tasks);
-            *exited += u64::from(tasks == 0);
-            *running += tasks;
+            let [asleep, exited, running] = projects.entry(project.clone()).or_default();
+            let status = service.service_status.unwrap_or_default();
+            *asleep += u64::from(status.asleep);
+            *exited += u64::from(status.running_tasks == 0 && !status.asleep);
+            *running += status.running_tasks;
         }
     }
     let rows = projects
         .into_iter()
-        .filter(|(_, [_, running])| all || *running > 0)
-        .map(|(name, [exited, running])| {
-            let counts = [("exited", exited), ("running", running)]
+        .filter(|(_, [asleep, _, running])| all || asleep + running > 0)
+        .map(|(name, [asleep, exited, running])| {
+            let counts = [("asleep", asleep), ("exited", exited), ("running", running)]
                 .into_iter()
                 .filter(|(_, count)| *count > 0);
             let status = Vec::from_iter(counts.map(|(state, count)| format!("{state}({count})")));
@@ -167,6 +174,7 @@ pub async fn cp(cluster: &Cluster, project: &str, index: Option<u64>, args: &Cp)
         _ => anyhow::bail!("either the source or the target must be SERVICE:PATH"),
     };
     let services = cluster.named(project, &[service.to_owned()]).await?;
+    sleep::wake_for(&cluster.client, &services[service].spec.name).await?;
     let mut tasks = running_tasks(cluster, &services[service]).await?;
     tasks.retain(|task| index.is_none_or(|index| task.slot == index));
     anyhow::ensure!(

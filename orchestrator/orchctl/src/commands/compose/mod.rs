@@ -6,6 +6,7 @@ mod check;
 mod deployed;
 mod down;
 mod files;
+mod forward;
 mod host;
 mod images;
 mod import;
@@ -13,6 +14,7 @@ mod inspect;
 mod inventory;
 mod lifecycle;
 mod notices;
+pub mod prune;
 mod removed;
 mod run;
 mod secrets;
@@ -65,6 +67,7 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
         ComposeCommand::Run(args) => Box::pin(run::run(&connect()?, flags, &args)).await,
         ComposeCommand::Build(args) => build::build(&connect()?, flags, &args).await,
         ComposeCommand::Pull(args) => build::pull(&connect()?, flags, &args).await,
+        ComposeCommand::Forward(args) => forward::run(&connect()?, flags, &args).await,
         ComposeCommand::Ls { all, format, quiet } => {
             inspect::ls(&connect()?, all, format.as_deref(), quiet).await
         }

@@ -4,6 +4,7 @@
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use orch_api_types::{Healthcheck, Job, Mode, RestartPolicy, ServiceSpec, TaskSpec};
 use orch_common::labels::container::{ATTACHED, OWN_NAMES, REPLICA_NAME};
+use orch_common::labels::sleep::AFTER;
 
 use super::up::{self, Prepared, Purpose};
 use super::{Cluster, has_terminal};
@@ -94,6 +95,7 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     // Network policy treats the job as its service, which it finds by the name and the next label.
     spec.labels.retain(|key, _| {
         key == NAMESPACE
+            || key == AFTER
             || key == "orch.placement.group"
             || key.starts_with("orch.policy.")
             || (args.service_ports && key.starts_with("orch.endpoint.publish."))

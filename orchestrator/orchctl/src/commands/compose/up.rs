@@ -159,6 +159,7 @@ impl<'a> Survey<'a> {
         problems.note(attached::Ending::of(project, args));
         let deployed = read_between_imports(cluster, project, problems).await?;
         problems.extend(deployed.missing_volumes(project));
+        set_branch_flags(project, args, &deployed);
         let undefined = undefined_services(tool, project, &deployed)?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             let before = (&deployed.services, &deployed.removed);
@@ -362,6 +363,11 @@ fn first_plan(
         images: deployed_images(project, deployed),
         home: None,
     }
+}
+
+fn set_branch_flags(project: &mut Project, args: &ComposeUp, deployed: &Deployed) {
+    let (sleep_after, ports) = (args.sleep_after.as_deref(), args.ports.as_deref());
+    project.set_branch_flags(sleep_after, ports, &deployed.services);
 }
 
 fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {

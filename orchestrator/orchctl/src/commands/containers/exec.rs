@@ -8,6 +8,7 @@ use crate::{
     args::Exec,
     client::{Client, segment},
     model::{Created, ExecState},
+    progress::sleep,
     shell::{self, End, Session},
 };
 
@@ -22,6 +23,7 @@ pub async fn run(client: &Client, args: &Exec) -> Result<()> {
     };
     let mut env = read_env_files(&args.env_file)?;
     env.extend(args.env.iter().filter_map(|entry| entry.0.clone()));
+    sleep::wake_for(client, task).await?;
     let container = task::locate(client, task).await?;
     shell::check_input(&session, "leave out -t")?;
 

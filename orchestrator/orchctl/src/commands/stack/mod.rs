@@ -14,14 +14,17 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
+use orch_api_types::orch::Sleep;
+use orch_common::labels::sleep::AFTER;
 use serde_json::{Value, json};
 
 use super::service::{TaskQuery, list as list_services, print_tasks};
-use super::{fail_with, filters, service_logs};
+use super::{each, fail_with, filters, service_logs};
 use crate::args::{ListFlags, StackCommand, StackPs};
 use crate::client::{self, Client, segment};
 use crate::flags::Assignment;
 use crate::model::Task;
+use crate::progress::sleep;
 use crate::stack::NAMESPACE;
 use crate::{output, view};
 
@@ -47,6 +50,20 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
                 failures.extend(remove(client, stack, detach.unwrap_or(true)).await.err());
             }
             fail_with(failures.iter().map(ToString::to_string).collect())
+        }
+        StackCommand::Sleep(args) => {
+            each(&args.stacks, async |name| {
+                sleep::fall_asleep(client, name).await?;
+                Ok(format!("{name} is asleep"))
+            })
+            .await
+        }
+        StackCommand::Wake(args) => {
+            each(&args.stacks, async |name| {
+                sleep::wake(client, name).await?;
+                Ok(format!("{name} is awake"))
+            })
+            .await
         }
         StackCommand::Config {
             files,
@@ -96,8 +113,20 @@ async fn list(client: &Client, format: Option<&str>) -> Result<()> {
         let stack = text(&service["Spec"]["Labels"][NAMESPACE]);
         *stacks.entry(stack).or_default() += 1;
     }
-    let rows = view::stack_rows(&stacks);
-    Ok(output::print(&view::STACKS.render(&rows, format, false)?)?)
+    let mut groups: Vec<Sleep> = Vec::new();
+    if services
+        .iter()
+        .any(|service| service["Spec"]["Labels"][AFTER].is_string())
+    {
+        groups = client.get_orch("/sleep").json().await?;
+        groups.retain(|sleep| stacks.contains_key(&sleep.name));
+    }
+    let (listing, rows) = view::stack_list(&stacks, &groups, format);
+    output::print(&listing.render(&rows, format, false)?)?;
+    if let Some(note) = view::sleeping_memory(&groups).filter(|_| format.is_none()) {
+        output::diagnostic(&note);
+    }
+    Ok(())
 }
 
 async fn services_of(client: &Client, mut list: ListFlags, stack: &str) -> Result<()> {

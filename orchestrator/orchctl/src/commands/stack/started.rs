@@ -14,7 +14,7 @@ use super::{POLL, text};
 use crate::client::{Client, LogStream, segment};
 use crate::model::{Node, Service, Task};
 use crate::output;
-use crate::progress::Display;
+use crate::progress::{Display, sleep};
 use crate::spec::schedule;
 pub use observe::Goal;
 use observe::{Observation, Observed};
@@ -97,7 +97,11 @@ pub async fn wait(client: &Client, id: &str, before: &Before, goal: Goal) -> Res
             lost_nodes: &lost_nodes(client).await?,
             before,
         };
-        let (name, observation) = (&service.spec.name, observed.judge(goal));
+        let name = &service.spec.name;
+        let observation = match sleep::delay(client, &service).await? {
+            Some(delay) => Observation::Waiting(delay),
+            None => observed.judge(goal),
+        };
         let state = match observation {
             Observation::Reached => {
                 if has_waited {

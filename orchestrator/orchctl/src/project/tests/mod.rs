@@ -7,6 +7,7 @@ use orch_content::Digest;
 use super::directory::{Facts, Kind, Mode, Version};
 use super::*;
 
+mod branch;
 mod compose_habits;
 mod kept_data;
 mod nested;

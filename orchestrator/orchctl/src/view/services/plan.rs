@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use orch_api_types::orch::{Ejections, PlannedStep, Problem, Reasons, Stuck};
 use orch_api_types::text::short_list;
 
+use super::sleep::sleep_lines;
 use crate::format::{align, human_duration};
 use crate::view::{
     failure::in_short, http::route_line, natural_order, time::seconds_since,
@@ -34,9 +35,11 @@ pub fn reasons(reasons: &Reasons, now: Timestamp) -> String {
         routes,
         problems,
         services: _,
+        sleep,
     } = reasons;
     let mut out = format!("{service}: {running} of {wanted} tasks run\n");
     out.extend(primary.iter().map(|task| format!("primary: {task}\n")));
+    out.extend(sleep.as_ref().map(sleep_lines));
     let is_noted = |detail| volume_switches.contains(detail) || lost_volumes.contains(detail);
     out.extend(
         problems
@@ -101,10 +104,11 @@ pub fn stack_reasons(stack: &Reasons) -> String {
         .iter()
         .map(|service| format!("{}\t{}/{}", service.name, service.running, service.wanted));
     format!(
-        "{}: {} of {} tasks run\n{}\n{}",
+        "{}: {} of {} tasks run\n{}{}\n{}",
         stack.service,
         stack.running,
         stack.wanted,
+        stack.sleep.as_ref().map(sleep_lines).unwrap_or_default(),
         problems(&stack.problems),
         table("SERVICE\tTASKS", rows)
     )

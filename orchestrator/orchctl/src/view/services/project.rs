@@ -1,8 +1,10 @@
 //! `compose ps`.
 
 use jiff::Timestamp;
+use orch_api_types::orch::Sleep;
 use orch_common::Check;
 
+use super::sleep::sleep_state;
 use crate::format::{Column, Listing, Row, human_duration};
 use crate::model::{Node, Service, Task};
 use crate::view::ports::{ingress_ports, task_ports};
@@ -48,6 +50,7 @@ pub fn replica_row(
     (name, service): (&str, &Service),
     task: &Task,
     node: Option<&Node>,
+    sleep: Option<&Sleep>,
     now: Timestamp,
 ) -> Row {
     let is_lost = node.is_some_and(Node::is_lost) && !task.is_over();
@@ -96,11 +99,12 @@ pub fn replica_row(
         name.to_owned(),
         node.to_owned(),
         match (is_lost, task.status.is_up()) {
+            _ if sleep.is_some() => "asleep".to_owned(),
             (true, _) => "unknown".to_owned(),
             (false, true) => "running".to_owned(),
             (false, false) => task.status.state.clone(),
         },
-        status,
+        sleep.map_or(status, sleep_state),
         ports + &task_ports(&task.status.port_status.ports),
     ]
 }

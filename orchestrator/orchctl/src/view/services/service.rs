@@ -173,6 +173,7 @@ pub fn replicas(service: &Service) -> String {
         Mode { .. } => format!("{running}/{}", status.desired_tasks),
     };
     match service.spec.task_template.placement.max_replicas {
+        _ if status.asleep => format!("{counts} (asleep)"),
         0 => counts,
         max => format!("{counts} (max {max} per node)"),
     }
