@@ -112,6 +112,10 @@ pub mod volumes {
     pub const MAX_PAUSE: &str = "orch.volumes.backup.max-pause";
     /// How a backup gets a consistent copy.
     pub const CONSISTENCY: &str = "orch.volumes.consistency";
+    /// The longest period of writes that an automatic recovery may lose. It turns that on.
+    pub const RECOVER_MAX_LOSS: &str = "orch.volumes.recover.max-loss";
+    /// How long a node must be gone before an automatic recovery. Also the length of its lease.
+    pub const RECOVER_AFTER: &str = "orch.volumes.recover.after";
 }
 
 /// Labels of a container.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use orch_common::labels::volumes::{
-    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, REPOSITORY,
+    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Errors, Labels, OptionError, Parse, parse_option_time};
 use crate::objects::timetable::Timetable;
 
-pub(super) const LABELS: [&str; 7] = [
+pub(super) const LABELS: [&str; 9] = [
     POLICY,
     BACKUP,
     REPOSITORY,
@@ -19,6 +19,8 @@ pub(super) const LABELS: [&str; 7] = [
     HOOK,
     MAX_PAUSE,
     CONSISTENCY,
+    RECOVER_MAX_LOSS,
+    RECOVER_AFTER,
 ];
 
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(30);
@@ -104,6 +106,37 @@ impl Default for BackupMethod {
     }
 }
 
+/// When the leader restores the volumes of a lost node by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recover {
+    /// The longest time from the backup to the end of the lost node's lease.
+    pub max_loss: Duration,
+    /// The length of that lease.
+    pub after: Duration,
+}
+
+impl Recover {
+    /// With fewer managers, the loss of one ends the quorum, and with it all leases.
+    pub const MIN_MANAGERS: usize = 3;
+    /// Outlasts most reboots.
+    pub const DEFAULT_AFTER: Duration = Duration::from_mins(2);
+    /// Outlasts an election.
+    const MIN_AFTER: Duration = Duration::from_secs(10);
+
+    fn parse(labels: &Labels) -> Result<Option<Self>, OptionError> {
+        let read = |label: &str| {
+            let parse = |value: &String| {
+                let span = parse_option_time(value).ok();
+                span.filter(|span| *span >= Self::MIN_AFTER)
+                    .ok_or_else(|| OptionError::value(label, value, "a duration from 10s to 24h"))
+            };
+            labels.get(label).map(parse).transpose()
+        };
+        let after = read(RECOVER_AFTER)?.unwrap_or(Self::DEFAULT_AFTER);
+        Ok(read(RECOVER_MAX_LOSS)?.map(|max_loss| Self { max_loss, after }))
+    }
+}
+
 /// The volume options of a service.
 #[derive(Debug, Clone, Default)]
 pub struct VolumeOptions {
@@ -115,6 +148,8 @@ pub struct VolumeOptions {
     pub method: BackupMethod,
     /// The shell command for [`Consistency::Hook`].
     pub hook: Option<String>,
+    /// `None` if only users recover its volumes.
+    pub recover: Option<Recover>,
 }
 
 impl Parse for VolumeOptions {
@@ -135,6 +170,7 @@ impl Parse for VolumeOptions {
                 };
             }
         }
+        options.recover = errors.note(Recover::parse(labels)).flatten();
         options
     }
 }

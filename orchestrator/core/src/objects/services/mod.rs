@@ -2,6 +2,7 @@
 
 pub(super) mod balance;
 pub mod credentials;
+mod fencing;
 pub mod job;
 pub mod schedule;
 pub mod service;
