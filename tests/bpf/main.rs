@@ -24,6 +24,7 @@ mod hostile;
 mod icmp_error;
 mod ipv6;
 mod lb;
+mod lease;
 mod mss;
 mod mtu;
 mod property;

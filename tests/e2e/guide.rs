@@ -29,7 +29,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 34] = [
+const PAGES: [&str; 35] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -46,6 +46,7 @@ const PAGES: [&str; 34] = [
     "volumes.md",
     "volume-reference.md",
     "volume-backups.md",
+    "automatic-recovery.md",
     "databases.md",
     "disasters.md",
     "proxies.md",

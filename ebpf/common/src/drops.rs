@@ -110,6 +110,8 @@ drop_reasons! {
     Banned = "banned",
     /// The client opens connections faster than the published port allows.
     RateLimited = "rate-limited",
+    /// From a task with automatic recovery, whose node has not renewed its lease.
+    LeaseExpired = "lease-expired",
 }
 
 #[cfg(test)]

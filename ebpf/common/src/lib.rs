@@ -145,7 +145,7 @@ pub use topology::{
 
 /// To be raised with every change of a map's layout. The directory of the pinned maps has this
 /// number in its name, so a loader never takes over maps that it would misread.
-pub const LAYOUT_VERSION: u32 = 6;
+pub const LAYOUT_VERSION: u32 = 7;
 
 #[cfg(test)]
 mod tests {
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(size_of::<EntranceKey>(), 16 + 4);
         assert_eq!(size_of::<Uplink>(), 2 * 16);
         assert_eq!(size_of::<Endpoint>(), 16 + 4 + 6 + 2);
-        assert_eq!(size_of::<Attachment>(), 8 + 4 + 16 + 16 + 3 * 4);
+        assert_eq!(size_of::<Attachment>(), 8 + 4 + 16 + 16 + 3 * 4 + 8);
         assert_eq!(size_of::<SandboxAddressKey>(), 8 + 16);
         assert_eq!(size_of::<Sandbox>(), 4 + 8 * 4);
         assert_eq!(size_of::<FrontendKey>(), 4 + 16 + 2 + 1 + 1);

@@ -156,6 +156,9 @@ pub struct Attachment {
     pub has_namespace: u16,
     /// 1 once the socket hooks redirect the container's queries for Docker's resolver to a gateway.
     pub redirects_dns: u16,
+    /// The container sends nothing from this time on, in nanoseconds of `CLOCK_BOOTTIME`; 0 if it
+    /// needs no lease.
+    pub lease_end: u64,
 }
 
 impl Attachment {

@@ -120,6 +120,8 @@ id_types! {
     FileId,
     /// Identifies a copy of a volume, and the operation that makes it.
     CopyId,
+    /// Identifies a lease of a volume.
+    LeaseId,
     /// Identifies one attempt to back up the cluster.
     BackupId,
     /// Identifies an API token.

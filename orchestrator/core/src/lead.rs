@@ -28,6 +28,7 @@ use crate::sleep::{ActivityReport, Sleeper};
 use crate::store::usage::{NodeSample, Usage};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::time::Timestamp;
+use crate::volume_lifecycle::LeaseTimer;
 
 /// Limit of reconciliation passes in a row. Reaching it means that the decisions have a bug.
 const MAX_PASSES: u32 = 200;
@@ -80,6 +81,7 @@ pub struct Lead {
     reconciler: Reconciler,
     monitor: Monitor,
     sleeper: Sleeper,
+    leases: LeaseTimer,
     /// Nothing is committed before this time on the steady clock.
     not_before: Option<Timestamp>,
     /// When another manager may next be asked to take over, and until when the last such request
@@ -104,6 +106,8 @@ impl Lead {
         }
         let mut sleeper = Sleeper::default();
         sleeper.committed(&State::default(), &state);
+        let mut leases = LeaseTimer::default();
+        leases.committed(&State::default(), &state);
         Self {
             id,
             tick,
@@ -116,6 +120,7 @@ impl Lead {
             reconciler: Reconciler::default(),
             monitor: Monitor::default(),
             sleeper,
+            leases,
             not_before: None,
             relief: (now.steady + RELIEF_PAUSE, now.steady),
             step: None,
@@ -153,6 +158,7 @@ impl Lead {
             }
         }
         self.sleeper.committed(&self.state, &state);
+        self.leases.committed(&self.state, &state);
         self.state = state;
     }
 
@@ -206,6 +212,7 @@ impl Lead {
         let state = self.state.clone();
         self.write_down(&state, now, entropy)
             .or_else(|| self.reconcile(&state, now, entropy))
+            .or_else(|| self.review_leases(&state, now, entropy))
             .or_else(|| self.review_sleep(&state, now, entropy))
             .or_else(|| self.review(&state, now, entropy))
             .or_else(|| self.reshape(&state, now, group, entropy))
@@ -232,7 +239,8 @@ impl Lead {
         let step = self.step.filter(|_| held.is_none());
         let step = step.map(|(_, at)| at + STEP_PAUSE);
         let sleep = self.sleeper.due().filter(|_| held.is_none());
-        let steady = [held, step, sleep, self.sessions.next_deadline()];
+        let leases = self.leases.due().filter(|_| held.is_none());
+        let steady = [held, step, sleep, leases, self.sessions.next_deadline()];
         let steady = steady.into_iter().flatten().map(|at| at.since(now.steady));
         steady.chain(by_wall).min().unwrap_or(Duration::MAX)
     }
@@ -303,6 +311,7 @@ impl Lead {
 
     /// The host of a node answered a question, or did not in time.
     pub fn asked(&mut self, node: NodeId, answered: bool, now: Moment) {
+        self.leases.probed(&node, answered);
         let found = self.sessions.asked(&node, answered, now.steady);
         self.findings.extend(found.map(|finding| (node, finding)));
     }
@@ -328,7 +337,7 @@ impl Lead {
         }
         self.findings.extend(due.down);
         let address = |id: &NodeId| self.state.node(id).and_then(|node| node.underlay());
-        let asked = due.ask.into_iter();
+        let asked = due.ask.into_iter().chain(self.leases.take_probes());
         asked.map(|id| (id.clone(), address(&id))).collect()
     }
 
@@ -367,6 +376,13 @@ impl Lead {
             self.not_before = Some(now.steady + PAUSE);
         }
         Some(Act::Commit(changes))
+    }
+
+    fn review_leases(&mut self, state: &State, now: Moment, entropy: &mut Entropy) -> Option<Act> {
+        self.leases.due().filter(|due| *due <= now.steady)?;
+        let mut tx = Tx::new(state, now.wall, entropy);
+        self.leases.review(&mut tx, now.steady);
+        (!tx.is_empty()).then(|| Act::Commit(tx.into_changes()))
     }
 
     fn review_sleep(&mut self, state: &State, now: Moment, entropy: &mut Entropy) -> Option<Act> {

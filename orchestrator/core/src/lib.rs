@@ -26,6 +26,7 @@ pub mod http;
 pub mod ids;
 pub mod key_change;
 pub mod lead;
+pub mod lease;
 pub mod level;
 mod marks;
 mod monitor;

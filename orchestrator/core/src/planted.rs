@@ -70,11 +70,17 @@ pub enum Fault {
     SleepUnconfirmed,
     /// A held packet does not wake its group.
     IgnoreHeldPacket,
+    /// A manager renews a lease that the leader has revoked.
+    RenewRevokedLease,
+    /// The leader relies on a lease that its node has never heard of.
+    AssumeLeaseEnforced,
+    /// A node uses all of a lease, as if its clock were as fast as the leader's.
+    IgnoreClockDrift,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 35] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -107,6 +113,9 @@ impl Fault {
         Self::LeaveGroup,
         Self::SleepUnconfirmed,
         Self::IgnoreHeldPacket,
+        Self::RenewRevokedLease,
+        Self::AssumeLeaseEnforced,
+        Self::IgnoreClockDrift,
     ];
 }
 

@@ -60,7 +60,7 @@ pub use maps::shares::FlowShares;
 pub use maps::targets::{Ejection, Targets};
 pub use netlink::{AddressKind, Changes, HostAddress, host_addresses};
 pub use orch_ebpf_common::{DropReason, ServiceCounters};
-pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial};
+pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, TableFill, Trial, lease_clock};
 pub use policy::history::{DnsAnswer, DnsHistory};
 pub use policy::observed::Observer;
 pub use probe::{EncryptedProber, Prober, Reached, answers_ping};

@@ -5,6 +5,7 @@ mod encryption;
 mod endpoints;
 mod floating;
 mod host;
+mod leases;
 mod lost;
 mod name_server;
 mod own_container;
@@ -18,6 +19,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use orch_core::lease::Fences;
 use orch_core::network::{DesiredNetwork, Vni};
 use orch_core::objects::floating::AddressReports;
 use orch_ebpf_common::Config as HostConfig;
@@ -50,6 +52,7 @@ use host::HostState;
 
 pub use barriers::Barriers;
 pub use encryption::EncryptedTunnel;
+pub use leases::lease_clock;
 pub use name_server::NameServer;
 pub use readings::TableFill;
 pub use trial::Trial;
@@ -96,6 +99,7 @@ pub struct DataPlane {
     arriving: BTreeSet<String>,
     /// Ids of endpoints whose containers may forward packets.
     routers: BTreeSet<String>,
+    fences: Fences,
     /// The packet sizes of tasks for which the running containers' devices are set.
     sized_for: Sizes,
     /// The cookies of the containers' network namespaces.
@@ -166,6 +170,7 @@ impl DataPlane {
             bpf_dir: config.bpf_dir,
             outside,
             routers: held.routers(&attachments),
+            fences: Fences::new(),
             attachments,
             sized_for: Sizes::new(plain_mtu, &held),
             floating: FloatingIps::new(held.floating.clone()),
@@ -249,7 +254,8 @@ impl DataPlane {
             && self.sync_keys(&before).await
             && self.sync_entries(&before).await
         {
-            return Ok(());
+            let is_same = self.desired.iter().all(|now| now.leased == before.leased);
+            return if is_same { Ok(()) } else { self.sync_leases() };
         }
         self.is_stale = true;
         let refreshed = self.refresh().await;

@@ -8,9 +8,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use orch_core::lease::Grants;
 use orch_core::objects::artifact::{Digest, Inventory, Standing};
 use orch_core::objects::operation::VolumeReport;
-use orch_proto::{ReportArtifactsRequest, ReportStorageRequest};
+use orch_proto::{RenewLeasesRequest, ReportArtifactsRequest, ReportStorageRequest};
 use orchd_trust::pki::tls;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -42,6 +43,14 @@ impl ManagerClient {
         };
         let response = self.call(request, |mut c, r| async move { c.report_storage(r).await });
         response.await.map(drop)
+    }
+
+    /// Renews the leases of this node's volumes.
+    pub async fn renew_leases(&self) -> Result<Grants, RpcError> {
+        let response = self.call(RenewLeasesRequest {}, |mut client, request| async move {
+            client.renew_leases(request).await
+        });
+        wire::decode_answer(&response.await?.grants)
     }
 
     /// Reports which artifacts this node has.

@@ -1,5 +1,6 @@
 //! Tracked volumes with the real rsync and restic. The kill matrix and S3 are in `heavy`.
 
+mod automatic;
 mod backups;
 mod captures;
 pub mod moves;

@@ -65,7 +65,7 @@ pub(super) struct Host {
     /// Its tracked volumes.
     pub disk: super::storage::Disk,
     /// The names of those that each started task mounts.
-    mounts: BTreeMap<TaskId, Vec<String>>,
+    pub mounts: BTreeMap<TaskId, Vec<String>>,
     /// Tasks that ever ran here.
     started: BTreeSet<TaskId>,
     receiver: SessionReceiver,

@@ -23,6 +23,12 @@ const DISASTERS: [Fault; 4] = [
     Fault::RestoreRecordedSnapshot,
     Fault::StopDuringBackup,
 ];
+/// The faults that [`sim::disaster::lease`] has to find.
+const LEASES: [Fault; 3] = [
+    Fault::RenewRevokedLease,
+    Fault::AssumeLeaseEnforced,
+    Fault::IgnoreClockDrift,
+];
 
 /// Seeds to try first, for the faults that few seeds find. They only save time: if a change of the
 /// simulator outdates one, the search finds another, and prints it.
@@ -53,6 +59,9 @@ fn violated(fault: Fault, seed: u64) -> Option<String> {
     let run = AssertUnwindSafe(|| {
         if matches!(fault, Fault::SleepUnconfirmed | Fault::IgnoreHeldPacket) {
             return sim::disaster::sleep::run(seed);
+        }
+        if LEASES.contains(&fault) {
+            return sim::disaster::lease::run(seed);
         }
         if DISASTERS.contains(&fault) {
             return sim::disaster::run(seed);

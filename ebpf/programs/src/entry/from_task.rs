@@ -9,6 +9,7 @@ use orch_ebpf_common::{
 };
 
 use crate::conntrack::{asked_address, follow, fragment, new_flow, recent};
+use crate::kernel::clock;
 use crate::kernel::skb::Skb;
 use crate::lb::{frontend, refusal, service};
 use crate::parse::packet::{Headers, Kind, Packet};
@@ -58,6 +59,10 @@ fn send(mut packet: Packet) -> Outcome {
             if packet.kind == Kind::Neighbour {
                 return Ok(ndp::answer(&packet, attachment));
             }
+            // A remembered decision skips this, but lasts only for one tick.
+            if attachment.lease_end != 0 && has_lease_ended(attachment) {
+                return Err(DropReason::LeaseExpired);
+            }
             if packet.ip.destination.is_to_many() {
                 return Err(DropReason::Multicast);
             }
@@ -80,6 +85,12 @@ fn send(mut packet: Packet) -> Outcome {
         None => Ok(decide(&packet, scratch)),
     };
     settle::settle(&packet, outcome)
+}
+
+/// Not inlined, to save stack.
+#[inline(never)]
+fn has_lease_ended(attachment: &Attachment) -> bool {
+    clock::since_boot() >= attachment.lease_end
 }
 
 /// The network to which the packet's source address belongs. A container with several interfaces

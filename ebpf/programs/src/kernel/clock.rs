@@ -1,6 +1,6 @@
 //! The kernel's clocks.
 
-use aya_ebpf::helpers::generated::{bpf_jiffies64, bpf_ktime_get_coarse_ns};
+use aya_ebpf::helpers::generated::{bpf_jiffies64, bpf_ktime_get_boot_ns, bpf_ktime_get_coarse_ns};
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
@@ -24,4 +24,11 @@ pub fn nanoseconds() -> u64 {
 #[inline(always)]
 pub fn now() -> u32 {
     (nanoseconds() / NANOSECONDS) as u32
+}
+
+/// Nanoseconds since the boot. Unlike the monotonic clock, this one counts suspends.
+#[inline(always)]
+pub fn since_boot() -> u64 {
+    // SAFETY: the helper has no arguments.
+    unsafe { bpf_ktime_get_boot_ns() }
 }

@@ -49,6 +49,6 @@ pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use sleep::{Sleep, SleepPhase};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
-    LostVolume, SurvivingCopy, Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeOperation,
-    VolumeOutcome, VolumeRecovery, VolumeSnapshot, VolumeSnapshots, Volumes,
+    LostVolume, SurvivingCopy, Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeLoss,
+    VolumeOperation, VolumeOutcome, VolumeRecovery, VolumeSnapshot, VolumeSnapshots, Volumes,
 };

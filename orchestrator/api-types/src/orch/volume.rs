@@ -51,6 +51,23 @@ pub struct Volume {
     /// Says so if its backups pause its tasks for too much of the time; otherwise empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_warning: String,
+    /// What its data lacks, if that is from an automatic recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<VolumeLoss>,
+}
+
+/// The writes that an automatic recovery has given up. Times are in RFC 3339.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeLoss {
+    /// When the volume was recovered.
+    pub time: String,
+    /// The lost node, on which the old copy was left.
+    pub node: String,
+    /// Every write from before this time was restored.
+    pub lost_from: String,
+    /// No write was acknowledged after this time.
+    pub lost_until: String,
 }
 
 /// A copy of a volume on one node.

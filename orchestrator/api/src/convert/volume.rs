@@ -148,6 +148,12 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
         installing: (volume.current.iter()).any(|copy| copy.status == CopyStatus::Staged),
         backup_repository: default_repository(state, volume).unwrap_or_default(),
         backup_warning: pause_warning(state, volume).unwrap_or_default(),
+        recovery: volume.loss.as_ref().map(|loss| orch::VolumeLoss {
+            time: rfc3339(loss.recovered_at),
+            node: loss.hostname.clone(),
+            lost_from: rfc3339(loss.from),
+            lost_until: rfc3339(loss.until),
+        }),
         retention_error: backups.retention_error.clone().unwrap_or_default(),
     }
 }

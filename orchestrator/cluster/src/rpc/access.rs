@@ -56,6 +56,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/ReportVolumes", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportArtifacts", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportStorage", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/RenewLeases", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportTls", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/WatchLogRequests", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/SendLog", ANY_MEMBER),

@@ -417,6 +417,16 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(ReportStorageResponse {}))
     }
 
+    async fn renew_leases(
+        &self,
+        request: Request<orch_proto::RenewLeasesRequest>,
+    ) -> Result<Response<orch_proto::RenewLeasesResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let state = self.manager.current().await.map_err(write_refused)?;
+        let grants = wire::encode(&orch_core::volume_lifecycle::grants(&state, &node))?;
+        Ok(Response::new(orch_proto::RenewLeasesResponse { grants }))
+    }
+
     async fn report_tls(
         &self,
         request: Request<ReportTlsRequest>,

@@ -118,6 +118,9 @@ const FEATURES: &[Feature] = &[
         )
     }),
     fourth(volumes::POLICY, |_, command| asks_for_volumes(command)),
+    fifth("automatic recovery", |_, command| {
+        has_label(command, volumes::RECOVER_MAX_LOSS)
+    }),
     fifth("queueing an operation", |_, command| {
         matches!(command, Command::Volume(VolumeCommand::Enqueue(_)))
     }),

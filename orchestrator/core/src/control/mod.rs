@@ -29,6 +29,7 @@ mod node;
 mod policy;
 mod preflight;
 mod receiver;
+mod recovery;
 mod service;
 mod sleep;
 mod task;

@@ -342,6 +342,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(routes::warnings(state, spec))
         .chain(routes::traefik_warnings(state, spec))
         .chain(volume_warnings(spec))
+        .chain(super::recovery::warnings(state, spec))
         .chain(hosts.into_iter().flatten())
         .collect()
 }

@@ -306,7 +306,8 @@ pub(super) fn check_volume_options(
     let is_known = |old: &ServiceSpec| old.options().volumes.method.repository == *repository;
     let is_new = options.has_backups() && !old.is_some_and(is_known);
     let secret = is_new.then(|| volume_lifecycle::find_repository(state, repository).err());
-    match options.conflict().or(obstacle).or(secret.flatten()) {
+    let refusal = options.conflict().or(obstacle).or(secret.flatten());
+    match refusal.or_else(|| super::recovery::refusal(state, old, spec)) {
         Some(reason) => Err(ControlError::invalid(reason)),
         None => Ok(()),
     }

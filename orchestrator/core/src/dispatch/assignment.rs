@@ -11,6 +11,7 @@ use crate::artifacts;
 use crate::difference::{Differ, Listed, Whole, differences};
 use crate::http::proxy::ProxyConfig;
 use crate::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
+use crate::lease::{Fence, Fences, Renewal};
 use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
 use crate::objects::artifact::{AssignedArtifact, Digest};
 use crate::objects::node::Role;
@@ -282,8 +283,33 @@ impl Assignment {
 
     /// What the node's data plane must hold.
     pub fn data_plane(&self) -> DesiredNetwork {
-        let common = DesiredNetwork::clone(&self.network);
+        let mut common = DesiredNetwork::clone(&self.network);
+        if self.volumes.values().any(|volume| volume.lease.is_some()) {
+            let mut fences = self.fences(&Renewal::default());
+            fences.retain(|_, fence| *fence != Fence::Lifted);
+            common.leased = fences.into_keys().collect();
+        }
         common.on_host(self.version, self.published.clone())
+    }
+
+    /// The fences of the node's tasks after a renewal.
+    pub fn fences(&self, renewal: &Renewal) -> Fences {
+        let vnis = BTreeMap::from_iter(self.networks.iter().map(|own| (&own.id, own.vni)));
+        let mut fences = Fences::new();
+        for task in self
+            .tasks
+            .iter()
+            .filter(|task| !task.status.state.is_terminal())
+        {
+            let fence = renewal.fence(&self.volumes, task);
+            for attachment in &task.attachments {
+                if let Some((vni, fence)) = vnis.get(&attachment.network).zip(fence) {
+                    let addresses = attachment.addresses.iter();
+                    fences.extend(addresses.map(|address| ((*vni, address.addr()), fence)));
+                }
+            }
+        }
+        fences
     }
 }
 

@@ -208,6 +208,9 @@ pub struct DesiredNetwork {
     /// The values of the node labels that pools prefer, by label and underlay address.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub zones: OrdMap<String, BTreeMap<IpAddr, String>>,
+    /// The addresses of this host's tasks that send nothing without a lease.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leased: BTreeSet<(Vni, IpAddr)>,
     /// The floating IPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub floating: BTreeMap<IpAddr, Floating>,
@@ -316,6 +319,7 @@ differences! {
         uses_encryption: bool,
         encrypting: BTreeMap<IpAddr, EncryptingHost>,
         zones: OrdMap<String, BTreeMap<IpAddr, String>>,
+        leased: BTreeSet<(Vni, IpAddr)>,
         floating: BTreeMap<IpAddr, Floating>,
         policies: OrdMap<Owner, Policy>,
         identities: OrdMap<(Vni, IpAddr), Identity>,

@@ -35,7 +35,7 @@ pub use swarm::{backup_schedule, cluster, problem, receiver, token};
 pub use tasks::task;
 use tasks::{attachment, container, data, image, replacement, status, template_values};
 use volumes::claim;
-pub use volumes::{operation, repository, volume};
+pub use volumes::{lease, operation, repository, volume};
 
 use std::collections::BTreeMap;
 

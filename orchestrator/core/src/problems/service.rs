@@ -12,10 +12,12 @@ use crate::orchestrate::hindrance;
 use crate::store::State;
 use crate::time::Timestamp;
 use crate::volume_binding::{describe_switch, switches, unavailability};
-use crate::volume_lifecycle::backup_deadline;
+use crate::volume_lifecycle::{backup_deadline, recovery_gap};
 
 /// How long a task may take to come up. Large images and migrations need minutes.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
+/// How long the loss of an automatic recovery counts as a problem.
+const LOSS_NOTICE: Duration = Duration::from_hours(24);
 
 /// The problems of a service, without those of its volumes and routes.
 pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
@@ -180,6 +182,13 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
     let found = [
         why_unavailable(state, volume)
             .map(|why| Problem::new(Kind::VolumeUnavailable, &volume.name, why)),
+        (volume.loss.as_ref())
+            .filter(|loss| now.since(loss.recovered_at) < LOSS_NOTICE)
+            .map(|loss| {
+                Problem::new(Kind::VolumeRecovered, &volume.name, loss.to_string()).at_once()
+            }),
+        recovery_gap(state, volume, now)
+            .map(|why| Problem::new(Kind::RecoveryAtRisk, &volume.name, why).after_minutes(5)),
         has_failed_move.then(|| new(Kind::VolumeMoveFailed).after_minutes(5)),
         backups
             .error

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::sightings::{self, awaited_nodes};
 use crate::ids::{CopyId, NodeId};
+use crate::objects::lease::Lease;
 use crate::objects::lineage::Origin;
 use crate::objects::operation::Phase;
 use crate::objects::options::volumes::Policy;
@@ -235,7 +236,21 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         Some(forget),
     ];
     let ways: Vec<String> = ways.into_iter().flatten().collect();
-    Some(format!("{fault}: {}", ways.join(", or ")))
+    let ways = ways.join(", or ");
+    Some(
+        match volume.revocation().map(|revocation| &revocation.status) {
+            Some(status) if volume.operation.is_some() => format!("{fault}, and {status}"),
+            Some(status) => format!("{fault}, and {status}. You can {ways}"),
+            None => format!("{fault}: {ways}"),
+        },
+    )
+}
+
+/// Whether a restore would replace a copy whose tasks may still acknowledge writes.
+pub(crate) fn awaits_lease(state: &State, operation: &Operation) -> bool {
+    let names = operation.volumes.iter();
+    let mut leases = names.filter_map(|name| state.volume(name)?.current_lease());
+    operation.kind() == OperationKind::Restore && leases.any(Lease::is_running_out)
 }
 
 /// What an operation is doing. It leaves out the progress, so that it seldom changes.
@@ -248,6 +263,9 @@ pub fn describe_operation(state: &State, operation: &Operation) -> String {
     };
     match operation.phase {
         Phase::Preparing | Phase::Uploading => what,
+        _ if awaits_lease(state, operation) => {
+            format!("{what}, waiting for the lost node's lease to run out")
+        }
         Phase::Prepared => format!("{what}, waiting for replacement tasks and running jobs"),
         Phase::Stopping => format!("{what}, stopping its tasks"),
         Phase::Finishing => format!("{what}, final pass"),

@@ -48,6 +48,11 @@ impl Group {
         self.volumes.values()
     }
 
+    /// Its replicas.
+    pub fn users(&self) -> &BTreeSet<VolumeUser> {
+        &self.users
+    }
+
     /// Whether a user's request waits for one of its volumes. That goes before automatic
     /// operations.
     pub fn has_requests(&self) -> bool {

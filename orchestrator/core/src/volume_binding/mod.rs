@@ -13,6 +13,7 @@ mod claims;
 mod group;
 mod sightings;
 
+pub(crate) use binding::awaits_lease;
 pub use binding::{Binding, describe_operation, unavailability};
 pub use claims::{claims, describe_switch, switches};
 pub(crate) use claims::{

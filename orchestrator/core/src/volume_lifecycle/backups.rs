@@ -124,7 +124,8 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
             || group.has_requests()
     };
     if is_due(&volume) && !must_wait() {
-        let together = companions(tx, &volume, is_due);
+        // An automatic recovery needs backups of one instant.
+        let together = companions(tx, &volume, |other| is_due(other) || other.lease.is_some());
         let id = CopyId::from_random(tx.random());
         let error = begin_backup(tx, id, &volume, &together, method).err();
         for name in &together {
@@ -296,7 +297,10 @@ pub(super) fn restore(
     if let Some(reason) = operations::other_user(tx, &target, &names) {
         return Err(refuse(reason));
     }
-    let work = Work::Restore(Restore { snapshots });
+    let work = Work::Restore(Restore {
+        snapshots,
+        is_automatic: false,
+    });
     operations::begin(tx, id, work, names, (source, &target));
     Ok(())
 }
@@ -322,7 +326,7 @@ fn restore_target(
     }
 }
 
-fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
+pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {
     let volume = state.volume(&request.name);
     let repository = (request.repository.clone())
         .or_else(|| repositories::default_repository(state, volume?))

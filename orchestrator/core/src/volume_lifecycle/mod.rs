@@ -10,13 +10,18 @@
 //! | `operations` | the phases, the commit and the abort |
 //! | `queue` | users' requests that wait for another operation |
 //! | `recovery` | the best source of a volume that is lost |
+//! | `leases` | the leases of volumes with automatic recovery |
+//! | `eligibility`, `automatic` | whether the leader may recover a volume, and its attempts |
 //! | `copies` | the nodes' reports about copies, and the deletion of old ones |
 //! | `warnings` | the data that a drain or the removal of a node would leave behind |
 //!
 //! Stopping and replacing the tasks is up to `orchestrate::relocate`.
 
+mod automatic;
 mod backups;
 mod copies;
+mod eligibility;
+mod leases;
 mod moves;
 mod operations;
 mod queue;
@@ -31,6 +36,8 @@ mod warnings;
 pub use crate::objects::operation::RestoreRequest;
 pub(crate) use backups::find_repository;
 pub use backups::{backup_deadline, pause_warning, read_repository};
+pub use eligibility::recovery_gap;
+pub use leases::{LeaseTimer, grants};
 pub(crate) use operations::{abort_stuck, other_user};
 pub(crate) use queue::{begin, cancel, enqueue};
 pub(crate) use rebuild::distrust_records;
@@ -48,6 +55,7 @@ use crate::refusal::ControlError;
 use crate::scope::Scope;
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
+use crate::volume_binding::Group;
 
 /// Runs before the orchestrators, which leave a task alone while its volumes are being moved.
 /// Returns when a complete pass is needed again. Every such time is in a volume's record, and a
@@ -55,10 +63,19 @@ use crate::time::Timestamp;
 pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Option<Timestamp> {
     let mut alarm = Alarm::default();
     track(tx, scope);
-    operations::advance(tx);
     let names = names(tx, scope);
+    let mut followed = BTreeSet::new();
+    for name in &names {
+        if !followed.contains(name) {
+            let group = Group::of(tx, [name]);
+            leases::follow(tx, &group);
+            followed.extend(group.volumes().map(|volume| volume.name.clone()));
+        }
+    }
+    operations::advance(tx);
     names.iter().for_each(|name| queue::advance(tx, name));
     for name in names {
+        automatic::consider(tx, &name, &mut alarm);
         moves::consider(tx, &name, &mut alarm);
         let expiry = tx
             .volume(&name)
@@ -85,6 +102,7 @@ pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
             VolumeReport::Operation { id, phase, event } => {
                 operations::report(tx, node, (&id, phase), event);
             }
+            VolumeReport::LeaseEnforced { name, id } => leases::confirm(tx, node, &name, &id),
             VolumeReport::Retention { name, error } => {
                 repositories::report_retention(tx, node, &name, error);
             }

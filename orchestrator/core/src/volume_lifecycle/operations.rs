@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, moves, repositories};
+use super::{change, eligibility, leases, moves, repositories};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
@@ -102,7 +102,9 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
     for operation in Vec::from_iter(tx.operations().cloned()) {
         let group = Group::of(tx, &operation.volumes);
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
-        let is_due = operation.phase == Phase::Prepared && may_stop(tx, &operation, &tasks);
+        let is_free = !volume_binding::awaits_lease(tx, &operation);
+        let is_due =
+            operation.phase == Phase::Prepared && is_free && may_stop(tx, &operation, &tasks);
         let fault = node_fault(tx, &operation, is_due || operation.excludes_tasks())
             .or_else(|| task_fault(tx, &operation, &group))
             .or_else(|| outage_behind_job(tx, &operation, &tasks));
@@ -110,7 +112,7 @@ pub(super) fn advance(tx: &mut Tx<'_>) {
             abort(tx, &operation, Abort::Failed(fault));
         } else if is_due {
             enter(tx, &operation, Phase::Stopping);
-        } else if operation.phase == Phase::Stopping && has_stopped(tx, &operation) {
+        } else if operation.phase == Phase::Stopping && is_free && has_stopped(tx, &operation) {
             match operation.kind() {
                 OperationKind::Restore => commit(tx, &operation),
                 OperationKind::Move | OperationKind::Backup => {
@@ -147,7 +149,10 @@ fn node_fault(state: &State, operation: &Operation, stops_tasks: bool) -> Option
 /// Why a restore, or a move that has stopped nothing yet, must not continue.
 fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<String> {
     if operation.kind() == OperationKind::Restore {
-        return other_user(state, &operation.worker, &operation.volumes);
+        let obstacle = operation
+            .is_recovery()
+            .then(|| eligibility::obstacle(state, group));
+        return other_user(state, &operation.worker, &operation.volumes).or(obstacle.flatten());
     }
     let Work::Move { is_automatic } = operation.work else {
         return None;
@@ -335,7 +340,9 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
             let snapshot = choice.and_then(|choice| choice.id.clone());
             let origin = Origin::Restored { snapshot };
             let copy = copy.clone().beginning(operation.id.clone(), origin, now);
+            let loss = eligibility::loss(volume, now).filter(|_| restore.is_automatic);
             volume.replace_copy(Some(copy), now);
+            volume.loss = loss;
         }
         Work::Move { .. } | Work::Backup(_) => volume.retire_copy(Some(copy.clone()), now),
     });
@@ -368,6 +375,7 @@ fn saved(
                 id: id.clone(),
                 repository: backup.method.repository.clone(),
                 taken_at: operation.meta.created_at,
+                timeline: volume.timeline().map(|timeline| timeline.id.clone()),
             });
         }
     });
@@ -388,6 +396,13 @@ fn abort(tx: &mut Tx<'_>, operation: &Operation, why: Abort) {
     let (now, kind) = (tx.now(), operation.kind());
     let worker = tx.node(&operation.worker).map(|node| VolumeCopy::on(node));
     let made = worker.filter(|_| kind != OperationKind::Backup);
+    for name in operation.volumes.iter().filter(|_| operation.is_recovery()) {
+        let reason = format!("an attempt has failed, see \"orchctl volume inspect {name}\"");
+        leases::change_revocation(tx, name, |revocation| {
+            revocation.fail(&reason, Some(&operation.worker), now);
+            revocation.is_canceled |= !is_retried;
+        });
+    }
     end(tx, operation, Err(error.clone()), |volume| {
         let made = made.clone();
         let made = made.map(|place| OldCopy::new(operation.id.clone(), place, now, Fate::Deleted));

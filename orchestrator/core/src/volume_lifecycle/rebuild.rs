@@ -26,6 +26,9 @@ pub(crate) fn distrust_records(tx: &mut Tx<'_>) {
         change(tx, &name, |_, volume| {
             (volume.is_unverified, volume.is_forgotten) = (true, false);
             volume.fail_queue(RESTORED, now);
+            if let Some(lease) = &mut volume.lease {
+                (lease.is_enforced, lease.revocation) = (false, None);
+            }
             for copy in &mut volume.old_copies {
                 copy.is_removed_by_user = false;
                 copy.fate = match copy.fate {

@@ -281,7 +281,11 @@ impl Shown for Attachment {
             .filter(|address| *address != Address::UNSPECIFIED)
             .map(|address| in_network(self.vni, address))
             .collect();
-        format!("{} of sandbox {}", addresses.join(" "), self.sandbox)
+        let lease = match std::time::Duration::from_nanos(self.lease_end) {
+            end if end.is_zero() => String::new(),
+            end => format!(", lease until uptime {}s", end.as_secs()),
+        };
+        format!("{} of sandbox {}{lease}", addresses.join(" "), self.sandbox)
     }
 }
 

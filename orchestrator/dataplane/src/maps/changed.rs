@@ -61,6 +61,7 @@ impl ChangedEntries {
             node_addresses,
             // The caller follows these by itself.
             encrypting: _,
+            leased: _,
             // The maps do not have these.
             swarm_names: _,
             draining: _,

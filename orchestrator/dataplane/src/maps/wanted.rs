@@ -40,6 +40,8 @@ pub(crate) struct Host<'a> {
     pub attachments: &'a BTreeMap<u32, attachment::Attachment>,
     /// Ids of those endpoints whose containers may forward packets.
     pub routers: &'a BTreeSet<String>,
+    /// The deadlines of containers with a lease, by their sandbox numbers.
+    pub lease_ends: &'a BTreeMap<u64, u64>,
     /// The floating IPs that it serves, by their numbers.
     pub floating: &'a BTreeMap<u32, Floating>,
     /// The other hosts that are lost.
@@ -384,6 +386,7 @@ fn add_attachment(
             namespace: namespace.unwrap_or_default(),
             has_namespace: namespace.is_some().into(),
             redirects_dns: redirects_dns.into(),
+            lease_end: host.lease_ends.get(&sandbox).copied().unwrap_or_default(),
             ..Attachment::default()
         },
     );

@@ -103,6 +103,7 @@ impl DataPlane {
             encrypted: &self.encryption.entries,
             attachments: &self.attachments,
             routers: &self.routers,
+            lease_ends: &self.lease_ends(),
             floating: &self.floating.entries,
             lost: &self.lost,
             cookies: &self.cookies,

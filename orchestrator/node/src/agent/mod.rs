@@ -21,6 +21,7 @@ mod fitness;
 mod floating;
 mod intake;
 mod job;
+mod leases;
 mod logs;
 mod networks;
 mod observer;
@@ -42,6 +43,7 @@ use anyhow::{Context as _, anyhow};
 use orch_core::dispatch::Assignment;
 use orch_core::fitness::complete_description;
 use orch_core::ids::NodeId;
+use orch_core::lease::Renewal;
 use orch_core::level::Level;
 use orch_core::objects::HostVolumes;
 use orch_core::objects::node::NodeDescription;
@@ -121,6 +123,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let mut loops = Loops::new(context.loops.clone());
     let plane = open_data_plane(&context, &mut loops).await?;
     serve_managers(&context, &plane, &mut loops);
+    let leases = hold_leases(&context, &plane, &mut loops);
     let (node_id, address) = (context.node_id, context.node_address);
     let (link, client, options) = (context.link, context.client, context.options);
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
@@ -151,7 +154,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
     loops.start("engine events", observing);
     let (progress, progressed) = mpsc::channel(64);
-    let volumes = Volumes::new(node_id.clone(), &options, client.clone(), assigned.clone());
+    let volumes = Volumes::new(&node_id, &options, &client, &assigned, leases);
     volumes.start(&mut loops);
     context.volumes.send_replace(Some(volumes.clone()));
     let artifacts = Artifacts::new(&options, client, assigned.clone());
@@ -262,6 +265,24 @@ fn serve_managers(context: &AgentContext, plane: &NetPlane, loops: &mut Loops) {
     loops.keep("floating IPs", handles, move |(users, options)| {
         floating::keep(users, address, options)
     });
+}
+
+/// Begins to renew the leases of this node's volumes.
+fn hold_leases(
+    context: &AgentContext,
+    plane: &NetPlane,
+    loops: &mut Loops,
+) -> watch::Receiver<Renewal> {
+    let (renewal, renewed) = watch::channel(Renewal::default());
+    let handles = leases::Leases {
+        node: context.node_id.clone(),
+        plane: plane.clone(),
+        client: context.client.clone(),
+        assignments: context.link.assignments.clone(),
+        renewal,
+    };
+    loops.keep("leases", handles, leases::Leases::keep);
+    renewed
 }
 
 fn encryption_config(options: &Options, keys: OwnKeys) -> EncryptionConfig {

@@ -16,6 +16,7 @@
 //! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
 //! | `captures`, `mirror` | keep a backup's local copy for the next one, and update it |
+//! | `lease` | keeps a node without a lease away from the repository |
 //! | `sandbox` | confines the programs that read or write a container's files |
 
 mod admit;
@@ -28,6 +29,7 @@ mod freeze;
 mod inventory;
 mod keeper;
 mod layout;
+mod lease;
 mod mirror;
 mod programs;
 mod protocol;
@@ -49,6 +51,7 @@ use std::sync::{Arc, Mutex};
 
 use orch_core::dispatch::Assignment;
 use orch_core::ids::NodeId;
+use orch_core::lease::Renewal;
 use orchd_link::ManagerClient;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -77,6 +80,7 @@ pub struct Volumes {
     engine: Engine,
     client: ManagerClient,
     assigned: watch::Receiver<Option<Arc<Assignment>>>,
+    renewal: watch::Receiver<Renewal>,
     /// By name. Held while a volume's directory changes, a task starts on it, or it is frozen.
     locks: Locks<String>,
     baselines: source::Baselines,
@@ -98,17 +102,19 @@ pub struct Volumes {
 
 impl Volumes {
     pub(crate) fn new(
-        node: NodeId,
+        node: &NodeId,
         options: &Arc<Options>,
-        client: ManagerClient,
-        assigned: watch::Receiver<Option<Arc<Assignment>>>,
+        client: &ManagerClient,
+        assigned: &watch::Receiver<Option<Arc<Assignment>>>,
+        renewal: watch::Receiver<Renewal>,
     ) -> Self {
         Self {
-            node,
+            node: node.clone(),
             options: Arc::clone(options),
             engine: Engine::new(&options.engine_socket),
-            client,
-            assigned,
+            client: client.clone(),
+            assigned: assigned.clone(),
+            renewal,
             locks: Locks::default(),
             baselines: Arc::default(),
             captures: Arc::default(),

@@ -145,7 +145,13 @@ impl Volumes {
     async fn serve_requests(&self, target: &Target) {
         let _job = self.restic_jobs.acquire().await;
         let (began, rules) = (Instant::now(), self.retention.rules(target));
-        let error = self.delete_expired(target, &rules).await.err();
+        let mut permitted = rules.clone();
+        permitted.retain(|name, _| self.has_lease(name));
+        let deleting = self.delete_expired(target, &permitted);
+        let error = self
+            .under_lease(permitted.keys().collect(), deleting)
+            .await
+            .err();
         let failure = error.as_ref().and_then(|error| error.downcast_ref());
         let is_locked = matches!(failure, Some(Failure::Locked(_)));
         let error = error.map(|error| format!("{error:#}"));
@@ -172,7 +178,9 @@ impl Volumes {
 
     async fn delete_expired(&self, target: &Target, rules: &BTreeMap<String, Rules>) -> Result<()> {
         let restic = Restic::new(&self.options, target.repository.clone()).await?;
-        let expired = snapshots::expired(&restic.snapshots(&[]).await?, &target.cluster, rules);
+        let mut listed = restic.snapshots(&[]).await?;
+        orch_core::lease::hide_unrecorded(&mut listed, &self.assignment().volumes);
+        let expired = snapshots::expired(&listed, &target.cluster, rules);
         let (location, now) = (target.repository.location(), Instant::now());
         let unused = self.retention.unused_data(&location, now);
         restic.forget(&expired, unused, Duration::ZERO).await?;

@@ -85,7 +85,12 @@ impl Worker {
         let working = async {
             match &self.operation.work {
                 Work::Move { .. } => self.receive_move().await,
-                Work::Backup(backup) => self.back_up(backup).await,
+                Work::Backup(backup) => {
+                    let saving = Box::pin(self.back_up(backup));
+                    self.volumes
+                        .under_lease(Vec::from_iter(volumes), saving)
+                        .await
+                }
                 Work::Restore(restore) => self.restore(restore).await,
             }
         };

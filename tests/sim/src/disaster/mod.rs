@@ -9,6 +9,7 @@
 //! - A restore takes the newest snapshot, and a drain stops no task during its backup.
 //! - In the end, `volume recover --all` brings every service back, and no operation is left.
 
+pub mod lease;
 pub mod sleep;
 mod user;
 
@@ -61,6 +62,8 @@ struct Cluster {
     timelines: BTreeSet<(String, CopyId)>,
     /// The volumes whose last write a restored cluster may not have been able to find.
     uncertain: BTreeSet<String>,
+    /// The volumes whose tasks have no lease, with their hosts.
+    silenced: BTreeSet<(usize, String)>,
     has_faults: bool,
 }
 
@@ -93,6 +96,7 @@ impl Cluster {
             backups: Vec::new(),
             timelines: BTreeSet::new(),
             uncertain: BTreeSet::new(),
+            silenced: BTreeSet::new(),
             has_faults: false,
         };
         for number in 1..=HOSTS {
@@ -265,6 +269,9 @@ impl Cluster {
     }
 
     fn write_to(&mut self, index: usize, name: &String) -> Result<(), Violation> {
+        if self.silenced.contains(&(index, name.clone())) {
+            return Ok(());
+        }
         let host = &mut self.hosts[index];
         let is_current = self.history.write(host, name, self.now);
         let directory = host.disk.0.get(name);

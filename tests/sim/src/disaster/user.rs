@@ -86,7 +86,7 @@ impl Cluster {
             .map(drop)
     }
 
-    fn command(&mut self, command: VolumeCommand) -> Result<bool, Violation> {
+    pub(super) fn command(&mut self, command: VolumeCommand) -> Result<bool, Violation> {
         self.write(|tx| control::run(tx, Command::Volume(command), &Group::default()))
     }
 

@@ -56,7 +56,7 @@ impl Writes {
     }
 
     /// Whether a copy whose last write is `head` contains a write.
-    fn contains(&self, mut head: u64, write: u64) -> bool {
+    pub(super) fn contains(&self, mut head: u64, write: u64) -> bool {
         while head > write {
             head = self.parents[head as usize - 1];
         }

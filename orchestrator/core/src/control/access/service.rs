@@ -192,6 +192,7 @@ impl Stack<'_> {
     /// Nodes run restic as root with the settings in the repository's secret.
     fn check_backups(&self, labels: &Parsed<ServiceOptions>) -> Verdict {
         let VolumeOptions {
+            recover: _,
             method:
                 BackupMethod {
                     repository,

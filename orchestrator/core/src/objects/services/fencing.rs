@@ -1,12 +1,19 @@
 //! Whether the data plane can silence a service's tasks, as automatic recovery requires.
 
-use crate::objects::ServiceSpec;
 use crate::objects::mount::{Mount, MountSource};
+use crate::objects::{ServiceSpec, TaskSpec};
 
 impl ServiceSpec {
+    /// See [`TaskSpec::fencing_obstacle`].
+    pub fn fencing_obstacle(&self) -> Option<String> {
+        self.task.fencing_obstacle()
+    }
+}
+
+impl TaskSpec {
     /// The part of it through which a task could act without a lease, such as "the host network".
     pub fn fencing_obstacle(&self) -> Option<String> {
-        let container = &self.task.container;
+        let container = &self.container;
         if self.is_on_host() {
             Some("the host network".to_owned())
         } else if container.options().privileged {

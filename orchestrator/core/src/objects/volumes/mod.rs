@@ -1,6 +1,7 @@
 //! Tracked volumes, their copies, and the operations on them.
 
 pub(super) mod claim;
+pub mod lease;
 pub mod operation;
 pub mod repository;
 pub mod volume;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId, FileId, NodeId, TaskId};
+use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, TaskId};
 use crate::objects::Meta;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
@@ -162,6 +162,9 @@ pub struct Backup {
 pub struct Restore {
     /// By the name of the volume to restore.
     pub snapshots: BTreeMap<String, SnapshotChoice>,
+    /// Whether the leader has begun it, so that it ends if the volumes' node returns. Level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
 }
 
 /// A snapshot to restore.
@@ -233,6 +236,13 @@ pub enum VolumeReport {
         /// Why it has failed.
         error: Option<String>,
     },
+    /// The node's data plane has a deadline from a lease. Level 5.
+    LeaseEnforced {
+        /// The volume.
+        name: String,
+        /// The lease.
+        id: LeaseId,
+    },
 }
 
 /// What a node has found out about a copy.
@@ -279,6 +289,11 @@ impl Operation {
             Work::Backup(_) => OperationKind::Backup,
             Work::Restore(_) => OperationKind::Restore,
         }
+    }
+
+    /// Whether it is an automatic recovery.
+    pub fn is_recovery(&self) -> bool {
+        matches!(&self.work, Work::Restore(restore) if restore.is_automatic)
     }
 
     /// Whether no task may run on its volumes.

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, NodeId, ServiceId};
+use crate::ids::{CopyId, NodeId};
 use crate::objects::disk::{DiskCopy, StagingSource};
+pub use crate::objects::lease::VolumeUser;
+use crate::objects::lease::{Lease, Loss, Revocation};
 use crate::objects::lineage::{Lineage, MAX_PREDECESSORS, Origin, Timeline};
 pub use crate::objects::operation::OperationKind;
 use crate::objects::operation::QueuedRequest;
@@ -63,15 +65,12 @@ pub struct Volume {
     /// How the operations before the last one have ended, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_outcomes: Vec<Outcome>,
-}
-
-/// A service that mounts a volume.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct VolumeUser {
-    /// The service.
-    pub service: ServiceId,
-    /// The replica, if each one has a volume of its own.
-    pub slot: Option<u64>,
+    /// Set while a service of its group asks for automatic recovery. Level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Lease>,
+    /// What its data lacks, if that is from an automatic recovery. Level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
 }
 
 /// The copy that tasks use.
@@ -209,6 +208,9 @@ pub struct Snapshot {
     pub repository: String,
     /// It has every write from before this time.
     pub taken_at: Timestamp,
+    /// The ID of its data's timeline. `None` if a leader of 0.4.0 has written the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<CopyId>,
 }
 
 impl Volume {
@@ -234,12 +236,25 @@ impl Volume {
             required_by: BTreeSet::new(),
             queue: Vec::new(),
             earlier_outcomes: Vec::new(),
+            lease: None,
+            loss: None,
         }
     }
 
     /// The node with the current copy.
     pub fn owner(&self) -> Option<&NodeId> {
         Some(&self.current.as_ref()?.place.node)
+    }
+
+    /// The lease of the current copy.
+    pub fn current_lease(&self) -> Option<&Lease> {
+        let current = self.current.as_ref()?;
+        self.lease.as_ref().filter(|lease| lease.copy == current.id)
+    }
+
+    /// The revocation of that lease.
+    pub fn revocation(&self) -> Option<&Revocation> {
+        self.current_lease()?.revocation.as_ref()
     }
 
     /// The timeline of the current copy, if that is known.
@@ -302,7 +317,7 @@ impl Volume {
                 copy.fate = Fate::Kept;
             }
         }
-        self.size = None;
+        (self.size, self.loss) = (None, None);
     }
 
     /// Replaces the current copy by one with the same data. Without a lineage of its own, that

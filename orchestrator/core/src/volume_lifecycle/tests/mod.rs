@@ -1,6 +1,7 @@
 //! Tracked volumes in the cluster under test. Its nodes copy only when a test lets them.
 
 mod admission;
+mod automatic;
 mod backups;
 mod moves;
 mod pairs;

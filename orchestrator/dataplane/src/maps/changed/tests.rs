@@ -273,6 +273,7 @@ proptest! {
             paths: &Paths::default(),
             encrypted: &Entries::default(),
             attachments: &BTreeMap::new(),
+lease_ends: &BTreeMap::new(),
             routers: &BTreeSet::new(),
             floating: &BTreeMap::new(),
             lost: &[host(LOST)].into(),

@@ -36,6 +36,7 @@ fn wanted(desired: &DesiredNetwork, attachments: &BTreeMap<u32, attachment::Atta
             paths: &Paths::default(),
             encrypted: &Entries::default(),
             attachments,
+            lease_ends: &BTreeMap::new(),
             routers: &BTreeSet::from(["router56789ab".into()]),
             floating: &BTreeMap::new(),
             lost: &BTreeSet::new(),

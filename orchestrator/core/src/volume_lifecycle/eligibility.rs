@@ -1,0 +1,158 @@
+//! Whether the leader may replace a group's volumes by their last backups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::objects::lease::Loss;
+use crate::objects::lineage::Origin;
+use crate::objects::node::Availability;
+use crate::objects::options::volumes::{RECOVER_MAX_LOSS, Recover};
+use crate::objects::volume::Snapshot;
+use crate::objects::{Level, Volume};
+use crate::store::State;
+use crate::time::Timestamp;
+use crate::volume_binding::Group;
+
+/// Why a group is not recovered now. The end of its lease is no condition: the download may begin
+/// before it.
+pub(super) fn obstacle(state: &State, group: &Group) -> Option<String> {
+    let mut placed = group.volumes().filter(|volume| volume.current.is_some());
+    let owners = BTreeSet::from_iter(group.volumes().filter_map(|volume| volume.owner()));
+    if owners.len() > 1 {
+        return Some("the volumes of its tasks are on different nodes".to_owned());
+    }
+    placed
+        .find_map(|volume| volume_obstacle(state, volume))
+        .or_else(|| group_obstacle(state, group))
+        .or_else(|| mass_outage(state))
+}
+
+/// Why a volume whose node is up would not be recovered if that were lost now. A first backup that
+/// is only planned does not count.
+pub fn recovery_gap(state: &State, volume: &Volume, now: Timestamp) -> Option<String> {
+    let lease = volume
+        .current_lease()
+        .filter(|lease| lease.revocation.is_none())?;
+    let managers = state.nodes().filter(|node| node.manager.is_some()).count();
+    if managers < Recover::MIN_MANAGERS {
+        return Some("the cluster has fewer than three managers".to_owned());
+    }
+    let is_new = last_backup(volume).is_none() && volume.backups.plan.is_some();
+    group_obstacle(state, &Group::of(state, [&volume.name])).or_else(|| {
+        backup_obstacle(volume, now + lease.terms.after, lease.terms.max_loss).filter(|_| !is_new)
+    })
+}
+
+/// What a recovery that is committed now gives up.
+pub(super) fn loss(volume: &Volume, now: Timestamp) -> Option<Loss> {
+    Some(Loss {
+        recovered_at: now,
+        hostname: volume.current.as_ref()?.place.hostname.clone(),
+        from: last_backup(volume)?.taken_at,
+        until: volume.current_lease()?.end()?,
+    })
+}
+
+/// The last backup, unless it is of data that has been replaced since.
+pub(super) fn last_backup(volume: &Volume) -> Option<&Snapshot> {
+    let (last, timeline) = (volume.backups.last.as_ref()?, volume.timeline()?);
+    let is_origin = matches!(
+        &timeline.origin,
+        Origin::Restored { snapshot: Some(id) } if last.id.starts_with(id)
+    );
+    (is_origin || last.timeline.as_ref() == Some(&timeline.id)).then_some(last)
+}
+
+fn volume_obstacle(state: &State, volume: &Volume) -> Option<String> {
+    let place = &volume.current.as_ref()?.place;
+    let host = &place.hostname;
+    let Some(lease) = volume.current_lease() else {
+        return Some("automatic recovery was turned off".to_owned());
+    };
+    let Some((revocation, end)) = lease.revocation.as_ref().zip(lease.end()) else {
+        return Some(format!("{host} is back"));
+    };
+    let is_downgraded = state
+        .node(&place.node)
+        .is_some_and(|node| node.level() < Level::FIFTH);
+    if revocation.is_canceled {
+        Some("it was canceled".to_owned())
+    } else if volume.is_unverified {
+        Some("the cluster was restored, so a newer copy may exist".to_owned())
+    } else if !lease.is_enforced || is_downgraded {
+        Some(format!(
+            "{host} has not confirmed its lease, so its tasks may still be writing"
+        ))
+    } else {
+        backup_obstacle(volume, end, lease.terms.max_loss).or(match revocation.host_answers {
+            None => Some(format!("{host} is being probed")),
+            Some(true) => Some(format!(
+                "{host} still answers probes, so start or unlock its orchd, or switch it off"
+            )),
+            Some(false) => None,
+        })
+    }
+}
+
+fn backup_obstacle(volume: &Volume, lease_end: Timestamp, max_loss: Duration) -> Option<String> {
+    let name = &volume.name;
+    let Some(last) = last_backup(volume) else {
+        return Some(format!("volume {name} has no backup of its current data"));
+    };
+    (lease_end.since(last.taken_at) > max_loss).then(|| {
+        format!(
+            "the last backup of volume {name}, from {}, is too old for \
+             {RECOVER_MAX_LOSS}={max_loss:?}",
+            last.taken_at.to_utc_text()
+        )
+    })
+}
+
+fn group_obstacle(state: &State, group: &Group) -> Option<String> {
+    let mut live = group
+        .tasks(state)
+        .into_iter()
+        .filter(|task| task.occupies_node());
+    let unfenced = live.find_map(|task| {
+        let part = task.spec.fencing_obstacle()?;
+        let service = &state.service(task.service()?)?.spec.name;
+        Some(format!(
+            "a lease cannot silence {service}, because of {part}"
+        ))
+    });
+    unfenced.or_else(|| {
+        let saved = group
+            .volumes()
+            .filter_map(|own| Some((own, last_backup(own)?.taken_at)));
+        saved.clone().find_map(|(volume, time)| {
+            let (other, _) = saved.clone().find(|(other, other_time)| {
+                *other_time != time
+                    && volume
+                        .users
+                        .iter()
+                        .any(|user| other.users.iter().any(|its| its.service == user.service))
+            })?;
+            Some(format!(
+                "volumes {} and {} were not saved together, so give their services the same \
+                 backup labels",
+                volume.name, other.name
+            ))
+        })
+    })
+}
+
+/// The data of many nodes is not lost at once; their network or their power is.
+fn mass_outage(state: &State) -> Option<String> {
+    let nodes = || {
+        state
+            .nodes()
+            .filter(|node| node.spec.availability != Availability::Drain)
+    };
+    let (down, all) = (
+        nodes().filter(|node| !node.may_serve()).count(),
+        nodes().count(),
+    );
+    (down > 1 && 2 * down >= all).then(|| {
+        format!("{down} of {all} nodes are down, so drain or remove those that are lost for good")
+    })
+}

@@ -1,0 +1,185 @@
+//! Issues, renews and revokes leases, and finds out when a revoked one has run out.
+//!
+//! A renewal is a linearizable read, and a revocation is an entry of the log. So every renewal was
+//! requested before the revocation was committed, and a leader needs no memory of renewals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::change;
+use crate::ids::{LeaseId, NodeId};
+use crate::lease::{Grant, Grants};
+use crate::objects::Volume;
+use crate::objects::lease::{Lease, Revocation};
+use crate::objects::node::NodeState;
+use crate::objects::options::volumes::Recover;
+use crate::planted::{self, Fault};
+use crate::store::{State, Tx};
+use crate::time::Timestamp;
+use crate::volume_binding::Group;
+
+/// Time for the packets that were sent just before a lease ended.
+const MARGIN: Duration = Duration::from_secs(1);
+const REVIEW_PERIOD: Duration = Duration::from_millis(500);
+/// Probes in a row without a response after which a host is gone.
+const PROBES: u32 = 3;
+
+/// The leases that a node may renew. `state` must be from a linearizable read that began after the
+/// request arrived.
+pub fn grants(state: &State, node: &NodeId) -> Grants {
+    let volumes = state.volumes_on(node);
+    let owned = volumes.filter(|volume| volume.owner() == Some(node) && !volume.is_unverified);
+    let granted = owned.filter_map(|volume| {
+        let lease = volume.current_lease()?;
+        let grant = Grant {
+            id: lease.id.clone(),
+            length: lease.terms.after,
+        };
+        let is_valid = lease.revocation.is_none() || planted::is(Fault::RenewRevokedLease);
+        is_valid.then(|| (volume.name.clone(), grant))
+    });
+    granted.collect()
+}
+
+/// Brings the leases of a group in line with its services and its node.
+pub(super) fn follow(tx: &mut Tx<'_>, group: &Group) {
+    let services = group.services(tx).into_iter();
+    let terms = services.filter_map(|service| service.spec.options().volumes.recover);
+    let terms = terms.reduce(|one, other| Recover {
+        max_loss: one.max_loss.min(other.max_loss),
+        after: one.after.max(other.after),
+    });
+    for volume in group.volumes() {
+        let lease = terms.and_then(|terms| next_lease(tx, group, volume, terms));
+        if lease != volume.lease {
+            change(tx, &volume.name, |_, volume| volume.lease = lease);
+        }
+    }
+}
+
+fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -> Option<Lease> {
+    let current = volume.current.as_ref()?;
+    let is_down = tx
+        .node(&current.place.node)
+        .is_none_or(|node| !node.may_serve());
+    // A node that is down enforces the lease that it knows.
+    let known = volume.current_lease().filter(|lease| {
+        is_down || (lease.terms.after == terms.after && lease.members == *group.users())
+    });
+    let mut lease = known.cloned().unwrap_or_else(|| Lease {
+        id: LeaseId::from_random(tx.random()),
+        copy: current.id.clone(),
+        members: group.users().clone(),
+        terms,
+        is_enforced: planted::is(Fault::AssumeLeaseEnforced),
+        revocation: None,
+    });
+    lease.terms.max_loss = terms.max_loss;
+    let revocation = lease.revocation.take().unwrap_or_else(|| Revocation {
+        version: tx.version(),
+        since: tx.now(),
+        ..Revocation::default()
+    });
+    lease.revocation = is_down.then_some(revocation);
+    Some(lease)
+}
+
+pub(super) fn confirm(tx: &mut Tx<'_>, node: &NodeId, name: &str, id: &LeaseId) {
+    change(tx, name, |_, volume| {
+        let is_owner = volume.owner() == Some(node);
+        if let Some(lease) = &mut volume.lease {
+            lease.is_enforced |= is_owner && lease.id == *id;
+        }
+    });
+}
+
+pub(super) fn change_revocation(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&mut Revocation)) {
+    change(tx, name, |_, volume| {
+        if let Some(Lease {
+            revocation: Some(revocation),
+            ..
+        }) = &mut volume.lease
+        {
+            edit(revocation);
+        }
+    });
+}
+
+/// What one leader knows of revoked leases. Its times are on that leader's monotonic clock.
+#[derive(Debug, Default)]
+pub struct LeaseTimer {
+    /// When it first saw each [`Revocation::version`] committed.
+    seen_at: BTreeMap<u64, Timestamp>,
+    /// The holders that are down, with their missed probes in a row once one has ended.
+    missed: BTreeMap<NodeId, Option<u32>>,
+    to_probe: BTreeSet<NodeId>,
+    due: Option<Timestamp>,
+}
+
+impl LeaseTimer {
+    /// Call this after every commit.
+    pub fn committed(&mut self, before: &State, state: &State) {
+        let mut changed = state
+            .changed_volumes(before)
+            .filter_map(|change| change.new);
+        if changed.any(|volume| volume.revocation().is_some()) {
+            self.due.get_or_insert_default();
+        }
+    }
+
+    /// When [`Self::review`] must be called.
+    pub fn due(&self) -> Option<Timestamp> {
+        self.due
+    }
+
+    /// The nodes whose hosts must be probed now.
+    pub fn take_probes(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.to_probe)
+    }
+
+    /// A probe has ended.
+    pub fn probed(&mut self, node: &NodeId, has_answered: bool) {
+        if let Some(missed) = self.missed.get_mut(node) {
+            *missed = Some(if has_answered {
+                0
+            } else {
+                missed.unwrap_or(0).saturating_add(1)
+            });
+        }
+    }
+
+    /// Stores which leases have run out, and whose hosts answer. `tx` must have no changes yet.
+    pub fn review(&mut self, tx: &mut Tx<'_>, now: Timestamp) {
+        let (before, state) = (std::mem::take(self), State::clone(tx));
+        let revoked = state.volumes().filter_map(|volume| {
+            let length = volume.current_lease()?.terms.after;
+            Some((
+                &volume.name,
+                volume.owner()?,
+                volume.revocation()?.version,
+                length,
+            ))
+        });
+        for (name, owner, version, length) in revoked {
+            let seen_at = before.seen_at.get(&version).copied().unwrap_or(now);
+            self.seen_at.insert(version, seen_at);
+            self.due = Some(now + REVIEW_PERIOD);
+            let missed = match state.node(owner) {
+                None => Some(PROBES),
+                Some(node) if node.status.state == NodeState::Down => {
+                    let missed = before.missed.get(owner).copied().flatten();
+                    self.missed.insert(owner.clone(), missed);
+                    self.to_probe.insert(owner.clone());
+                    missed
+                }
+                Some(_) => None,
+            };
+            change_revocation(tx, name, |revocation| {
+                revocation.has_expired |= now.since(seen_at) >= length + MARGIN;
+                if let Some(missed @ (0 | PROBES..)) = missed {
+                    revocation.host_answers = Some(missed == 0);
+                }
+            });
+        }
+    }
+}
