@@ -69,17 +69,14 @@ impl ChangedEntries {
             standbys: _,
         } = now;
         let others = (&before.peers, &before.down, before.packet_bytes);
-        if (peers, down, *packet_bytes) != others || *uses_encryption != before.uses_encryption {
-            return None;
-        }
-        let awaited_before = (&before.awaited_hosts, &before.awaited, &before.zones);
-        if (awaited_hosts, awaited, zones) != awaited_before || *floating != before.floating {
+        let is_same =
+            (peers, down, *packet_bytes) == others && *uses_encryption == before.uses_encryption;
+        let hosts = (&before.awaited_hosts, &before.awaited, &before.zones);
+        if !is_same || (awaited_hosts, awaited, zones) != hosts || *floating != before.floating {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);
-        let kept = networks
-            .iter()
-            .filter(|(vni, _)| !new_networks.contains_key(*vni));
+        let kept = (networks.iter()).filter(|(vni, _)| !new_networks.contains_key(*vni));
         if !old_networks.is_empty() && share_range(&old_networks, kept.map(|(_, kept)| kept)) {
             return None;
         }
