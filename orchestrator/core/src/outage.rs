@@ -48,24 +48,46 @@ pub(crate) fn is_overdue(
     let Some(outage) = node.outage else {
         return is_down;
     };
-    let (until_down, long) = delays(tx);
-    let waits_long = task.spec.is_stateful() || task.runs_once;
-    let delay = match service.spec.options().host_loss_delay {
-        Some(own) if own < until_down => own,
-        _ if !is_down => return false,
-        Some(own) => own,
-        None if waits_long && !planted::is(Fault::FailOverEarly) => {
-            // Swarm waits for the restart delay, which users raise to keep two writers apart.
-            let restart = task.spec.restart.as_ref().and_then(|policy| policy.delay);
-            long.saturating_add(
-                restart
-                    .unwrap_or_default()
-                    .saturating_sub(RestartPolicy::DEFAULT_DELAY),
-            )
+    let (until_down, _) = delays(tx);
+    match own_delay(tx, service, task) {
+        Some(delay) if is_down || delay < until_down => {
+            alarm.has_elapsed(outage.since, delay, tx.now())
         }
-        None => return true,
-    };
-    alarm.has_elapsed(outage.since, delay, tx.now())
+        Some(_) => false,
+        None => is_down,
+    }
+}
+
+/// How long a task waits for its node. `None` if it only waits until that is down.
+fn own_delay(state: &State, service: &Service, task: &Task) -> Option<Duration> {
+    let waits_long =
+        (task.spec.is_stateful() || task.runs_once) && !planted::is(Fault::FailOverEarly);
+    // Swarm waits for the restart delay, which users raise to keep two writers apart.
+    let restart = task.spec.restart.as_ref().and_then(|policy| policy.delay);
+    let extra = restart
+        .unwrap_or_default()
+        .saturating_sub(RestartPolicy::DEFAULT_DELAY);
+    let long = waits_long.then(|| delays(state).1.saturating_add(extra));
+    service.spec.options().host_loss_delay.or(long)
+}
+
+/// The time from the beginning of one node's outage until it is down. A leader that loses its only
+/// other node may be cut off itself, and waits longer.
+pub(crate) fn until_down(state: &State) -> Duration {
+    let (usual, long) = delays(state);
+    if state.nodes().count() > 2 {
+        usual
+    } else {
+        long
+    }
+}
+
+/// The time from the beginning of one node's outage until this task is overdue.
+pub(crate) fn failover_delay(state: &State, service: &Service, task: &Task) -> Duration {
+    match own_delay(state, service, task) {
+        Some(delay) if delay < delays(state).0 => delay,
+        delay => delay.unwrap_or_default().max(until_down(state)),
+    }
 }
 
 /// Marks the outages that have become long. Returns when the next one will.

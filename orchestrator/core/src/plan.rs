@@ -1,6 +1,7 @@
 //! Predicts what a change would do: runs the real reconciliation on a copy of the state, with
 //! simulated nodes that react at once. Nothing is stored.
 
+pub mod loss;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +15,9 @@ use crate::control::{self, Command, ControlError};
 use crate::dispatch::TaskReport;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
-use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport};
+use crate::objects::operation::{
+    CopyEvent, OperationEvent, OperationKind, Phase, Progress, VolumeReport,
+};
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
 use crate::store::usage::Usage;
@@ -65,6 +68,8 @@ pub struct Forecast {
     pub steps: Vec<Step>,
     /// The state afterwards, in which new tasks count with their expected memory.
     pub usage: Usage,
+    /// Only for [`Plan::Lose`].
+    pub loss: Option<loss::NodeLoss>,
 }
 
 /// Predicts the effects of a change to the state of `usage`.
@@ -76,6 +81,10 @@ pub fn foresee(usage: &Usage, now: Timestamp, plan: Plan) -> Result<Forecast, Co
     let (state, mut usage) = (usage.state(), usage.clone());
     let mut entropy = Entropy::from_seed(0);
     let mut after = state.clone();
+    let lost = match &plan {
+        Plan::Lose(id) => state.node(id),
+        Plan::Drain(_) | Plan::Update(..) | Plan::Rebalance(_) => None,
+    };
     write(&mut after, now, &mut entropy, |tx| begin(tx, plan))?;
     let (mut moment, end) = (now, now + HORIZON);
     for _ in 0..MAX_STEPS {
@@ -85,7 +94,11 @@ pub fn foresee(usage: &Usage, now: Timestamp, plan: Plan) -> Result<Forecast, Co
         let decided = apply(&mut after, outcome.changes)?;
         let obeyed = write(&mut after, moment, &mut entropy, |tx| {
             simulate_nodes(tx);
+            end_backups(tx);
             simulate_copies(tx);
+            if let Some(node) = lost {
+                expire_leases(tx, &node.id);
+            }
             Ok(())
         })?;
         if !decided && !obeyed {
@@ -97,7 +110,8 @@ pub fn foresee(usage: &Usage, now: Timestamp, plan: Plan) -> Result<Forecast, Co
     }
     usage.follow(&after);
     let steps = compare(state, &after);
-    Ok(Forecast { steps, usage })
+    let loss = lost.map(|node| loss::assess(state, &after, node, now));
+    Ok(Forecast { steps, usage, loss })
 }
 
 /// Runs a transaction; returns whether it changed something.
@@ -186,6 +200,34 @@ fn simulate_nodes(tx: &mut Tx<'_>) {
     }
     for (node, reports) in reports {
         control::report_tasks(tx, &node, &reports);
+    }
+}
+
+/// Ends the running backups without a snapshot. Unlike other copies, they replace no task.
+fn end_backups(tx: &mut Tx<'_>) {
+    let backups = tx
+        .operations()
+        .filter(|operation| operation.kind() == OperationKind::Backup);
+    for backup in Vec::from_iter(backups.cloned()) {
+        let (id, phase) = (backup.id.clone(), backup.phase);
+        let event = OperationEvent::Failed(String::new());
+        volume_lifecycle::report(
+            tx,
+            &backup.worker,
+            vec![VolumeReport::Operation { id, phase, event }],
+        );
+    }
+}
+
+/// Stands in for the leader's timer and probes.
+fn expire_leases(tx: &mut Tx<'_>, node: &NodeId) {
+    let owned = tx
+        .volumes_on(node)
+        .filter(|volume| volume.owner() == Some(node));
+    for name in Vec::from_iter(owned.map(|volume| volume.name.clone())) {
+        volume_lifecycle::change_revocation(tx, &name, |revocation| {
+            (revocation.has_expired, revocation.host_answers) = (true, Some(false));
+        });
     }
 }
 

@@ -10,6 +10,7 @@ mod imports;
 mod kept;
 mod laptop;
 mod policy;
+mod protection;
 mod refusals;
 
 use std::fs;

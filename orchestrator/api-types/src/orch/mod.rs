@@ -11,6 +11,7 @@ mod cluster;
 mod failed_logs;
 mod http;
 mod net;
+mod node_loss;
 mod plan;
 mod policy;
 mod problem;
@@ -40,6 +41,7 @@ pub use net::{
     Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,
     ServiceCounters, Tables, Trace,
 };
+pub use node_loss::{ExposedData, LossOutcome, NodeLoss, ServiceLoss};
 pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, StackService, Stuck, Suitability};
 pub use policy::{
     Ban, BanOwner, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned,

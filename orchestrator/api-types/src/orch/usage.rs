@@ -134,4 +134,7 @@ pub struct Forecast {
     pub steps: Vec<PlannedStep>,
     /// The nodes that take tasks, after the change.
     pub nodes: Vec<NodeMemory>,
+    /// Only for the loss of a node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<super::NodeLoss>,
 }

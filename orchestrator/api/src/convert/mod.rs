@@ -27,6 +27,7 @@ pub mod mode;
 pub mod mount;
 pub mod network;
 pub mod node;
+pub mod node_loss;
 mod privileges;
 pub mod problem;
 pub mod registry;

@@ -23,9 +23,9 @@ use serde_json::Value;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
-use crate::convert::https;
 use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
+use crate::convert::{https, node_loss};
 use crate::error::ApiError;
 use crate::handlers::net::ejections;
 use crate::handlers::problems::{self, Target};
@@ -217,6 +217,7 @@ pub async fn plan(
         Ok::<_, orch_core::control::ControlError>(orch::Forecast {
             steps: steps.collect(),
             nodes: open_nodes(&after.usage, Demand::default()),
+            loss: after.loss.map(node_loss::encode),
         })
     });
     let failed = |error: tokio::task::JoinError| {

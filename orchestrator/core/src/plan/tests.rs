@@ -1,7 +1,9 @@
 //! Tests that predictions are right.
 
+use super::loss::Outcome;
 use super::*;
-use crate::fixture::{Bench, service_spec};
+use crate::fixture::faults::with_volume;
+use crate::fixture::{Bench, service_spec, with_labels};
 use crate::objects::service::ServiceMode;
 
 /// Slots with the indexes of the nodes that they have and would have.
@@ -72,4 +74,57 @@ fn plan_shows_all_steps_of_an_update() {
         stuck.iter().any(|step| step.wanted && step.error == reason),
         "{stuck:?}"
     );
+}
+
+fn loss_of(bench: &Bench, node: usize) -> loss::NodeLoss {
+    let forecast = foresee(&bench.usage(), bench.now, Plan::Lose(bench.node(node)));
+    forecast.unwrap().loss.unwrap()
+}
+
+#[test]
+fn loss_has_an_outcome_a_time_and_the_exposed_data_for_each_kind_of_service() {
+    let stateless = || service_spec("app", 3);
+    let stateful = |labels| with_labels(with_volume(stateless(), "v{{.Task.Slot}}"), labels);
+    let replaced = |milliseconds| Outcome::Replaced(Duration::from_millis(milliseconds));
+    let mut global = stateless();
+    global.mode = ServiceMode::Global;
+    for (spec, outcome, volumes) in [
+        (service_spec("app", 0), Outcome::Unaffected, 0),
+        (global, Outcome::Shrinks, 0),
+        (stateless(), replaced(4_000), 0),
+        (stateful(&[]), replaced(21_500), 1),
+        (
+            stateful(&[("orch.host-loss-delay", "1m")]),
+            replaced(61_500),
+            1,
+        ),
+        (
+            stateful(&[("orch.endpoint.primary", "exec:true")]),
+            Outcome::FailsOver,
+            1,
+        ),
+    ] {
+        let mut bench = Bench::with_nodes(3).upgraded();
+        bench.create(spec);
+        bench.simulate_nodes();
+        let impact = &loss_of(&bench, 1).services["app"];
+        assert_eq!((&impact.outcome, impact.data.len()), (&outcome, volumes));
+    }
+}
+
+#[test]
+fn service_waits_for_its_tracked_volume_and_for_the_only_manager() {
+    let mut bench = Bench::with_nodes(3).upgraded();
+    let spec = with_volume(service_spec("db", 3), "v{{.Task.Slot}}");
+    bench.create(with_labels(spec, &[("orch.volumes", "wait")]));
+    bench.simulate_nodes();
+    for (node, cause) in [(0, "quorum"), (1, "volume v")] {
+        let loss = loss_of(&bench, node);
+        let impact = &loss.services["db"];
+        assert_eq!((loss.ends_quorum, impact.remaining), (node == 0, 2));
+        assert!(
+            matches!(&impact.outcome, Outcome::Waits(reason) if reason.contains(cause)),
+            "{impact:?}"
+        );
+    }
 }

@@ -24,8 +24,6 @@ use crate::volume_binding::{Group, unavailability};
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
 /// The share of the time that backups may freeze a task for without a warning.
 const MAX_PAUSE_PERCENT: u32 = 2;
-/// How many times of a schedule are looked at. Its intervals may differ, as over a weekend.
-const SAMPLED_TIMES: usize = 200;
 
 /// The secret with this name, if it describes a repository.
 pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
@@ -84,21 +82,12 @@ pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
     Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
 }
 
-/// The times between a volume's next scheduled backups.
-pub(crate) fn backup_intervals(state: &State, volume: &Volume) -> impl Iterator<Item = Duration> {
-    let timetable = schedule(state, volume).map(|(_, timetable)| timetable);
-    let mut time = volume.backups.plan.as_ref().map(|plan| plan.next_at);
-    let intervals = std::iter::from_fn(move || {
-        let next = next_time(state, timetable.as_ref()?, time?)?;
-        Some(next.since(time.replace(next)?))
-    });
-    intervals.take(SAMPLED_TIMES)
-}
-
 /// Says so if scheduled backups freeze a volume's tasks for too much of the time.
 pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
     let pause = volume.backups.pause?;
-    let interval = backup_intervals(state, volume).next()?;
+    let (_, timetable) = schedule(state, volume)?;
+    let next = volume.backups.plan.as_ref()?.next_at;
+    let interval = next_time(state, &timetable, next)?.since(next);
     (pause > interval / 100 * MAX_PAUSE_PERCENT).then(|| {
         format!(
             "its last backup paused its tasks for {:.1}s, over {MAX_PAUSE_PERCENT}% of the \

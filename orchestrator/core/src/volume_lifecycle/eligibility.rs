@@ -54,7 +54,7 @@ pub(super) fn loss(volume: &Volume, now: Timestamp) -> Option<Loss> {
 }
 
 /// The last backup, unless it is of data that has been replaced since.
-pub(super) fn last_backup(volume: &Volume) -> Option<&Snapshot> {
+pub(crate) fn last_backup(volume: &Volume) -> Option<&Snapshot> {
     let (last, timeline) = (volume.backups.last.as_ref()?, volume.timeline()?);
     let is_origin = matches!(
         &timeline.origin,

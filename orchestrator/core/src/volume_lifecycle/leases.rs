@@ -93,7 +93,7 @@ pub(super) fn confirm(tx: &mut Tx<'_>, node: &NodeId, name: &str, id: &LeaseId) 
     });
 }
 
-pub(super) fn change_revocation(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&mut Revocation)) {
+pub(crate) fn change_revocation(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&mut Revocation)) {
     change(tx, name, |_, volume| {
         if let Some(Lease {
             revocation: Some(revocation),

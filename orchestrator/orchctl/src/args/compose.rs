@@ -125,6 +125,9 @@ pub struct ComposeUp {
     /// Images and dependencies.
     #[command(flatten)]
     pub start: StartFlags,
+    /// Backups and automatic recovery.
+    #[command(flatten)]
+    pub protection: ProtectionFlags,
     /// Build no image, and keep the deployed ones
     #[arg(long, conflicts_with = "build")]
     pub no_build: bool,
@@ -295,4 +298,24 @@ pub struct ComposeRun {
     /// The command.
     #[command(flatten)]
     pub process: Process,
+}
+
+/// The flags of `compose up` that override `x-orch.backup` and `x-orch.recover`.
+#[derive(Debug, Default, Args)]
+pub struct ProtectionFlags {
+    /// Back up all data on this schedule, or "off"; stays until "file" is given
+    #[arg(long, value_name = "SCHEDULE")]
+    pub backup: Option<String>,
+    /// Secret that describes the backup repository
+    #[arg(long, value_name = "SECRET")]
+    pub backup_to: Option<String>,
+    /// Backups to keep, such as hourly=24,daily=7 [default: all]
+    #[arg(long, value_name = "RULES")]
+    pub backup_keep: Option<String>,
+    /// Restore a lost node's data automatically if that loses at most this much, or "off"
+    #[arg(long, value_name = "DURATION")]
+    pub recover_max_loss: Option<String>,
+    /// Time to wait for a lost node before an automatic recovery
+    #[arg(long, value_name = "DURATION")]
+    pub recover_after: Option<String>,
 }

@@ -47,7 +47,7 @@ pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
 pub use address::AddressCommand;
 pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeDown, ComposePull, ComposeRun,
-    ComposeUp, ProjectFlags, Pull, RemovedImages,
+    ComposeUp, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
 };
 pub use compose_deployed::{
     ComposeLogs, ComposePort, ComposePs, ComposeRm, DeployedCommand, Process, Scale, StopTimeout,

@@ -21,6 +21,7 @@ mod nested;
 mod network;
 pub mod outline;
 mod placement;
+pub mod protection;
 mod proxies;
 mod recall;
 pub mod remembered;
@@ -82,6 +83,8 @@ pub struct Project {
     unmounted_moves: BTreeMap<PathBuf, PathBuf>,
     /// The directories and subpaths that `x-orch.moved` has led to.
     moved_subpaths: BTreeSet<(PathBuf, PathBuf)>,
+    /// What `x-orch.backup` and `x-orch.recover` say.
+    protection: BTreeMap<protection::Setting, String>,
     /// The top-level `networks`, `volumes`, `secrets` and `configs`.
     sections: Map<String, Value>,
     warnings: Vec<String>,
@@ -117,6 +120,7 @@ pub struct Service {
     is_behind_proxy: bool,
     /// `volumes_from`: services, and whether their mounts become read-only.
     inherits: Vec<(String, bool)>,
+    opt_out: protection::OptOut,
     warnings: Vec<String>,
     /// Why it cannot run on a cluster.
     refusals: Vec<String>,
@@ -178,6 +182,7 @@ impl Project {
             services: BTreeMap::new(),
             directories: BTreeMap::new(),
             unmounted_moves: BTreeMap::new(),
+            protection: BTreeMap::new(),
             sections: Map::new(),
             moved_subpaths: BTreeSet::new(),
             warnings: Vec::new(),
@@ -258,7 +263,7 @@ impl Project {
     /// The stack file for these services.
     pub fn stack(&self, selected: &BTreeSet<String>, plan: &Plan) -> Result<Document> {
         let mut root = Value::Object(self.sections.clone());
-        let placements = self.placements(plan);
+        let (placements, coverage) = (self.placements(plan), self.coverage(plan));
         for (name, service) in self
             .services
             .iter()
@@ -288,6 +293,7 @@ impl Project {
             placements[name].write(&mut keys["deploy"]);
             self.write_routes(name, plan, &mut keys);
             volumes::move_by_default(&mut keys);
+            coverage.write_labels(name, &mut keys);
             ensure!(
                 key == *name || !self.services.contains_key(&key),
                 "services {name} and {key} would have the same name on a cluster: rename one"

@@ -66,11 +66,10 @@ impl Service {
         let as_written = written
             .and_then(|service| service.get("volumes"))
             .map_or(&[][..], Node::items);
-        if written
-            .into_iter()
-            .chain(as_written)
-            .any(|node| node.get(EXTENSION).is_some())
-        {
+        if let Some(extension) = written.and_then(|service| service.get(EXTENSION)) {
+            self.read_opt_out(extension);
+        }
+        if as_written.iter().any(|node| node.get(EXTENSION).is_some()) {
             self.refusals
                 .push(format!("{EXTENSION} belongs at the top level of the file"));
         }
@@ -303,13 +302,18 @@ impl Project {
             let kind = match key.as_str() {
                 "files" => Kind::Files,
                 "data" => Kind::Data,
+                "backup" | "recover" => {
+                    self.read_protection(key, paths);
+                    continue;
+                }
                 "moved" => {
                     self.read_moves(paths)?;
                     continue;
                 }
                 _ => {
                     self.refusals.push(format!(
-                        "{EXTENSION}.{key} is not a known key: use \"files\", \"data\" or \"moved\""
+                        "{EXTENSION}.{key} is not a known key: use \"files\", \"data\", \
+                         \"moved\", \"backup\" or \"recover\""
                     ));
                     continue;
                 }

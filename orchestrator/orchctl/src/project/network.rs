@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{MAX_NAME, NO_NETWORK, Project, Service, entries, items, push, stack_key, take, text};
 
 /// The name of the host's network in the stack file.
-const HOST_NETWORK: &str = "orch-host";
+pub(super) const HOST_NETWORK: &str = "orch-host";
 /// The driver options that an overlay network understands.
 const OVERLAY_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "encrypted"];
 /// The driver option that only names a bridge's device.

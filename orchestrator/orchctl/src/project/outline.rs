@@ -88,25 +88,27 @@ pub fn lines(
     bound: &BTreeMap<&String, String>,
     home: &str,
 ) -> Vec<String> {
-    let (mut free, mut tied, mut unsaved) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut free, mut tied) = (Vec::new(), Vec::new());
     for (name, ties) in services {
         match (bound.get(&(*name).to_owned()), ties.cause()) {
             (Some(cause), _) => tied.push(format!("{name} is kept on node {home}, for {cause}")),
             (None, Some(cause)) => tied.push(format!("{name} is placed by {cause}")),
             (None, None) => free.push(*name),
         }
-        unsaved.extend(ties.data.iter().copied().filter(|_| !ties.has_backup));
     }
-    let list = |title: &str, names: Vec<&str>| {
-        (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
-    };
-    let unsaved = list(
-        "Without a backup (see the label orch.volumes.backup)",
-        Vec::from_iter(unsaved),
-    );
-    list("Can run on any node", free)
+    list("Can run on any node", &free)
         .into_iter()
         .chain(tied)
-        .chain(unsaved)
         .collect()
+}
+
+/// A line with the data of these services that has no backup.
+pub fn unsaved(services: &BTreeMap<&str, Ties<'_>>) -> Option<String> {
+    let without = services.values().filter(|ties| !ties.has_backup);
+    let names = BTreeSet::from_iter(without.flat_map(|ties| ties.data.iter().copied()));
+    list("Without a backup (see up --backup)", &Vec::from_iter(names))
+}
+
+fn list(title: &str, names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
 }

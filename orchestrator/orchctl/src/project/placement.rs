@@ -43,6 +43,18 @@ pub(super) struct Placement {
 }
 
 impl Placement {
+    pub(super) fn is_with(&self, other: &Self) -> bool {
+        self.group.is_some() && self.group == other.group
+    }
+
+    pub(super) fn names_one_node(&self) -> bool {
+        let mut equations = self
+            .constraints
+            .iter()
+            .filter_map(|text| text.split_once("=="));
+        equations.any(|(key, _)| ["node.id", "node.hostname"].contains(&key.trim()))
+    }
+
     pub(super) fn write(&self, deploy: &mut Value) {
         for constraint in &self.constraints {
             push(&mut deploy["placement"]["constraints"], constraint.as_str());

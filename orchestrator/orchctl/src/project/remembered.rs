@@ -1,7 +1,8 @@
 //! Settings that a flag of `compose up` gives, and that stay until a flag removes them.
 //!
-//! Each is a label of the services that were deployed with it, so it holds for every checkout and
-//! ends with `down`. A flag changes only the services that its command deploys.
+//! Each is a label of the services that were deployed with it, so it holds for every checkout.
+//! A flag changes only the services that its command deploys. It ends with `down`, unless that
+//! records it, as it does those of [`super::protection`].
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::{Project, Service};
 /// The value of such a flag that forgets it, so that the project's files decide again.
 pub const FILE: &str = "file";
 
-fn label_of(flag: &str) -> String {
+pub(super) fn label_of(flag: &str) -> String {
     format!("orchctl.compose.flag.{flag}")
 }
 

@@ -26,14 +26,18 @@ pub const GENERATION: &str = "orchctl.compose.generation";
 pub(super) fn move_by_default(keys: &mut Value) {
     let has_volume = items(&keys["volumes"]).any(|mount| mount["type"] == "volume");
     let deploy = &mut keys["deploy"];
-    let configs = ["update_config", "rollback_config"];
-    let starts_first = configs
-        .iter()
-        .any(|config| deploy[config]["order"] == "start-first");
     let is_global = text(&deploy["mode"]).starts_with("global");
-    if has_volume && !starts_first && !is_global && deploy["labels"][POLICY].is_null() {
+    if has_volume && !starts_first(deploy) && !is_global && deploy["labels"][POLICY].is_null() {
         deploy["labels"][POLICY] = json!("move");
     }
+}
+
+/// Whether an update or a rollback runs two tasks in one slot.
+pub(super) fn starts_first(deploy: &Value) -> bool {
+    let configs = ["update_config", "rollback_config"];
+    configs
+        .iter()
+        .any(|config| deploy[config]["order"] == "start-first")
 }
 
 /// A part of a volume's name for a path: readable, and different for different paths.

@@ -226,3 +226,12 @@ fn worker_knows_when_its_backup_began() {
     let began_at = assigned.unwrap().operations[&stored.id].meta.created_at;
     assert_eq!(began_at, stored.meta.created_at);
 }
+
+#[test]
+fn running_backup_is_no_step_of_a_plan() {
+    let (mut bench, _) = with_backups(&[]);
+    bench.run_for(HOUR);
+    let plan = crate::plan::Plan::Lose(bench.node(2));
+    let forecast = crate::plan::foresee(&bench.usage(), bench.now, plan);
+    assert_eq!(forecast.unwrap().steps, []);
+}

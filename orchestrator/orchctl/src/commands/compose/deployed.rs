@@ -67,10 +67,12 @@ pub async fn read(cluster: &Cluster, project: &Project) -> Result<Deployed> {
         .await?
         .into_iter()
         .filter(is_available);
+    let (removed, flags) = removed::read(&cluster.client, &project.name).await?;
     let mut deployed = Deployed {
         archives: stored.map(|artifact| artifact.id).collect(),
         adopted: host::ever_adopted(&cluster.client, &project.name).await?,
-        removed: removed::mounts(&cluster.client, &project.name).await?,
+        removed,
+        flags,
         services: services
             .map(|(name, service)| (name, service.spec))
             .collect(),

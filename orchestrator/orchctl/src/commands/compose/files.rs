@@ -16,6 +16,7 @@ use super::notices::Notice;
 use crate::client::Client;
 use crate::commands::image;
 use crate::project::directory::{Directory, Facts, Mode, Shipment, Version, shown};
+use crate::project::protection::FormerFlags;
 use crate::project::{FormerMounts, Local, Project, Surroundings, normalized};
 use crate::{input, output};
 
@@ -28,6 +29,8 @@ pub struct Deployed {
     pub mounted: BTreeSet<(String, String)>,
     /// What its services mounted before `down`.
     pub removed: FormerMounts,
+    /// Their flags for backups and recovery at that time.
+    pub flags: FormerFlags,
     /// The anonymous volumes that it has ever taken over from Compose, each with its service.
     pub adopted: BTreeMap<String, String>,
     /// The archives that some node has.

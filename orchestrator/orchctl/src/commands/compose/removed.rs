@@ -8,6 +8,7 @@ use orch_api_types::orch::StackVolumes;
 use orch_api_types::{Mount, ServiceSpec};
 use orch_common::labels::placement::GROUP;
 use orch_common::labels::volumes::POLICY;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::host::REPORT_TIMEOUT;
@@ -17,11 +18,14 @@ use crate::commands::stack::started::tasks;
 use crate::model::Service;
 use crate::output;
 use crate::project::directory::{Mode, Shipment};
+use crate::project::protection::{FormerFlags, flags_of};
 use crate::project::{FormerMounts, ONE_OFF, PROJECT, cluster_name};
 use crate::stack::NAMESPACE;
 
 /// Label of a config: [`FormerMounts`] as JSON. The config outlives `down`, as the data does.
 const MOUNTS: &str = "orchctl.compose.mounts";
+/// Label of the same config: [`FormerFlags`] as JSON.
+const FLAGS: &str = "orchctl.compose.flags";
 
 async fn record(client: &Client, project: &str) -> Result<Option<Value>> {
     let filters = json!({"label": [format!("{PROJECT}={project}"), MOUNTS]}).to_string();
@@ -29,16 +33,20 @@ async fn record(client: &Client, project: &str) -> Result<Option<Value>> {
     Ok(listed.json::<Vec<Value>>().await?.pop())
 }
 
-fn mounts_in(record: Option<&Value>) -> FormerMounts {
-    let label = record.and_then(|record| record["Spec"]["Labels"][MOUNTS].as_str());
+fn parse<T: DeserializeOwned + Default>(record: Option<&Value>, key: &str) -> T {
+    let label = record.and_then(|record| record["Spec"]["Labels"][key].as_str());
     label
         .and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default()
 }
 
-/// The directories that the project's services had when they were last removed.
-pub async fn mounts(client: &Client, project: &str) -> Result<FormerMounts> {
-    Ok(mounts_in(record(client, project).await?.as_ref()))
+/// The directories and flags that the project's services had when they were last removed.
+pub async fn read(client: &Client, project: &str) -> Result<(FormerMounts, FormerFlags)> {
+    let record = record(client, project).await?;
+    Ok((
+        parse(record.as_ref(), MOUNTS),
+        parse(record.as_ref(), FLAGS),
+    ))
 }
 
 /// Records the directories of services that are about to be removed.
@@ -47,14 +55,16 @@ pub async fn remember(client: &Client, project: &str, services: &BTreeMap<String
     if let Err(error) = store(client, project, services).await {
         output::diagnostic(&format!(
             "Cannot record the mounts of {project}, so \"up\" may not notice a renamed data \
-             directory: {error}"
+             directory, and needs its backup flags again: {error}"
         ));
     }
 }
 
 async fn store(client: &Client, project: &str, services: &BTreeMap<String, Service>) -> Result<()> {
     let record = record(client, project).await?;
-    let before = mounts_in(record.as_ref());
+    let before: FormerMounts = parse(record.as_ref(), MOUNTS);
+    let flags_before: FormerFlags = parse(record.as_ref(), FLAGS);
+    let flags = with_flags_of(services, flags_before.clone());
     let mut all = before.clone();
     for (name, service) in services {
         let mut mounts = data_mounts(&service.spec);
@@ -80,11 +90,12 @@ async fn store(client: &Client, project: &str, services: &BTreeMap<String, Servi
         .values()
         .flatten()
         .any(|mount| Shipment::of(mount).is_some());
-    if all == before || (record.is_none() && !has_directories) {
+    if flags == flags_before && (all == before || (record.is_none() && !has_directories)) {
         return Ok(());
     }
     let mounts = serde_json::to_string(&all)?;
-    let labels = json!({NAMESPACE: project, PROJECT: project, KEPT: "", MOUNTS: mounts});
+    let mut labels = json!({NAMESPACE: project, PROJECT: project, KEPT: "", MOUNTS: mounts});
+    labels[FLAGS] = json!(serde_json::to_string(&flags)?);
     let spec =
         json!({"Name": cluster_name(project, "orchctl-mounts"), "Labels": labels, "Data": "Cg=="});
     let call = match &record {
@@ -97,6 +108,19 @@ async fn store(client: &Client, project: &str, services: &BTreeMap<String, Servi
         None => client.post("/configs/create"),
     };
     Ok(call.body(&spec)?.done().await?)
+}
+
+/// A service without flags is listed too, so that it does not get those of the others.
+fn with_flags_of(services: &BTreeMap<String, Service>, mut all: FormerFlags) -> FormerFlags {
+    for (name, service) in services {
+        if !service.spec.labels.contains_key(ONE_OFF) {
+            all.insert(name.clone(), flags_of(&service.spec));
+        }
+    }
+    if all.values().all(BTreeMap::is_empty) {
+        all.clear();
+    }
+    all
 }
 
 /// Without driver options, which may have passwords: viewers can read labels.

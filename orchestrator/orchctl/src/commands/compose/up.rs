@@ -23,6 +23,7 @@ use crate::commands::{http, image, stack::remove_one, warn};
 use crate::output;
 use crate::project::directory::{Mode, shown};
 use crate::project::outline::{self, Ties};
+use crate::project::protection::Setting;
 use crate::project::{PinnedImage, Plan, Project, cluster_name, data_apart};
 use crate::stack::Stack;
 
@@ -158,6 +159,7 @@ impl<'a> Survey<'a> {
         problems.note(project.check(selected));
         problems.note(attached::Ending::of(project, args));
         let deployed = read_between_imports(cluster, project, problems).await?;
+        project.set_protection_flags(&args.protection, &deployed.services, &deployed.flags);
         problems.extend(deployed.missing_volumes(project));
         set_branch_flags(project, args, &deployed);
         let undefined = undefined_services(tool, project, &deployed)?;
@@ -257,6 +259,7 @@ impl Prepared {
         }
         let directories = project.directories_of(&selected);
         let mut outline = changed_outline((&project, &stack), &plan, &deployed, home.as_ref());
+        outline.extend(project.coverage(&plan).gaps(&selected));
         outline.extend(empty_volumes(&selected, &plan, &deployed));
         Ok(Self {
             project,
@@ -431,7 +434,9 @@ fn changed_outline(
         return Vec::new();
     }
     let node = home.map_or("", |home| &home.node.description.hostname);
-    outline::lines(&services, &project.bound_to_host(plan), node)
+    let mut lines = outline::lines(&services, &project.bound_to_host(plan), node);
+    lines.extend(outline::unsaved(&services).filter(|_| !project.has_setting(Setting::Schedule)));
+    lines
 }
 
 async fn choose_home(

@@ -60,12 +60,23 @@ enum Response {
 
 async fn ask(client: &Client, format: Option<&str>, plan: &Value) -> Result<()> {
     let call = client.post("/orch/plan").query("memory", "true");
-    let (steps, nodes) = match call.body(plan)?.json().await? {
-        Response::Steps(steps) => (steps, Vec::new()),
-        Response::Forecast(Forecast { steps, nodes }) => (steps, nodes),
+    let forecast = match call.body(plan)?.json().await? {
+        Response::Steps(steps) => Forecast {
+            steps,
+            ..Forecast::default()
+        },
+        Response::Forecast(forecast) => forecast,
     };
     if let Some(format) = format {
-        return print_value(&Forecast { steps, nodes }, format);
+        return print_value(&forecast, format);
+    }
+    let Forecast { steps, nodes, loss } = forecast;
+    if let Some(loss) = loss.filter(|loss| loss.ends_quorum || !loss.services.is_empty()) {
+        output::report(&view::node_loss(&loss))?;
+        if loss.ends_quorum || steps.is_empty() {
+            return Ok(());
+        }
+        output::line("")?;
     }
     output::report(&view::steps(&steps))?;
     if !steps.is_empty() {

@@ -212,8 +212,11 @@ fn outline_names_free_and_tied_services_and_data_without_a_backup() {
         "Can run on any node: web",
         "db is placed by volumes: ./up, p_a",
         "log is kept on node n1, for the host path /srv/log",
-        "Without a backup (see the label orch.volumes.backup): ./up, p_a",
     ];
+    assert_eq!(
+        outline::unsaved(&ties).unwrap(),
+        "Without a backup (see up --backup): ./up, p_a"
+    );
     assert_eq!(
         outline::lines(&ties, &project.bound_to_host(&Plan::default()), "n1"),
         expected

@@ -11,6 +11,7 @@ mod branch;
 mod compose_habits;
 mod kept_data;
 mod nested;
+mod protection;
 mod routes;
 
 fn version(number: u8) -> Version {

@@ -1,5 +1,6 @@
 //! Services, stacks and their tasks.
 
+pub(super) mod node_loss;
 pub(super) mod plan;
 pub(super) mod project;
 pub(super) mod schedule;
