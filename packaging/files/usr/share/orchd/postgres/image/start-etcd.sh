@@ -3,8 +3,10 @@ name=$(hostname)
 state=new
 export ETCDCTL_ENDPOINTS=etcd-1:2379,etcd-2:2379,etcd-3:2379
 
-# A member that has lost its volume has forgotten its votes, and must join as a new one.
-if [ ! -d /data/etcd/member/wal ] && members=$(etcdctl --command-timeout 3s member list); then
+# A member that has lost its volume has forgotten its votes, and must join as a new one. One of
+# the first three that is only late is listed with its name, but without a client URL.
+if [ ! -d /data/etcd/member/wal ] && members=$(etcdctl --command-timeout 3s member list) &&
+    ! echo "$members" | grep -q ", $name, http://$name:2380, ,"; then
     state=existing
     former=$(echo "$members" | grep "//$name:2379" | cut -d, -f1)
     [ -z "$former" ] || etcdctl member remove "$former"
