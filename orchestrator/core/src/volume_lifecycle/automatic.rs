@@ -14,11 +14,17 @@ use crate::volume_binding::Group;
 const URGENCY: u32 = 12;
 
 pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
-    let Some(revocation) = tx.volume(name).and_then(|volume| volume.revocation()) else {
+    if tx
+        .volume(name)
+        .is_none_or(|volume| volume.revocation().is_none())
+    {
         return;
-    };
-    let failures = revocation.failures.clone();
+    }
+    // All volumes of a group must come to the same status, or they would take turns to write it.
     let group = Group::of(tx, [name]);
+    let failures = group
+        .volumes()
+        .find_map(|volume| volume.revocation()?.failures.clone());
     let status = match attempt(tx, &group, failures.as_ref(), alarm) {
         Ok(()) => "automatic recovery is restoring its last backup".to_owned(),
         Err(reason) => format!("automatic recovery waits: {reason}"),

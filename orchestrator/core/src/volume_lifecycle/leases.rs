@@ -69,6 +69,7 @@ fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -
     let mut lease = known.cloned().unwrap_or_else(|| Lease {
         id: LeaseId::from_random(tx.random()),
         copy: current.id.clone(),
+        holder: current.place.node.clone(),
         members: group.users().clone(),
         terms,
         is_enforced: planted::is(Fault::AssumeLeaseEnforced),

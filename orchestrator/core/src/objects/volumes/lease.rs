@@ -21,10 +21,12 @@ pub struct VolumeUser {
 /// The right of a volume's tasks to send packets. Its renewals are not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Changes with the copy, the members and the length.
+    /// Changes with the copy, the holder, the members and the length.
     pub id: LeaseId,
-    /// The copy whose node holds it.
+    /// The copy that its tasks write to.
     pub copy: CopyId,
+    /// The node with that copy.
+    pub holder: NodeId,
     /// The replicas of the volume's group.
     pub members: BTreeSet<VolumeUser>,
     /// The most cautious options of their services.

@@ -249,7 +249,9 @@ impl Volume {
     /// The lease of the current copy.
     pub fn current_lease(&self) -> Option<&Lease> {
         let current = self.current.as_ref()?;
-        self.lease.as_ref().filter(|lease| lease.copy == current.id)
+        self.lease
+            .as_ref()
+            .filter(|lease| lease.copy == current.id && lease.holder == current.place.node)
     }
 
     /// The revocation of that lease.
