@@ -19,7 +19,8 @@ fn protected_project_recovers_as_planned_and_its_flags_outlive_down() -> Result<
         let (operator, project) = (Operator { stage, manager }, project(manager, "protected")?);
         let typed = |script: &str| stage.typed(manager, &project, script);
         let repository = manager.state().join("repository");
-        contains(&typed("! orchctl compose up -d 2>&1")?, &["secret offsite"])?;
+        let refusals = typed("! orchctl compose up -d --recover-max-loss 1m 2>&1")?;
+        contains(&refusals, &["secret create offsite", "must be longer than"])?;
         operator.add_repository(&repository.to_string_lossy(), "")?;
         let set = "for node in n1 n3; do orchctl node update $node --availability";
         operator.run(&format!("{set} pause; done"))?;

@@ -19,6 +19,11 @@ pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlErr
     validate::service_spec(spec)?;
     validate::schedule(spec)?;
     let existing = state.service_by_name(&spec.name);
+    super::volume_lifecycle::check_volume_labels(
+        state,
+        existing.map(|service| &service.spec),
+        spec,
+    )?;
     allocate::check_ports(state, existing.map(|service| &service.id), spec)?;
     http::routes::check(state, spec)?;
     check_platform(state, &spec.task.container)?;

@@ -299,14 +299,27 @@ pub(super) fn check_volume_options(
     spec: &ServiceSpec,
 ) -> Result<(), ControlError> {
     let options = &spec.options().volumes;
-    let is_tracked = options.has_backups() || options.policy.is_some_and(|of| of != Policy::Prefer);
-    let obstacle = volume_lifecycle::obstacle(spec).filter(|_| is_tracked);
-    let obstacle = obstacle.map(|what| format!("{POLICY} and backups cannot be used with {what}"));
+    check_volume_labels(state, old, spec)?;
     let repository = &options.method.repository;
     let is_known = |old: &ServiceSpec| old.options().volumes.method.repository == *repository;
     let is_new = options.has_backups() && !old.is_some_and(is_known);
     let secret = is_new.then(|| volume_lifecycle::find_repository(state, repository).err());
-    let refusal = options.conflict().or(obstacle).or(secret.flatten());
+    secret
+        .flatten()
+        .map_or(Ok(()), |reason| Err(ControlError::invalid(reason)))
+}
+
+/// The same without the secret, which a deployment may be about to create.
+pub(super) fn check_volume_labels(
+    state: &State,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
+    let options = &spec.options().volumes;
+    let is_tracked = options.has_backups() || options.policy.is_some_and(|of| of != Policy::Prefer);
+    let obstacle = volume_lifecycle::obstacle(spec).filter(|_| is_tracked);
+    let obstacle = obstacle.map(|what| format!("{POLICY} and backups cannot be used with {what}"));
+    let refusal = options.conflict().or(obstacle);
     match refusal.or_else(|| super::recovery::refusal(state, old, spec)) {
         Some(reason) => Err(ControlError::invalid(reason)),
         None => Ok(()),

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use anyhow::{Result, anyhow};
 use orch_api_types::ServiceSpec;
+use orch_common::labels::volumes::REPOSITORY;
 use orch_content::Digest;
 
 use super::Cluster;
@@ -165,6 +166,24 @@ async fn lacking(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<
     }
     problems.note(resources::check_encryption(client, stack).await);
     let deployed = objects(client, "/services", &project.name).await?;
+    // As for the manager, a secret that was removed blocks no other change.
+    let repositories = stack.services.iter().filter_map(|service| {
+        let (name, old) = (
+            service.spec.labels.get(REPOSITORY)?,
+            deployed.get(&service.name),
+        );
+        let is_new = old.is_none_or(|old| old["Spec"]["Labels"][REPOSITORY] != name.as_str());
+        is_new.then(|| name.trim())
+    });
+    for name in BTreeSet::from_iter(repositories) {
+        let is_declared = stack.secrets.iter().any(|secret| secret.name == name);
+        if !is_declared && resources::find(client, "/secrets", name).await?.is_none() {
+            problems.extend([format!(
+                "secret {name}, which describes the backup repository, does not exist: run \
+                 \"orchctl secret create {name} FILE\""
+            )]);
+        }
+    }
     let changes = remade::refusals(&stack.services, &deployed)?;
     problems.extend(changes.iter().map(|fault| &fault.words));
     Ok(problems.0)
