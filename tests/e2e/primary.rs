@@ -1,6 +1,7 @@
 //! Clients follow the task that passes `orch.endpoint.primary`. Real databases are in `heavy`.
 
 use anyhow::{Context, Result};
+use orch_lab::isolation::REPORT;
 use orch_lab::lab::{self, CLIENT, Daemon, host};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
@@ -25,6 +26,11 @@ pub fn primary(stage: &Stage, service: &str, old: Option<&Task>) -> Result<Task>
         });
         found.with_context(|| why.to_string())
     })
+}
+
+#[expect(clippy::print_stdout, reason = "the times are a result of the test")]
+pub fn report(times: &str) {
+    println!("{REPORT}{times}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use crate::harness::in_lab_with_faults;
-use crate::primary::primary;
+use crate::primary::{primary, report};
 
 const DB: &str = "postgres_db";
 
@@ -93,10 +93,7 @@ fn packaged_postgres_loses_no_row_during_maintenance() -> Result<()> {
             "{} primaries in one update",
             writes.len()
         );
-        scene.stage.holds(
-            &format!("rolling update: longest pause {pause:.1} s"),
-            Ok(()),
-        )?;
+        report(&format!("rolling update: longest pause {pause:.1} s"));
         contains(
             &scene.run("orchctl compose down -v")?,
             &["Removed volume postgres_db-3"],
@@ -200,7 +197,8 @@ impl Scene<'_> {
             after("connected")?,
             after("written")?
         );
-        self.stage.holds(&times, Ok(node))
+        report(&times);
+        Ok(node)
     }
 
     /// Waits until all members are back, and checks the rows. Returns the primary.

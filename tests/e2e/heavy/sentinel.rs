@@ -9,7 +9,7 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use crate::harness::in_lab_with_faults;
-use crate::primary::primary;
+use crate::primary::{primary, report};
 
 const SERVICE: &str = "cache_redis";
 const SENTINEL: &str = "redis-cli -p 26379 sentinel";
@@ -39,10 +39,7 @@ fn clients_follow_the_master_that_sentinel_elects() -> Result<()> {
         links::cut(&node)?;
         let third = primary(stage, SERVICE, Some(&second))?;
         will_reply(stage, "set cut yes", "OK")?;
-        stage.holds(
-            &format!("cut: first write after {:.1?}", began.elapsed()),
-            Ok(()),
-        )?;
+        report(&format!("cut: first write after {:.1?}", began.elapsed()));
         links::heal(&node)?;
         settle(stage)?;
         ensure!(primary(stage, SERVICE, None)?.id == third.id);
