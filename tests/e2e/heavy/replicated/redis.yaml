@@ -14,7 +14,7 @@ services:
           [ -z "$$master" ] || break
         done
         until [ -n "$$master" ]; do master=$$(ping -c1 redis-1 | sed -n '1s/[^(]*(\([^)]*\).*/\1/p'); done
-        [ $$master = $$(hostname -i) ] || follow="--replicaof $$master 6379"
+        hostname -i | grep -qwF $$master || follow="--replicaof $$master 6379"
         cat >/tmp/sentinel.conf <<END
         sentinel monitor main $$master 6379 2
         sentinel down-after-milliseconds main 5000
