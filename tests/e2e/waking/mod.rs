@@ -12,7 +12,7 @@ use crate::volumes::Operator;
 
 /// Responds with the number of its requests, which PostgreSQL counts.
 pub const VISIT: &str = "/cgi-bin/visit";
-const FLOATING: &str = "192.168.205.200";
+const FLOATING: &str = "192.168.205.150";
 
 /// A web server with a connection pool, a migration, and PostgreSQL.
 pub fn shop(stage: &Stage) -> Result<Project> {
