@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result, ensure};
 use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Host, links};
-use orch_lab::story::stage::SOON;
+use orch_lab::story::stage::{SOON, contains};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait;
 
@@ -77,7 +77,9 @@ fn cut_off_owner_acknowledges_nothing_after_an_automatic_recovery() -> Result<()
         lab::start(owner, Daemon::Orchd)?;
         operator
             .stage
-            .orchctl_until(owner, "net ls", "the data plane is open", |_| Ok(()))?;
+            .orchctl_until(owner, "net ls", "the data plane is open", |maps| {
+                contains(maps, &["ATTACHMENTS"])
+            })?;
         ensure!(
             client.write(owner).is_err(),
             "a restart has lifted the fence"
