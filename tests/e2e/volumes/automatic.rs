@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
+use orch_lab::isolation::REPORT;
 use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Host, links};
 use orch_lab::story::stage::{SOON, contains};
@@ -144,7 +145,7 @@ fn cut_off(operator: &Operator<'_>, local: &mut Client, owner: Host) -> Result<(
         &["was recovered from a backup", "may be lost"],
     )?;
     println!(
-        "first write {:.1?} after the cut, with a lease of {LEASE:?}",
+        "{REPORT}first write {:.1?} after the cut, with a lease of {LEASE:?}",
         downtime?
     );
     ensure!(
