@@ -135,7 +135,7 @@ fn lowest_role(route: &Route) -> Role {
     if is(&format!(
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
     )) || is(
-        "GET /orch/(ready|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)",
+        "GET /orch/(ready|sleep|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)",
     ) {
         Role::Viewer
     } else if is(".* /orch/bans.*") {

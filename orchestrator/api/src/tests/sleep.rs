@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::roles::{Client, enabled};
+use super::encryption::upgraded_host;
+use super::roles::{Client, with_remote_api};
 
 #[tokio::test]
 async fn only_its_deployers_wake_a_stack_or_forward_to_it() {
-    let (host, api) = enabled().await;
+    let (host, api) = with_remote_api(upgraded_host().await).await;
     for (stack, name, network) in [
         ("shop", "web", "ingress"),
         ("shop-a", "web", "ingress"),

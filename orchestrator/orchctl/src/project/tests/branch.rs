@@ -44,7 +44,8 @@ fn flags_stay_until_a_flag_removes_them() {
 
 #[test]
 fn only_branches_are_warned_about_what_they_share() {
-    let services = json!({"web": {"build": {}, "volumes": mounts(&["a", "/data", "/etc/ssl:ro"])}});
+    let mut services = json!({"web": mounts(&["a", "/data", "/etc/ssl:ro"])});
+    services["web"]["build"] = json!({});
     let shared = |ports| {
         let mut project = project(&services, &json!({})).unwrap();
         project.set_branch_flags(None, ports, &Specs::new());
