@@ -19,7 +19,7 @@ pub struct SleepGroup {
     pub phase: SleepPhase,
     /// When the phase began. A deployment begins it again.
     pub since: Timestamp,
-    /// Identifies that beginning in nodes' reports. Random, because versions repeat after a restore.
+    /// Identifies that beginning in nodes' reports. Random, as versions repeat after a restore.
     pub epoch: u64,
     /// The last outside client, at most a minute out of date.
     pub client: Option<Client>,

@@ -1,3 +1,5 @@
+//! What a node decides about held packets and open connections.
+
 use std::net::IpAddr;
 
 use super::*;
