@@ -51,6 +51,8 @@ pub(super) struct Record {
     /// While it wakes: since when all its tasks serve. While it is queued: since when no other
     /// group can make room.
     pub unchanged_since: Option<Timestamp>,
+    /// When it was last found unable to leave the queue.
+    pub tried_at: Option<Timestamp>,
     pub nodes: BTreeMap<NodeId, Activity>,
 }
 

@@ -21,9 +21,17 @@ pub fn needed_memory(state: &State, group: &str) -> u64 {
     sizes.fold(0, u64::saturating_add)
 }
 
-/// The nodes that lack memory for a group. The real scheduler places it in a dry run, so that
-/// volumes and constraints count.
-pub(super) fn full_nodes(tx: &Tx<'_>, group: &str) -> BTreeSet<NodeId> {
+/// Where a group would run if it woke now.
+#[derive(Debug, Default)]
+pub(super) struct Footprint {
+    /// The nodes of its tasks.
+    pub nodes: BTreeSet<NodeId>,
+    /// The nodes on which free memory would help it. Empty if it fits.
+    pub full: BTreeSet<NodeId>,
+}
+
+/// The real scheduler places the group in a dry run, so that volumes and constraints count.
+pub(super) fn footprint(tx: &Tx<'_>, group: &str) -> Footprint {
     let (mut usage, mut entropy) = (tx.usage(), Entropy::from_seed(0));
     let mut trial = Tx::new(tx, tx.now(), &mut entropy);
     begin_phase(&mut trial, group, SleepPhase::Waking, None);
@@ -32,20 +40,26 @@ pub(super) fn full_nodes(tx: &Tx<'_>, group: &str) -> BTreeSet<NodeId> {
         .map(|service| Unit::Service(service.id.clone()));
     let after = reconcile::dry_run((&trial, &usage), &Scope::Only(units.collect()), tx.now());
     usage.follow(&after);
-    let mut full = BTreeSet::new();
+    let mut footprint = Footprint::default();
     for task in after
         .sleeper_tasks(group)
         .filter(|task| tx.task(&task.id).is_none())
     {
         let reserved = task.spec.resources.reservations.memory_bytes.cast_signed();
-        let nodes = after.nodes().filter(|node| {
+        let own = task.node.as_ref().and_then(|id| after.node(id));
+        footprint.nodes.extend(task.node.clone());
+        if own.is_some_and(|own| usage.memory(own).fit(Demand::default()) == Fit::Good) {
+            continue;
+        }
+        let runs_anywhere = !task.spec.is_stateful() && task.spec.placement.constraints.is_empty();
+        let full = after.nodes().filter(|node| {
             let memory = usage.memory(node);
-            match &task.node {
-                Some(own) => *own == node.id && memory.fit(Demand::default()) != Fit::Good,
+            match own {
+                Some(own) => own.id == node.id || (runs_anywhere && node.is_open()),
                 None => node.is_open() && reserved > (memory.total - memory.demand.reserved).max(0),
             }
         });
-        full.extend(nodes.map(|node| node.id.clone()));
+        footprint.full.extend(full.map(|node| node.id.clone()));
     }
-    full
+    footprint
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::activity::Record;
-use super::memory::{full_nodes, needed_memory};
-use super::{WAKE_TIMEOUT, unready_service};
+use super::memory::{Footprint, footprint, needed_memory};
+use super::{TICK, WAKE_TIMEOUT, unready_service};
 use crate::control::begin_phase;
 use crate::ids::NodeId;
 use crate::objects::{Service, SleepGroup, SleepPhase};
@@ -20,6 +20,8 @@ const MAX_STARTING: usize = 4;
 const TURN: Duration = Duration::from_secs(30);
 /// How long a group waits for the clients of others to leave.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+/// Once a group has waited this long, later ones no longer overtake it on its nodes.
+const SENIORITY: Duration = Duration::from_secs(10);
 
 type Records = BTreeMap<String, Record>;
 
@@ -33,21 +35,40 @@ pub(super) fn advance(tx: &mut Tx<'_>, records: &mut Records, now: Timestamp) {
     let is_crowded = starting.count() >= MAX_STARTING;
     let mut queued = Vec::from_iter(in_phase(tx, SleepPhase::Queued).cloned());
     queued.sort_by_key(|group| group.since);
+    // Dry runs are expensive, and every report and commit leads here.
+    let was_tried = |group: &Arc<SleepGroup>| {
+        let tried_at = records.get(&group.name).and_then(|record| record.tried_at);
+        tried_at.is_some_and(|tried_at| now.since(tried_at) < TICK)
+    };
+    if queued.iter().all(was_tried) {
+        return;
+    }
+    let mut reserved = BTreeSet::new();
     for group in queued {
         let (setback, is_stuck) = if is_crowded {
             (format!("{MAX_STARTING} other stacks are waking"), false)
         } else {
-            let full = full_nodes(tx, &group.name);
-            if full.is_empty() {
+            let Footprint { nodes, full } = footprint(tx, &group.name);
+            if !full.is_empty() {
+                let is_stuck = !make_room(tx, records, &full, now);
+                if !is_stuck && age(records, &group) >= SENIORITY {
+                    reserved.extend(nodes.union(&full).cloned());
+                }
+                (
+                    describe_shortage(tx, &group.name, &full, is_stuck),
+                    is_stuck,
+                )
+            } else if nodes.is_disjoint(&reserved) {
                 return wake(tx, &group.name);
+            } else {
+                (
+                    "another stack has waited longer for memory".to_owned(),
+                    false,
+                )
             }
-            let is_stuck = !make_room(tx, records, &full);
-            (
-                describe_shortage(tx, &group.name, &full, is_stuck),
-                is_stuck,
-            )
         };
         let record = records.entry(group.name.clone()).or_default();
+        record.tried_at = Some(now);
         let setback = Some(setback);
         if record.duration_of(is_stuck, now) >= ROOM_TIMEOUT || age(records, &group) >= WAKE_TIMEOUT
         {
@@ -81,7 +102,7 @@ fn wake(tx: &mut Tx<'_>, group: &str) {
 
 /// Closes the longest-idle group on the `full` nodes, unless one is leaving them already. Returns
 /// whether memory may become free.
-fn make_room(tx: &mut Tx<'_>, records: &Records, full: &BTreeSet<NodeId>) -> bool {
+fn make_room(tx: &mut Tx<'_>, records: &Records, full: &BTreeSet<NodeId>, now: Timestamp) -> bool {
     let there = tx.sleep_groups().filter(|group| {
         let placed = tx
             .sleeper_tasks(&group.name)
@@ -106,7 +127,11 @@ fn make_room(tx: &mut Tx<'_>, records: &Records, full: &BTreeSet<NodeId>) -> boo
         may_close.then_some((record.used_at, &group.name))
     });
     let Some((_, name)) = idle.min() else {
-        return there.iter().any(|group| group.phase == SleepPhase::Waking);
+        let waking = there
+            .iter()
+            .filter(|group| group.phase == SleepPhase::Waking);
+        let mut waking = waking.filter_map(|group| records.get(&group.name));
+        return waking.any(|record| now.since(record.since) < 2 * TURN);
     };
     begin_phase(tx, name, SleepPhase::Closing, None);
     true

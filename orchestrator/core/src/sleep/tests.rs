@@ -293,3 +293,29 @@ fn four_stacks_start_at_once() {
     scene.wait(2);
     assert_eq!(started(&scene), 5);
 }
+
+#[test]
+fn small_stack_does_not_overtake_one_that_has_waited_long_for_memory() {
+    let mut scene = Scene::new(1);
+    let node = scene.bench.state.nodes().next().unwrap();
+    let tenth = scene.bench.usage().memory(node).total.cast_unsigned() / 10;
+    for (name, tenths) in [("slow_web", 5), ("large_web", 7), ("small_web", 1)] {
+        let (id, peak) = (scene.deploy(spec(name, "")), Some(tenth * tenths));
+        scene
+            .bench
+            .change(|tx| tx.update_stats(&id, |stats| stats.peak_memory = peak));
+    }
+    scene.wait(70);
+    for name in ["slow", "large", "small"] {
+        scene.held.push(name);
+        (0..12).for_each(|_| scene.tick());
+    }
+    assert_eq!(scene.group("small").phase, SleepPhase::Queued);
+    scene.held.remove(0);
+    scene.wait(20);
+    let phases = ["slow", "large", "small"].map(|name| scene.group(name).phase);
+    assert_eq!(
+        phases,
+        [SleepPhase::Asleep, SleepPhase::Waking, SleepPhase::Waking]
+    );
+}

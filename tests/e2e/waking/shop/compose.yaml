@@ -17,6 +17,8 @@ services:
   web:
     image: postgres
     ports: ["8080:80"]
+    # Hides the image's volume, which would tie the web server to its node.
+    tmpfs: /var/lib/postgresql/data
     stop_signal: SIGKILL
     command:
       - sh
