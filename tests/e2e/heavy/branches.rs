@@ -24,7 +24,6 @@ const BRANCHES: usize = 30;
 const VISITORS: usize = 4;
 
 #[test]
-#[expect(clippy::print_stdout, reason = "the delays are a result")]
 fn thirty_branches_take_turns_without_an_oom_kill_or_a_failed_request() -> Result<()> {
     let options = Options {
         memory: Some(NODE),

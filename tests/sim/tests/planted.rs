@@ -34,7 +34,7 @@ const LEASES: [Fault; 3] = [
 /// simulator outdates one, the search finds another, and prints it.
 const KNOWN_SEEDS: &[(Fault, u64)] = &[
     (Fault::AnswerBeforeSync, 6),
-    (Fault::DecideTooEarly, 17),
+    (Fault::DecideTooEarly, 18),
     (Fault::ReuseAddress, 22),
     (Fault::ForgetVote, 24),
     (Fault::ForgetCommitted, 37),

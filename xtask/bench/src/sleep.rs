@@ -30,7 +30,7 @@ pub fn run(rounds: u32) -> Result<Results> {
     sleep::create(hosts[0], "nap", PORT)?;
     sleep::create(hosts[0], "scaled", PORT + 1)?;
     let samples: Result<Vec<Figures>> = (0..rounds).map(|_| first_byte(hosts)).collect();
-    let delay = Comparison::of(samples?.into_iter()).context("there are rounds")?;
+    let delay = Comparison::of(samples?).context("there are rounds")?;
     let responses = sleep::race(hosts, ("nap", PORT), 10 * rounds)?;
     let writes = idle_writes(hosts[0])?;
     lab.down()?;

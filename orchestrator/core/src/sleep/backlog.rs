@@ -133,7 +133,11 @@ impl Holder<'_> {
                 self.pool.backends.is_empty() || !unproven.is_empty()
             }
             // A task that shuts down may need its database, and must not wake the group again.
-            _ => is_outside,
+            SleepPhase::Awake
+            | SleepPhase::Closing
+            | SleepPhase::Asleep
+            | SleepPhase::Queued
+            | SleepPhase::Refused => is_outside,
         };
         if waits {
             let entry = steps.report.entry(self.group.clone());

@@ -202,7 +202,7 @@ mod tests {
             Repository::parse(secret.as_bytes()).unwrap().location()
         });
         let (queue, now) = (Queue::default(), Instant::now());
-        queue.pruned_at().insert(pruned.clone(), now);
+        queue.pruned_at().insert(pruned, now);
         let after = |hours: u64| now + Duration::from_secs(hours * 3600);
         assert_eq!(queue.unused_data(&pruned, after(12)), UnusedData::Leave);
         assert_eq!(queue.unused_data(&pruned, after(23)), UnusedData::Prune);
