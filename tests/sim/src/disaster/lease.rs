@@ -289,8 +289,13 @@ impl Leasing {
         let mut copies = hosts
             .filter_map(|host| host.disk.0.get(name))
             .flat_map(|own| own.copies());
-        let restored = copies.find(|(id, _)| old.operation.as_ref() == Some(id));
-        let head = restored.map_or(0, |(_, copy)| copy.head);
+        // Not the operation of `old`: a second attempt can begin and end within one step.
+        let record = self.cluster.state.volume(name);
+        let current = record.and_then(|record| Some(&record.current.as_ref()?.id));
+        let restored = copies.find(|(id, _)| current == Some(id));
+        let Some(head) = restored.map(|(_, copy)| copy.head) else {
+            return Err(Violation(format!("no host has the copy of {record:#?}")));
+        };
         let began_at = old.timeline().map(|timeline| timeline.began_at);
         for (write, time) in &self.acknowledged[name] {
             ensure!(
