@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::consensus::Group;
-use crate::control::{self, Command};
+use crate::control::{self, Command, VolumeCommand};
 use crate::dispatch::{Publication, assignment};
 use crate::fixture::faults::with_volume;
 use crate::fixture::{Bench, on_network, service_spec, with_labels};
@@ -239,6 +239,24 @@ fn database_does_not_wake_without_its_data_and_clients_are_refused_in_the_end() 
     scene.held.push("shop");
     scene.wait(125);
     assert!(scene.bench.wanted(&id)[0].node.is_none() && !scene.holds());
+}
+
+#[test]
+fn volumes_of_all_sleeping_replicas_are_in_use() {
+    let mut scene = Scene::new(1);
+    let mut db = with_volume(spec("shop_db", ""), "data{{.Task.Slot}}");
+    db.mode = ServiceMode::Replicated { replicas: 2 };
+    let id = scene.deploy(db);
+    scene.wait(70);
+    assert!(scene.bench.wanted(&id).is_empty());
+    let removed = ["data1", "data2", "data3"].map(|name| {
+        let command = Command::Volume(VolumeCommand::Remove(name.to_owned()));
+        scene
+            .bench
+            .write(|tx| control::run(tx, command, &Group::default()))
+            .is_ok()
+    });
+    assert_eq!(removed, [false, false, true]);
 }
 
 #[test]

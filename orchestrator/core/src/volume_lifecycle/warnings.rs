@@ -24,7 +24,12 @@ pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
     let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
     for service in state.services() {
         let mounts = service.spec.task.container.mounts.iter();
-        let in_spec = mounts.filter_map(|mount| service.volume_name(mount, 1));
+        let in_spec = mounts.flat_map(|mount| {
+            // A sleeping replica has no task that would show its volume.
+            let replicas = service.spec.replicas().filter(|_| state.is_asleep(service));
+            let slots = 1..=replicas.unwrap_or(1);
+            slots.filter_map(move |slot| service.volume_name(mount, slot))
+        });
         let tasks = state
             .tasks_of(Some(&service.id))
             .filter(|task| task.is_wanted());
