@@ -7,13 +7,16 @@ use crate::dispatch::{Publication, assignment};
 use crate::fixture::faults::with_volume;
 use crate::fixture::{Bench, on_network, service_spec, with_labels};
 use crate::ids::ServiceId;
-use crate::objects::ServiceSpec;
+use crate::objects::artifact::{Blob, Digest};
+use crate::objects::mount::MountSource;
 use crate::objects::node::NodeState;
+use crate::objects::options::files::FILES;
 use crate::objects::options::sleep::{AFTER, DEPENDS_ON};
 use crate::objects::service::{ServiceMode, UpdateState};
 use crate::objects::sleep::Client;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::STACK;
+use crate::objects::{Artifact, HostVolumes, ServiceSpec, VolumeMark};
 use crate::problems::{self, Kind};
 use crate::task_state::{DesiredState, TaskState};
 
@@ -257,6 +260,45 @@ fn volumes_of_all_sleeping_replicas_are_in_use() {
             .is_ok()
     });
     assert_eq!(removed, [false, false, true]);
+}
+
+#[test]
+fn directory_that_is_first_written_while_falling_asleep_is_tracked() {
+    let mut scene = Scene::new(1);
+    let (node, digest) = (scene.bench.node(0), Digest([1; 32]));
+    let mut db = with_volume(spec("shop_db", ""), "data");
+    if let MountSource::Volume { labels, .. } = &mut db.task.container.mounts[0].source {
+        labels.insert(FILES.to_owned(), digest.to_string());
+    }
+    scene.bench.change(|tx| {
+        tx.put(Artifact {
+            id: digest,
+            meta: crate::objects::Meta::default(),
+            blobs: vec![Blob { digest, size: 1 }],
+            platform: None,
+            volumes: Vec::new(),
+            names: [].into(),
+            holders: [].into(),
+            loaded: [].into(),
+            unconfirmed: [].into(),
+        });
+    });
+    let id = scene.deploy(db);
+    scene.wait(70);
+    assert!(scene.bench.wanted(&id).is_empty());
+    let owners = [vec![VolumeMark::of("data")], Vec::new()].map(|unchanged| {
+        let volumes = HostVolumes {
+            unchanged: unchanged.into_iter().collect(),
+            ..HostVolumes::of(["data".to_owned()].into())
+        };
+        scene
+            .bench
+            .write(|tx| control::report_volumes(tx, &node, volumes))
+            .unwrap();
+        scene.bench.step();
+        scene.bench.state.volume_by_name("data")?.owner().cloned()
+    });
+    assert_eq!(owners, [None, Some(node)]);
 }
 
 #[test]

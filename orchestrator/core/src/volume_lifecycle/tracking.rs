@@ -98,14 +98,21 @@ fn add_user(tx: &mut Tx<'_>, service: &Service) {
     if policy.0 == Policy::Prefer && tx.volumes().next().is_none() {
         return;
     }
+    // A directory may turn into data as its task falls asleep.
+    let is_asleep = tx.is_asleep(service);
+    let sleeps = |task: &Task| is_asleep && task.has_slept && task.desired != DesiredState::Remove;
     let tasks = tx
         .tasks_of(Some(&service.id))
-        .filter(|task| task.is_wanted());
+        .filter(|task| task.is_wanted() || sleeps(task));
     for task in Vec::from_iter(tasks.cloned()) {
         let Some((_, slot)) = volume_binding::replica(&task) else {
             continue;
         };
         for (name, mount) in task.volume_mounts() {
+            // A task from an earlier sleep may have mounts that the service has dropped.
+            if !task.is_wanted() && !service.spec.task.container.mounts.contains(mount) {
+                continue;
+            }
             let user = VolumeUser {
                 service: service.id.clone(),
                 slot: service.is_per_slot(mount).then_some(slot),
