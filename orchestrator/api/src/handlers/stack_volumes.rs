@@ -14,8 +14,9 @@ use orch_api_types::orch::{NodeVolume, StackVolumes};
 use orch_content::unpack::Writes;
 use orch_core::control::{Command, VolumeCommand};
 use orch_core::objects::Node;
-use orch_core::objects::token::OWNER_LABELS;
+use orch_core::objects::token::{OWNER_LABELS, stack_of};
 use orch_core::volume_binding::unavailability;
+use orch_core::volume_lifecycle::users_by_volume;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -76,10 +77,11 @@ pub async fn remove(
     State(api): State<Api>,
     caller: Caller,
     Path(stack): Path,
-    params: Params,
+    mut params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
     let manager = api.manager()?;
     authorize(&manager, &caller, &stack, &params)?;
+    let kept = spare_shared(&manager, &stack, &mut params);
     for name in names(&params) {
         if manager.state().volume_by_name(name).is_some() {
             caller
@@ -90,9 +92,30 @@ pub async fn remove(
                 .await?;
         }
     }
-    Ok(Json(
-        ask_all(manager, Method::DELETE, &stack, &params).await,
-    ))
+    let mut removed = ask_all(manager, Method::DELETE, &stack, &params).await;
+    removed.errors.extend(kept);
+    Ok(Json(removed))
+}
+
+/// Takes the stack's untracked volumes that other services mount out of `names`, and returns an
+/// error for each. A deployer does not see those services, and they may have no container now.
+fn spare_shared(manager: &Control, stack: &str, params: &mut Params) -> Vec<String> {
+    let state = manager.state();
+    let (users, prefix) = (users_by_volume(&state), format!("{stack}_"));
+    let (shared, own): (Vec<&str>, Vec<&str>) = names(params).into_iter().partition(|name| {
+        let users = users.get(*name).into_iter().flatten();
+        let mut services = users.filter_map(|user| state.service_by_name(user));
+        name.starts_with(&prefix)
+            && state.volume_by_name(name).is_none()
+            && services.any(|service| stack_of(&service.spec.labels) != Some(stack))
+    });
+    let describe = |name: &str| format!("their nodes: a service outside of {stack} uses {name}");
+    let (errors, own) = (
+        Vec::from_iter(shared.into_iter().map(describe)),
+        own.join(","),
+    );
+    params.set("names", &own);
+    errors
 }
 
 fn authorize(
