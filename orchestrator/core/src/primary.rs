@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::ids::ServiceId;
 use crate::objects::{Service, Task};
 use crate::store::{State, Tx};
 
@@ -52,6 +53,21 @@ pub(crate) fn promote(tx: &mut Tx<'_>, task: &mut Task) {
     for mut other in Vec::from_iter(earlier.map(|other| Task::clone(other))) {
         other.later_primaries = other.later_primaries.saturating_add(1);
         tx.put(other);
+    }
+}
+
+/// Ranks a confirmed claim first again once it has outlasted all later ones. Otherwise its task
+/// would lose the clients whenever its node stopped responding.
+pub(crate) fn reinstate(tx: &mut Tx<'_>, service: &ServiceId) {
+    let claiming = tx
+        .tasks_of(Some(service))
+        .filter(|task| task.status.claims_primary() && !task.status.state.is_terminal());
+    let latest = claiming.min_by_key(|task| task.later_primaries).cloned();
+    if let Some(task) = latest.filter(|task| task.later_primaries > 0 && is_confirmed(tx, task)) {
+        tx.put(Task {
+            later_primaries: 0,
+            ..Task::clone(&task)
+        });
     }
 }
 

@@ -25,12 +25,17 @@ pub fn report_tasks(tx: &mut Tx<'_>, node: &NodeId, reports: &[TaskReport]) {
         if went_with_the_cluster(&task, &status, tx.version()) {
             status.state = TaskState::Shutdown;
         }
-        let is_promoted = status.claims_primary() && !task.status.claims_primary();
+        let had_claim = task.status.claims_primary();
+        let is_promoted = status.claims_primary() && !had_claim;
         if let Some(mut task) = advanced(task, &status, tx.now()) {
             if is_promoted {
                 primary::promote(tx, &mut task);
             }
+            let service = task.service().filter(|_| had_claim).cloned();
             tx.put(task);
+            if let Some(service) = service {
+                primary::reinstate(tx, &service);
+            }
         }
     }
 }

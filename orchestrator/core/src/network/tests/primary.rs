@@ -128,6 +128,16 @@ fn primary_on_a_silent_node_keeps_its_clients_only_until_another_one_claims_them
 }
 
 #[test]
+fn primary_that_has_outlasted_a_later_claim_keeps_its_clients_on_a_silent_node() {
+    let mut scene = Scene::new(EndpointMode::Vip);
+    scene.answer(1, 200);
+    scene.answer(2, 200);
+    scene.answer(2, 503);
+    scene.bench.set_node(1, NodeState::Unreachable);
+    scene.expect(&[1], &[0, 2], Some(Kind::NoPrimary));
+}
+
+#[test]
 fn health_never_sends_clients_to_a_standby() {
     let mut scene = Scene::new(EndpointMode::Vip);
     scene.answer(0, 200);
