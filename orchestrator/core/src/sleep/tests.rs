@@ -12,7 +12,7 @@ use crate::objects::mount::MountSource;
 use crate::objects::node::NodeState;
 use crate::objects::options::files::FILES;
 use crate::objects::options::sleep::{AFTER, DEPENDS_ON};
-use crate::objects::service::{ServiceMode, UpdateState};
+use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder, UpdateState};
 use crate::objects::sleep::Client;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::STACK;
@@ -378,4 +378,15 @@ fn small_stack_does_not_overtake_one_that_has_waited_long_for_memory() {
         phases,
         [SleepPhase::Asleep, SleepPhase::Waking, SleepPhase::Waking]
     );
+}
+
+#[test]
+fn service_whose_volume_cannot_be_tracked_sleeps_only_with_consent() {
+    let mut db = with_volume(spec("shop_db", ""), "data");
+    db.update = Some(UpdateConfig {
+        order: UpdateOrder::StartFirst,
+        ..UpdateConfig::default()
+    });
+    assert!(crate::validate::service_spec(&db).is_err());
+    crate::validate::service_spec(&with_labels(db, &[("orch.volumes", "prefer")])).unwrap();
 }
