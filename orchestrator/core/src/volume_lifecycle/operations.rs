@@ -364,7 +364,14 @@ fn saved(
         return;
     };
     repositories::remember(tx, operation);
+    let state = State::clone(tx);
     end(tx, operation, Ok(message.to_owned()), |volume| {
+        // An automatic recovery restores the recorded snapshot, and must not depend on the
+        // repository of a one-off backup.
+        let usual = repositories::default_repository(&state, volume);
+        if volume.lease.is_some() && usual.is_some_and(|usual| usual != backup.method.repository) {
+            return;
+        }
         if backup.method.keep.is_empty() {
             volume.backups.retention_error = None;
         }

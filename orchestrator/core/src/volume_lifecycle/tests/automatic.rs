@@ -286,3 +286,20 @@ fn retention_does_not_see_snapshots_that_the_leader_has_not_recorded() {
     let ids = Vec::from_iter(listed.into_iter().map(|snapshot| snapshot.id));
     assert_eq!(ids, ["old", "0123abcd", "other"]);
 }
+
+#[test]
+fn one_off_backup_to_another_repository_is_not_the_source_of_a_recovery() {
+    let mut bench = Scene::new().bench;
+    let usual = bench.volume("data").backups.last.clone();
+    let mut spec = bench.state.files().next().unwrap().spec.clone();
+    spec.name = "laptop".to_owned();
+    bench
+        .write(|tx| control::create_file(tx, crate::objects::FileKind::Secret, spec))
+        .unwrap();
+    let (name, repository) = ("data".to_owned(), Some("laptop".to_owned()));
+    bench
+        .command(VolumeCommand::Backup { name, repository })
+        .unwrap();
+    save(&mut bench);
+    assert_eq!(bench.volume("data").backups.last, usual);
+}
