@@ -11,7 +11,15 @@ fn data_outlasts_other_checkouts_edits_and_down() -> Result<()> {
     in_lab_with_faults(Options::swarm(3), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "kept")?;
-        let failures = ["checkouts", "deployer", "apart", "anonymous", "proxy"].map(|case| {
+        let failures = [
+            "checkouts",
+            "deployer",
+            "apart",
+            "anonymous",
+            "proxy",
+            "tool",
+        ]
+        .map(|case| {
             let script = format!(". ./cases.sh; mkdir {case}; cd {case}; {case} </dev/null");
             stage
                 .typed(host, &project, &script)

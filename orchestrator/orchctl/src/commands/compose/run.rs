@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use orch_api_types::{Healthcheck, Job, Mode, RestartPolicy, ServiceSpec, TaskSpec};
 use orch_common::labels::container::{ATTACHED, OWN_NAMES, REPLICA_NAME};
 use orch_common::labels::sleep::AFTER;
+use orch_common::labels::volumes::POLICY;
 
 use super::up::{self, Prepared, Purpose};
 use super::{Cluster, has_terminal};
@@ -96,6 +97,8 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     spec.labels.retain(|key, _| {
         key == NAMESPACE
             || key == AFTER
+            // A volume that only the job mounts must not start empty on another node.
+            || key == POLICY
             || key == "orch.placement.group"
             || key.starts_with("orch.policy.")
             || (args.service_ports && key.starts_with("orch.endpoint.publish."))

@@ -106,3 +106,13 @@ proxy() {
     said traefik.http.services.a-proxy.loadbalancer.server.port
     said traefik.tcp.services.own.loadbalancer.server.port; not_said services.b-proxy
 }
+
+tool() {
+    services "a: {$IDLE, volumes: [shared:/s]}," "t: {$IDLE, profiles: [t], volumes: [shared:/s, own:/o]}"
+    echo 'volumes: {shared: {}, own: {}}' >>compose.yaml
+    compose up -d
+    compose run --rm t touch /o/row
+    orchctl volume move tool_shared
+    compose run --rm t ls /o/row
+    compose --profile t down -v
+}
