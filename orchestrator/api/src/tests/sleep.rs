@@ -48,7 +48,7 @@ async fn only_its_deployers_wake_a_stack_or_forward_to_it() {
 
 #[tokio::test]
 async fn untracked_volume_that_another_stack_mounts_is_kept() {
-    let (host, _api) = enabled().await;
+    let (host, _api) = super::roles::enabled().await;
     for (stack, volume) in [("reports", "shop-a_data"), ("shop-a", "shop-a_cache")] {
         let labels = json!({"com.docker.stack.namespace": stack});
         let mount = json!({"Type": "volume", "Source": volume, "Target": "/data"});

@@ -113,6 +113,9 @@ tool() {
     compose up -d
     compose run --rm t touch /o/row
     orchctl volume move tool_shared
+    compose up -d
+    refused run --rm t ls /o/row
+    $(grep -o "orchctl volume move tool_[a-z]* --to n[0-9]" out)
     compose run --rm t ls /o/row
     compose --profile t down -v
 }
