@@ -260,6 +260,9 @@ fn volumes_of_all_sleeping_replicas_are_in_use() {
             .is_ok()
     });
     assert_eq!(removed, [false, false, true]);
+    scene.bench.scale(&id, 0);
+    scene.wait(1);
+    assert!(crate::volume_lifecycle::users_by_volume(&scene.bench.state).contains_key("data2"));
 }
 
 #[test]

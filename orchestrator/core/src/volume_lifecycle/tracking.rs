@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::{change, names, rebuild};
 use crate::ids::{CopyId, NodeId};
+use crate::network::policy::ONE_OFF;
 use crate::objects::disk::DiskState;
 use crate::objects::lineage::Origin;
 use crate::objects::mount::Mount;
@@ -95,7 +96,7 @@ fn policy(state: &State, service: &Service) -> (Policy, bool) {
 /// Registers a service with the volumes of its tasks, and creates the records that it asks for.
 fn add_user(tx: &mut Tx<'_>, service: &Service) {
     let policy = policy(tx, service);
-    if policy.0 == Policy::Prefer && tx.volumes().next().is_none() {
+    if is_spent(tx, service) || (policy.0 == Policy::Prefer && tx.volumes().next().is_none()) {
         return;
     }
     // A directory may turn into data as its task falls asleep.
@@ -167,10 +168,20 @@ fn is_shared(state: &State, name: &str) -> bool {
     state.nodes().any(|node| node.shares_volume(name))
 }
 
+/// Whether it is a job of `compose run` that has ended. It must not tie its volumes together any
+/// more: one without a backup would prevent the automatic recovery of all.
+fn is_spent(state: &State, service: &Service) -> bool {
+    let tasks = || state.tasks_of(Some(&service.id));
+    service.spec.labels.contains_key(ONE_OFF)
+        && tasks().next().is_some()
+        && tasks().all(|task| task.status.state.is_terminal())
+}
+
 fn remove_former_users(state: &State, volume: &mut Volume) {
     let name = &volume.name;
     volume.users.retain(|user| {
-        let Some(service) = state.service(&user.service) else {
+        let service = state.service(&user.service);
+        let Some(service) = service.filter(|service| !is_spent(state, service)) else {
             return false;
         };
         let mounts = |task: &Arc<Task>| task.is_wanted() && task.local_volumes().contains(name);

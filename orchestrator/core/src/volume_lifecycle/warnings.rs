@@ -33,6 +33,10 @@ pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
         let tasks = state
             .tasks_of(Some(&service.id))
             .filter(|task| task.is_wanted());
+        // A stopped service will start with all of its replicas again.
+        let recorded = state.volumes_of(&service.id);
+        let stopped = recorded.filter(|_| service.spec.replicas() == Some(0));
+        let in_spec = in_spec.chain(stopped.map(|volume| volume.name.clone()));
         for name in in_spec.chain(tasks.flat_map(|task| task.local_volumes())) {
             users.entry(name).or_default().insert(&service.spec.name);
         }

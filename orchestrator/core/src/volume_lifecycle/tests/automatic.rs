@@ -303,3 +303,24 @@ fn one_off_backup_to_another_repository_is_not_the_source_of_a_recovery() {
     save(&mut bench);
     assert_eq!(bench.volume("data").backups.last, usual);
 }
+
+#[test]
+fn finished_one_off_job_releases_its_volumes_which_stay_tracked() {
+    let mut bench = Scene::new().bench;
+    let labels = [
+        (crate::network::policy::ONE_OFF, "True"),
+        ("orch.volumes", "move"),
+    ];
+    let mut job = with_labels(service_spec("db-run-1", 1), &labels);
+    job.mode = crate::objects::service::ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    let id = bench.create(with_volume(with_volume(job, "data"), "scratch"));
+    bench.copy_all();
+    assert_eq!(bench.volume("scratch").users.len(), 1);
+    let task = bench.tasks(&id).remove(0);
+    bench.report(&task, crate::task_state::TaskState::Complete);
+    bench.settle();
+    assert!(bench.volume("scratch").users.is_empty());
+}
