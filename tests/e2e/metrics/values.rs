@@ -46,13 +46,15 @@ const OF_MANAGERS: [&str; 8] = [
     "swarm_manager_",
 ];
 const SERVICES: [&str; 4] = [
-    "--name web --replicas 2 --network net --publish 8080:80 busybox:1.35 httpd -f -h /bin",
+    "--name web --replicas 2 --network net --publish 8080:80 --label orch.sleep.after=1h \
+     busybox:1.35 httpd -f -h /bin",
     "--name stuck --constraint node.hostname==nowhere busybox:1.35 true",
     "--name failing --restart-delay 1h busybox:1.35 false",
     "--name job --mode replicated-job --restart-condition none busybox:1.35 false",
 ];
 /// The manager's values when [`SERVICES`] have settled.
-const SETTLED: [(&str, f64); 19] = [
+const SETTLED: [(&str, f64); 20] = [
+    ("orchd_service_asleep service=web", 0.0),
     ("orchd_service_tasks_wanted service=web", 2.0),
     ("orchd_service_tasks service=web state=running", 2.0),
     ("orchd_service_tasks service=web state=waiting", 0.0),
