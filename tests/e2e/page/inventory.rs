@@ -57,9 +57,10 @@ impl Visit<'_> {
                 "! orchctl volume backup upload",
                 r#"did you mean "uploads""#,
             ),
+            // A name such as "db" can also be the beginning of an ID.
             (
-                "! orchctl service inspect db",
-                r#"did you mean "billing_db""#,
+                "! orchctl service inspect s336",
+                r#"did you mean "billing_s336""#,
             ),
             ("orchctl volume ls --format json", r#""BackupAt":"2"#),
             ("orchctl plan lose n2 --format json", r#"{"Steps":[{"#),
