@@ -1,5 +1,5 @@
 //! Measures a manager's time for changes while many tasks run. `cargo xtask bench growth` runs this
-//! program, and puts its output into the report.
+//! program, and reads the format that `dispatch.rs` describes.
 
 #![expect(clippy::print_stdout, reason = "that is what it is for")]
 
@@ -16,9 +16,8 @@ fn main() {
         let hosts = HOSTS;
         growth::measure(Size { hosts, tasks }, ROUNDS).expect("no violation")
     });
-    let sizes = TASKS.map(|tasks| tasks.to_string()).join(" | ");
-    println!("| running tasks on {HOSTS} nodes | unit | {sizes} |");
-    println!("|---|---|{}", "---|".repeat(TASKS.len()));
+    let sizes = TASKS.map(|tasks| tasks.to_string()).join("\t");
+    println!("running tasks on {HOSTS} nodes\tunit\t{sizes}");
     for (index, change) in CHANGES.iter().enumerate() {
         let medians = measured.iter().map(|rounds| {
             let mut times: Vec<_> = rounds.iter().map(|round| round[index]).collect();
@@ -26,6 +25,6 @@ fn main() {
             format!("{:.2}", times[times.len() / 2].as_secs_f64() * 1e3)
         });
         let medians: Vec<String> = medians.collect();
-        println!("| {change} | ms | {} |", medians.join(" | "));
+        println!("{change}\tms\t{}", medians.join("\t"));
     }
 }

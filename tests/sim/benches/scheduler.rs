@@ -1,5 +1,6 @@
 //! Measures how many tasks per second the scheduler places on nodes, including the time to apply
-//! the result to the state in memory. `cargo xtask bench scheduler` runs this program.
+//! the result to the state in memory. `cargo xtask bench scheduler` runs this program, and reads
+//! the format that `dispatch.rs` describes.
 
 #![expect(clippy::print_stdout, reason = "that is what it is for")]
 
@@ -42,14 +43,14 @@ const AT_LEAST: Duration = Duration::from_millis(500);
 const CONSTRAINT: &str = "node.labels.third==0";
 
 fn main() {
-    println!("| nodes | tasks | constraint | tasks per s | peak memory |");
-    println!("|---|---|---|---|---|");
+    println!("cluster\ttasks per s\tpeak memory, MB");
     for (nodes, tasks) in SIZES {
-        for constraint in [None, Some(CONSTRAINT)] {
+        for (constraint, aim) in [(None, 100_000), (Some(CONSTRAINT), 50_000)] {
             let state = cluster(nodes, tasks, constraint);
             let speed = measure(&state, tasks);
-            let shown = constraint.map_or("none", |_| "a third of the nodes");
-            println!("| {nodes} | {tasks} | {shown} | {speed:.0} | {} |", peak());
+            let shown = constraint.map_or("", |_| ", constrained to a third of the nodes");
+            let name = format!("{nodes} nodes, {tasks} tasks{shown}");
+            println!("{name}\t{speed} >= {aim}\t{}", peak());
         }
     }
 }
@@ -75,12 +76,12 @@ fn measure(state: &State, tasks: u32) -> f64 {
     f64::from(tasks) / best.as_secs_f64()
 }
 
-/// The process's peak resident memory since its start, as a text such as `120 MB`.
-fn peak() -> String {
+/// The process's peak resident memory since its start, in MB.
+fn peak() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib = peak.and_then(|text| text.split_whitespace().next()?.parse::<f64>().ok());
-    format!("{:.0} MB", kib.unwrap_or_default() * 1024.0 / 1e6)
+    kib.unwrap_or_default() * 1024.0 / 1e6
 }
 
 fn moment() -> Timestamp {
