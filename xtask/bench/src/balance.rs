@@ -7,17 +7,18 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use orch_lab::lab::host::daemon_path;
 use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, Lab, Options};
 use orch_lab::story::cluster::Cluster;
 use xtask_base::cmd::{Background, Cmd};
-use xtask_base::workspace;
+use xtask_base::{setup, workspace};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::Summary;
+use super::run::Run;
+use super::samples::{Aim, Samples, metric};
+use super::table::Limit;
 
 /// The number of tasks, and of clients.
 const TASKS: usize = 6;
@@ -25,33 +26,19 @@ const MILLISECONDS: u32 = 20;
 const SECONDS: u32 = 3;
 /// The time for a request with which `probe queue` fails it.
 const FAILS_FAST: Option<u32> = Some(0);
-/// The name of each case, and the time that the first task needs for a request, if it listens.
-const CASES: [(&str, Option<u32>); 4] = [
+/// A name, and the time that the first task needs for a request, if it listens.
+type Case = (&'static str, Option<u32>);
+const CASES: [Case; 4] = [
     ("equal tasks", Some(MILLISECONDS)),
     ("one task ten times slower", Some(10 * MILLISECONDS)),
     ("one task refuses connections", None),
-    ("one task fails every request at once", FAILS_FAST),
+    ("one task fails fast", FAILS_FAST),
 ];
 /// The first ports of the virtual IP, of HAProxy's round robin, and of its leastconn.
 const PORTS: [u32; 3] = [10_000, 15_000, 20_000];
-/// With clients on one node: the least ratio to leastconn, and the limit for failures in percent.
-const AIMS: (f64, f64) = (0.9, 1.0);
-/// With a task that fails fast: the most failures, as a multiple of round robin's.
-const FAILURE_RATIO: f64 = 1.5;
-
-#[derive(Clone, Copy)]
-struct Sample {
-    rate: f64,
-    p99: f64,
-    failed: f64,
-}
-
-struct Row {
-    nodes: usize,
-    case: (&'static str, Option<u32>),
-    /// The samples of each balancer, in the order of [`PORTS`].
-    samples: [Vec<Sample>; 3],
-}
+const VIP: &str = "virtual IP";
+const ROUND_ROBIN: &str = "round robin";
+const LEASTCONN: &str = "leastconn";
 
 struct Scene {
     vip: String,
@@ -60,41 +47,36 @@ struct Scene {
     servers: Vec<Place>,
 }
 
-/// Measures every case `rounds` times.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
-    let cases = [1, 3]
-        .into_iter()
-        .flat_map(|nodes| CASES.map(|case| (nodes, case)));
-    let mut rows: Vec<_> = cases
-        .map(|(nodes, case)| Row {
-            nodes,
-            case,
-            samples: Default::default(),
-        })
-        .collect();
+pub fn run(run: &mut Run) -> Result<Results> {
+    setup::bench()?;
     let lab = Lab::up(Options::swarm(3))?;
-    let scene = Scene::build(&lab, rounds * u32::try_from(rows.len())?)?;
+    let mut tables = [1, 3].map(|nodes| (nodes, Samples::of(VIP)));
+    let scene = Scene::build(
+        &lab,
+        run.rounds * u32::try_from(tables.len() * CASES.len())?,
+    )?;
     let mut offsets = 0..;
-    for round in 1..=rounds {
-        println!("bench: round {round} of {rounds}");
-        for (row, offset) in rows.iter_mut().zip(&mut offsets) {
-            scene.measure(row, offset)?;
+    for _ in run.each_round() {
+        for (nodes, samples) in &mut tables {
+            for (case, offset) in CASES.into_iter().zip(&mut offsets) {
+                scene.measure(case, *nodes, offset, samples)?;
+            }
         }
     }
-    lab.down()?;
-    let [equal, slow, refusing] = [0, 1, 2].map(|row| rows[row].ratio());
-    Ok(Results {
-        subject: "balance",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "a virtual IP serves {equal:.2} times as many requests as HAProxy's leastconn with \
-             equal tasks, {slow:.2} times with a slow one, and {refusing:.2} times with one that \
-             refuses connections"
-        )),
-        page: markdown(&machine, &rows)?,
-        others: Vec::new(),
-    })
+    run.end(lab)?;
+    let [(_, one), (_, three)] = tables;
+    let [equal, slow, refusing, _] =
+        CASES.map(|(case, _)| one.ratio(metric(&format!("{case}: requests"), "per s"), LEASTCONN));
+    let headline = format!(
+        "a virtual IP serves {equal:.2} times as many requests as HAProxy's leastconn with equal \
+         tasks, {slow:.2} times with a slow one, and {refusing:.2} times with one that refuses \
+         connections"
+    );
+    Ok(
+        Results::new("Load balancing, compared with HAProxy", headline)
+            .table("## Clients on one node", one.table())
+            .table("## Clients on three nodes", three.table()),
+    )
 }
 
 impl Scene {
@@ -151,31 +133,50 @@ impl Scene {
         })
     }
 
-    fn measure(&self, row: &mut Row, offset: u32) -> Result<()> {
+    fn measure(
+        &self,
+        (case, first_time): Case,
+        nodes: usize,
+        offset: u32,
+        samples: &mut Samples,
+    ) -> Result<()> {
+        let names = ["requests", "p99 latency", "failures"].map(|name| format!("{case}: {name}"));
+        let (has_aims, fails_fast) = (nodes == 1, first_time == FAILS_FAST);
+        let rate_aim = Aim::Ratio(LEASTCONN, Limit::AtLeast(0.9));
+        let failure_aim = match fails_fast {
+            true => Aim::Ratio(ROUND_ROBIN, Limit::AtMost(1.5)),
+            false => Aim::Value(Limit::Below(1.0)),
+        };
+        let metrics = [
+            metric(&names[0], "per s").aim_if(has_aims && !fails_fast, rate_aim),
+            metric(&names[1], "ms"),
+            metric(&names[2], "%").aim_if(has_aims, failure_aim),
+        ];
         let targets = [&self.vip, "127.0.0.1", "127.0.0.1"].into_iter().zip(PORTS);
-        let probes =
-            targets.map(|(address, port)| self.start(row, &format!("{address}:{}", port + offset)));
+        let probes = targets.map(|(address, port)| {
+            self.start(first_time, nodes, &format!("{address}:{}", port + offset))
+        });
         let probes = probes.collect::<Result<Vec<_>>>()?;
-        for (probe, samples) in probes.into_iter().zip(&mut row.samples) {
+        for (probe, side) in probes.into_iter().zip([VIP, ROUND_ROBIN, LEASTCONN]) {
             let line = probe.finish()?.pop().context("probe has failed")?;
             let numbers: Vec<f64> = line.split(' ').flat_map(str::parse).collect();
-            let [rate, p99, failed] = numbers[..] else {
-                bail!("probe printed {line:?}");
-            };
-            samples.push(Sample { rate, p99, failed });
+            ensure!(numbers.len() == metrics.len(), "probe printed {line:?}");
+            for (metric, number) in metrics.into_iter().zip(numbers) {
+                samples.add(metric, side, number);
+            }
         }
         Ok(())
     }
 
-    fn start(&self, row: &Row, target: &str) -> Result<Background> {
+    fn start(&self, first_time: Option<u32>, nodes: usize, target: &str) -> Result<Background> {
         let mut probe =
             Cmd::new(workspace::binary("probe")).args(["queue", &SECONDS.to_string(), target]);
         for (number, server) in self.servers.iter().enumerate() {
             probe = probe
                 .arg("--client")
-                .arg(self.clients[number % row.nodes].network()?);
+                .arg(self.clients[number % nodes].network()?);
             let time = if number == 0 {
-                row.case.1
+                first_time
             } else {
                 Some(MILLISECONDS)
             };
@@ -185,64 +186,4 @@ impl Scene {
         }
         probe.background()
     }
-}
-
-impl Row {
-    fn medians(&self) -> [Sample; 3] {
-        self.samples.each_ref().map(|samples| {
-            let median = |of: fn(&Sample) -> f64| {
-                Summary::of(samples.iter().map(of)).map_or(f64::NAN, |all| all.median)
-            };
-            Sample {
-                rate: median(|sample| sample.rate),
-                p99: median(|sample| sample.p99),
-                failed: median(|sample| sample.failed),
-            }
-        })
-    }
-
-    fn ratio(&self) -> f64 {
-        let [vip, _, leastconn] = self.medians();
-        vip.rate / leastconn.rate
-    }
-
-    fn meets_aim(&self) -> bool {
-        let [vip, round_robin, _] = self.medians();
-        match self.case.1 {
-            FAILS_FAST => vip.failed <= FAILURE_RATIO * round_robin.failed,
-            _ => self.ratio() >= AIMS.0 && vip.failed < AIMS.1,
-        }
-    }
-}
-
-fn markdown(machine: &Machine, rows: &[Row]) -> Result<String> {
-    let (least, failures) = AIMS;
-    let mut text = format!(
-        "# Load balancing\n\n{}\n\
-         {TASKS} tasks each serve one request at a time, in {MILLISECONDS} ms. {TASKS} clients \
-         open a connection for each request.\nEach node with clients has its own HAProxy. The \
-         table shows requests per second (p99), as medians of runs of {SECONDS} s.\nThe aim with \
-         clients on one node is at least {least} of leastconn, and under {failures} % failures.\n\
-         If a task fails every request, it is at most {FAILURE_RATIO} times round robin's \
-         failures.\n\n\
-         | nodes with clients | case | virtual IP | HAProxy round robin | HAProxy leastconn, with \
-         retries | ratio to leastconn | aim |\n|---|---|---|---|---|---|---|\n",
-        machine.markdown()
-    );
-    for row in rows {
-        write!(text, "| {} | {}", row.nodes, row.case.0)?;
-        for Sample { rate, p99, failed } in row.medians() {
-            write!(text, " | {rate:.0} ({p99:.0} ms)")?;
-            if failed > 0.0 {
-                write!(text, ", {failed:.1} % fail")?;
-            }
-        }
-        let verdict = match row.nodes {
-            1 if row.meets_aim() => "met",
-            1 => "**missed**",
-            _ => "",
-        };
-        writeln!(text, " | {:.2} | {verdict} |", row.ratio())?;
-    }
-    Ok(text)
 }

@@ -2,41 +2,27 @@
 //!
 //! n1 to n3 are a cluster with one manager. n4 has only its engine.
 
-use std::fmt::Write as _;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use orch_lab::lab::projects::Project;
 use orch_lab::lab::{Daemon, Lab, Options};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::{Comparison, Figures};
+use super::run::Run;
+use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::table::Limit;
 
 const PROJECT: &str = "xtask/lab/example/counter";
 const IMAGE_MEGABYTES: u32 = 300;
-/// What is measured, its baseline, and the largest ratio that meets the aim.
-const ROWS: [(&str, &str, f64); 3] = [
-    (
-        "`up -d --build` after a small change",
-        "Docker Compose on one host",
-        2.0,
-    ),
-    (
-        "first transfer of a pushed image",
-        "`docker save` into `docker load`",
-        1.3,
-    ),
-    (
-        "the same, including the push and its second copy",
-        "`docker save` into `docker load`",
-        1.3,
-    ),
-];
+const DOCKER: &str = "Docker";
+const UPDATE: Metric =
+    metric("`up -d --build` after a small change", "s").aim(Aim::Ratio(DOCKER, Limit::AtMost(2.0)));
+const TRANSFER_AIM: Aim = Aim::Ratio(DOCKER, Limit::AtMost(1.3));
+const TRANSFER: Metric = metric("transfer a 300 MB image to a node", "s").aim(TRANSFER_AIM);
+const WITH_PUSH: Metric = metric("push, replicate and transfer it", "s").aim(TRANSFER_AIM);
 
-/// Measures each row `rounds` times.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
+pub fn run(run: &mut Run) -> Result<Results> {
     let lab = Lab::up(Options {
         bystanders: 1,
         ..Options::swarm(4)
@@ -50,29 +36,20 @@ pub fn run(rounds: u32) -> Result<Results> {
             single.socket(Daemon::Engine).display()
         ),
     };
-    scene.update(0)?;
-    let mut samples = Vec::new();
-    for round in 1..=rounds {
-        println!("bench: round {round} of {rounds}");
-        let [transfer, with_push] = scene.transfer(round)?;
-        samples.push([scene.update(round)?, transfer, with_push]);
+    // Warms up.
+    scene.update(0, &mut Samples::of(ORCHD))?;
+    let mut samples = Samples::of(ORCHD);
+    for round in run.each_round() {
+        scene.transfer(round, &mut samples)?;
+        scene.update(round, &mut samples)?;
     }
-    lab.down()?;
-    let row = |index: usize| {
-        Comparison::of(samples.iter().map(|round| round[index])).context("there are rounds")
-    };
-    let rows = [row(0)?, row(1)?, row(2)?];
-    let [update, transfer, _] = rows.map(|row| row.ratio.median);
-    Ok(Results {
-        subject: "compose",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "`up --build` on three nodes takes {update:.2} times as long as Docker Compose on \
-             one; an image reaches a node in {transfer:.2} times the time of `docker save` and `load`"
-        )),
-        page: markdown(&machine, &rows)?,
-        others: Vec::new(),
-    })
+    run.end(lab)?;
+    let [update, transfer] = [UPDATE, TRANSFER].map(|metric| samples.ratio(metric, DOCKER));
+    let headline = format!(
+        "`up --build` on three nodes takes {update:.2} times as long as Docker Compose on one; an \
+         image reaches a node in {transfer:.2} times the time of `docker save` and `load`"
+    );
+    Ok(Results::new("Compose projects and images", headline).table("", samples.table()))
 }
 
 struct Scene {
@@ -83,23 +60,24 @@ struct Scene {
 }
 
 impl Scene {
-    fn update(&self, round: u32) -> Result<Figures> {
+    fn update(&self, round: u32, samples: &mut Samples) -> Result<()> {
         let change = format!("echo '# {round}' >>web/count");
         // On one host, three replicas cannot publish the same port.
         let without_ports = "sed -i /ports/d compose.yaml";
-        let up = |project: &Project, command: &str| {
+        let sides = [
+            (DOCKER, &self.single, self.docker.as_str()),
+            (ORCHD, &self.cluster, "orchctl"),
+        ];
+        for (side, project, command) in in_turn(round, sides) {
             seconds(project, &format!("{without_ports}; {change}"))?;
-            seconds(project, &format!("{command} compose up -d --build"))
-        };
-        Ok((
-            up(&self.single, &self.docker)?,
-            up(&self.cluster, "orchctl")?,
-        )
-            .into())
+            let up = format!("{command} compose up -d --build");
+            samples.add(UPDATE, side, seconds(project, &up)?);
+        }
+        Ok(())
     }
 
     /// Both sides end when the command that starts a container on the receiver returns.
-    fn transfer(&self, round: u32) -> Result<[Figures; 2]> {
+    fn transfer(&self, round: u32, samples: &mut Samples) -> Result<()> {
         let (docker, image) = (&self.docker, format!("bulk:{round}"));
         let run = |script: &str| seconds(&self.cluster, script);
         run(&format!(
@@ -128,7 +106,11 @@ impl Scene {
         run(&format!(
             "orchctl service rm bulk; orchctl image rm {image}; docker rmi {image}; sync"
         ))?;
-        Ok([transfer, push + transfer].map(|measured| (baseline, measured).into()))
+        for (metric, measured) in [(TRANSFER, transfer), (WITH_PUSH, push + transfer)] {
+            samples.add(metric, DOCKER, baseline);
+            samples.add(metric, ORCHD, measured);
+        }
+        Ok(())
     }
 }
 
@@ -136,27 +118,4 @@ fn seconds(project: &Project, script: &str) -> Result<f64> {
     let began = Instant::now();
     project.shell(script)?.ok()?;
     Ok(began.elapsed().as_secs_f64())
-}
-
-fn markdown(machine: &Machine, rows: &[Comparison]) -> Result<String> {
-    let mut text = format!(
-        "# Compose projects and images\n\n{}\nMedians in seconds. The image is {IMAGE_MEGABYTES} \
-         MB.\n\n\
-         | step | orchd | baseline | | ratio | aim |\n|---|---|---|---|---|---|\n",
-        machine.markdown()
-    );
-    for ((step, name, aim), row) in ROWS.iter().zip(rows) {
-        let (orchd, baseline, ratio) = (row.measured.median, row.baseline.median, row.ratio);
-        let missed = if ratio.median > *aim {
-            ", **missed**"
-        } else {
-            ""
-        };
-        writeln!(
-            text,
-            "| {step} | {orchd:.1} | {baseline:.1} | {name} | {:.2} ({:.2} to {:.2}) | {aim}{missed} |",
-            ratio.median, ratio.min, ratio.max
-        )?;
-    }
-    Ok(text)
 }

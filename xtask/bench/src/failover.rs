@@ -1,17 +1,16 @@
 //! Compares the failover of a floating IP with that of keepalived, on the same three managers.
 
-use std::fmt::Write as _;
-
 use anyhow::{Context, Result, ensure};
 use orch_lab::floating::{self, Census, Clients, Disruption};
-use orch_lab::lab::host::set_link;
-use orch_lab::lab::{self, Daemon, Host, Lab, Options};
+use orch_lab::lab::host::{cmd_in, set_link};
+use orch_lab::lab::{self, CLIENT, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
 use xtask_base::wait::{self, secs};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::Summary;
+use super::run::Run;
+use super::samples::{Aim, ORCHD, Samples, in_turn, metric};
+use super::table::Limit;
 
 const CONNECTIONS: u16 = 1000;
 /// The clients' ports, outside of the kernel's own range. Rounds take turns with its parts, because
@@ -27,22 +26,20 @@ enum Case {
     KeepalivedLost,
 }
 
-/// Each case with its row's name, and the aim for its pause in seconds.
-const CASES: [(Case, &str, Option<f64>); 5] = [
-    (Case::Planned, "orchd, planned move", None),
-    (Case::LostFollower, "orchd, power loss", Some(2.0)),
-    (
-        Case::LostLeader,
-        "orchd, power loss of the leader",
-        Some(3.5),
-    ),
-    (Case::KeepalivedPlanned, "keepalived, planned move", None),
-    (Case::KeepalivedLost, "keepalived, power loss", None),
+const KEEPALIVED: &str = "keepalived";
+/// A case, its event, what moves the address, and the aim for its pause in seconds.
+type Trial = (Case, &'static str, &'static str, Option<f64>);
+const PLANNED: &[Trial] = &[
+    (Case::Planned, "planned move", ORCHD, None),
+    (Case::KeepalivedPlanned, "planned move", KEEPALIVED, None),
+];
+const LOSSES: &[Trial] = &[
+    (Case::LostFollower, "power loss", ORCHD, Some(2.0)),
+    (Case::KeepalivedLost, "power loss", KEEPALIVED, None),
+    (Case::LostLeader, "leader's power loss", ORCHD, Some(3.5)),
 ];
 
-/// Plays each case `rounds` times.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
+pub fn run(run: &mut Run) -> Result<Results> {
     let lab = Lab::up(Options {
         managers: 3,
         ..Options::swarm(3)
@@ -53,52 +50,65 @@ pub fn run(rounds: u32) -> Result<Results> {
     lab::orchctl(first)
         .args(["address", "create", &lab::address(50)])
         .ok()?;
-    let mut page = format!(
-        "# Failover of a floating IP\n\n{}\nThe pause is the longest time without a new \
-         connection, in seconds: the median and the range. The other figures are sums over \
-         {rounds} rounds with {CONNECTIONS} connections each. Each client port has just been used \
-         for a connection to a node's own address.\n\n\
-         | | pause | aim | connections kept to surviving tasks | retransmitted segments |\n\
-         |---|---|---|---|---|\n",
-        machine.markdown()
-    );
-    let mut pauses = Vec::new();
-    let mut ports = PORTS.step_by(CONNECTIONS.into()).cycle();
-    for (case, name, aim) in CASES {
-        println!("bench: {name}");
-        let played = (0..rounds)
-            .zip(&mut ports)
-            .map(|(_, first_port)| play(lab.hosts(), case, first_port))
-            .collect::<Result<Vec<_>>>()?;
-        let pause = Summary::of(played.iter().map(|(seen, _)| seen.pause.as_secs_f64()));
-        let Summary { median, min, max } = pause.context("there are rounds")?;
-        let living: usize = played.iter().map(|(_, census)| census.living).sum();
-        let broken: usize = played.iter().map(|(_, it)| it.broken.len()).sum();
-        let survivors = living - broken;
-        let again: u64 = played.iter().map(|(seen, _)| seen.retransmissions).sum();
-        let (aim, is_missed) = match aim {
-            Some(aim) => (format!("{aim} s"), median > aim),
-            None if case == Case::Planned => ("no lost packet".to_owned(), again > 0),
-            None => (String::new(), false),
-        };
-        let missed = if is_missed { ", **missed**" } else { "" };
-        writeln!(
-            page,
-            "| {name} | {median:.2} ({min:.2} to {max:.2}) | {aim}{missed} | {survivors} of {living} | {again} |"
-        )?;
-        pauses.push(median);
+    let (mut pauses, mut totals) = (Samples::of(ORCHD), Samples::of("result"));
+    let ports = PORTS.step_by(CONNECTIONS.into()).cycle();
+    // Planned moves come first, because the sockets left by a power loss go on retransmitting.
+    let turns = [PLANNED, LOSSES].into_iter().flat_map(|trials| {
+        run.each_round()
+            .flat_map(move |round| in_turn(round, trials))
+    });
+    for (&(case, event, side, aim), first_port) in turns.zip(ports) {
+        let (disruption, census) = play(lab.hosts(), case, first_port)?;
+        let pause = metric(event, "s");
+        pauses.add(
+            aim.map_or(pause, |aim| pause.at_most(aim)),
+            side,
+            disruption.pause.as_secs_f64(),
+        );
+        for (what, count, should_be_zero) in [
+            ("connections to surviving tasks", census.living, false),
+            (
+                "broken connections to surviving tasks",
+                census.broken.len(),
+                true,
+            ),
+            ("hanging connections to lost tasks", census.hanging, true),
+            (
+                "retransmitted segments",
+                disruption.retransmissions.try_into()?,
+                case == Case::Planned,
+            ),
+        ] {
+            let name = format!("{side}, {event}: {what}");
+            let total =
+                metric(&name, "total").aim_if(should_be_zero, Aim::Value(Limit::Exactly(0.0)));
+            totals.count(total, "result", count as f64);
+        }
     }
-    lab.down()?;
-    Ok(Results {
-        subject: "failover",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "a floating IP pauses for {:.1} s after a power loss, and {:.1} s if its holder was \
-             the leader (keepalived: {:.1} s)",
-            pauses[1], pauses[2], pauses[4]
-        )),
-        page,
-        others: Vec::new(),
+    run.end(lab)?;
+    let pause = |(_, event, side, _): Trial| pauses.median(metric(event, "s"), side);
+    let headline = format!(
+        "a floating IP pauses for {:.1} s after a power loss (keepalived: {:.1} s), and {:.1} s if \
+         its holder was the leader",
+        pause(LOSSES[0]),
+        pause(LOSSES[1]),
+        pause(LOSSES[2])
+    );
+    Ok(Results::new("Failover of a floating IP", headline)
+        .table("## Longest pause for new connections", pauses.table())
+        .table(
+            "## Established connections, over all rounds",
+            totals.table(),
+        ))
+}
+
+/// Waits until no socket of an earlier turn can add to the client's retransmissions.
+fn await_closed_sockets() -> Result<()> {
+    wait::until("the client's sockets to close", secs(150), || {
+        let list = "-Htn state fin-wait-1 state closing state last-ack";
+        let closing = cmd_in(CLIENT, "ss").words(list).ok()?;
+        ensure!(closing.is_empty(), "{closing}");
+        Ok(())
     })
 }
 
@@ -146,6 +156,9 @@ fn play(hosts: &[Host], case: Case, first_port: u16) -> Result<(Disruption, Cens
         floating::start_keepalived(other, address, 100)?;
     } else {
         wait::until("the holder", secs(30), || move_to(holder))?;
+    }
+    if case == Case::Planned {
+        await_closed_sockets()?;
     }
     let ports = first_port..first_port + CONNECTIONS;
     let clients = Clients::reuse_ports(address, &other.address(), ports)?;

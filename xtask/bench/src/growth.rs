@@ -1,148 +1,94 @@
-//! Measures how the cost of a change grows with the size of a cluster. Docker Swarm and orchd are
-//! measured one after the other, each with three managers and a worker.
+//! Measures how the cost of a change grows with the size of a cluster.
+//!
+//! A virtual machine's speed can change by half within minutes, which is more than that growth. So
+//! all orchestrators grow side by side, and take turns with an orchd cluster that stays small.
 
 mod bulk;
 mod client;
-mod goals;
-mod report;
 mod services;
-mod turns;
 mod waiting;
 
-use anyhow::{Context, Result, ensure};
-use orch_lab::lab::Host;
-use serde::Serialize;
-use serde_json::json;
+use anyhow::{Context, Result};
 
-use super::machine::Machine;
-use super::results::{self, Results};
-use super::swarm::{Kind, Swarm};
-use super::{curves, in_process};
+use super::curves::{self, Curve};
+use super::in_process;
+use super::results::Results;
+use super::run::Run;
+use super::samples::{ORCHD, Samples, metric};
+use super::swarm::{self, DOCKER, Kind, Swarm};
+use client::{CREATE, SHARED_NETWORK};
 
 /// The largest number of services, and of tasks that wait.
 pub const LARGEST: u32 = 10_000;
-/// The hosts of a swarm: three managers and a worker.
-const HOSTS: u8 = 4;
+/// The name of the cluster that does not grow.
+const SMALL: &str = "small cluster";
 
-/// A quantity that is measured, with its name and unit in the report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-struct Metric {
-    name: &'static str,
-    unit: &'static str,
-}
+/// The samples for each number of services or of pending tasks.
+type Points = Vec<(u32, Samples)>;
 
-const fn metric(name: &'static str, unit: &'static str) -> Metric {
-    Metric { name, unit }
-}
-
-impl Metric {
-    /// The ratio of two figures of this metric.
-    const fn as_ratio(self) -> Self {
-        metric(self.name, "times")
-    }
-}
-
-/// The figures that were measured with one number of services or of waiting tasks.
-#[derive(Debug, Clone, Default, Serialize)]
-struct Point {
-    /// The number of services or of waiting tasks; 1 for the figures of logs and configs.
-    size: u32,
-    figures: Vec<(Metric, f64)>,
-}
-
-impl Point {
-    fn at(size: u32) -> Self {
-        println!("bench: size {size}");
-        let figures = Vec::new();
-        Self { size, figures }
-    }
-
-    /// Adds a figure, and prints it.
-    fn add(&mut self, metric: Metric, figure: f64) {
-        println!("  {}: {figure:.2} {}", metric.name, metric.unit);
-        self.figures.push((metric, figure));
-    }
-
-    fn get(&self, metric: Metric) -> Option<f64> {
-        let mut figures = self.figures.iter();
-        figures.find_map(|(known, figure)| (*known == metric).then_some(*figure))
-    }
-}
-
-/// The figures of Docker Swarm or of orchd.
-#[derive(Debug, Clone, Default, Serialize)]
-struct Measured {
-    /// One point for each number of services in the cluster.
-    services: Vec<Point>,
-    /// How many times as long changes take in the largest cluster as in a small one, with one point
-    /// for each size of the small one. Empty for Docker Swarm.
-    growth: Vec<Point>,
-    /// One point for each number of tasks that wait for a node.
-    waiting: Vec<Point>,
-    /// The figures with large configs and long logs.
-    bulk: Point,
-}
-
-/// Measures Docker Swarm and orchd with up to `largest` services or waiting tasks. With `only`,
-/// measures one of them: `docker` or `orchd`.
-pub fn run(largest: u32, only: Option<&str>) -> Result<Results> {
-    let is_known = matches!(only, None | Some("docker" | "orchd"));
-    ensure!(
-        is_known,
-        "--only must be \"docker\" or \"orchd\" for growth"
-    );
-    let machine = Machine::look(&["dockerd"])?;
-    let measure = |kind, name| match only {
-        Some(only) if only != name => Ok(Measured::default()),
-        _ => measure(kind, largest).context(name),
-    };
-    let docker = measure(Kind::Docker, "docker")?;
-    let orchd = measure(Kind::Orchd, "orchd")?;
-    println!("bench: building, then running tasks on simulated hosts");
-    let simulated = in_process::output("growth")?;
-    let json = results::json(&json!({ "docker": docker, "orchd": orchd }))?;
-    Ok(Results {
-        subject: "growth",
-        machine: machine.short(),
-        headline: report::headline(&docker, &orchd),
-        page: report::markdown(&machine, (&docker, &orchd), &simulated)?,
-        others: vec![
-            ("json", json),
-            ("svg", curves::svg(&report::curves(&docker, &orchd))),
-        ],
-    })
-}
-
-fn measure(kind: Kind, largest: u32) -> Result<Measured> {
-    // For orchd, the lab also has the hosts of a second, small swarm. They stay idle while the
-    // large swarm grows; then the two swarms are compared.
-    let swarms = if kind == Kind::Orchd { 2 } else { 1 };
-    let (services, growth) = in_new_swarm(kind, swarms * HOSTS, |large, spare| {
-        let services = services::measure(large, largest)?;
-        let growth = match spare {
-            [] => Vec::new(),
-            hosts => services::compare(large, &Swarm::of(kind, hosts)?)?,
-        };
-        Ok((services, growth))
+pub fn run(run: &mut Run, largest: u32) -> Result<Results> {
+    let simulated = in_process::tables("growth")?;
+    let services = in_new_lab(run, |swarms, small| {
+        services::measure(swarms, small, largest)
     })?;
-    Ok(Measured {
-        services,
-        growth,
-        waiting: in_new_swarm(kind, HOSTS, |swarm, _| waiting::measure(swarm, largest))?,
-        bulk: in_new_swarm(kind, HOSTS, |swarm, _| bulk::measure(swarm, kind))?,
-    })
+    let waiting = in_new_lab(run, |swarms, small| {
+        waiting::measure(swarms, small, largest)
+    })?;
+    let bulk = in_new_lab(run, bulk::measure)?;
+    let (size, last) = services.last().context("no size was measured")?;
+    let [create, list] = [CREATE, services::LIST].map(|metric| {
+        let [orchd, docker] = [ORCHD, DOCKER].map(|side| last.median(metric, side));
+        format!("{orchd:.1} ms (Docker Swarm: {docker:.1} ms)")
+    });
+    let headline = format!(
+        "with {size} services, creating one takes {create}, {:.2} times as long as with 10; \
+         listing them takes {list}",
+        last.ratio(CREATE, SMALL)
+    );
+    let (mut results, mut charts) = (Results::new("Growth", headline), Vec::new());
+    for (points, objects) in [(&services, "services"), (&waiting, "pending tasks")] {
+        for (size, samples) in points {
+            results = results.table(&format!("## {size} {objects}"), samples.table());
+        }
+        charts.extend(curves_of(points, objects));
+    }
+    Ok(results
+        .tables("## Running tasks on simulated nodes", simulated)
+        .table("## Logs and configs", bulk.table())
+        .chart(curves::svg(&charts)))
 }
 
-/// Runs `measure` in a new lab of this number of hosts, so that memory from earlier measurements
-/// does not count. `measure` gets a swarm of the first [`HOSTS`], and the remaining hosts.
-fn in_new_swarm<T>(
-    kind: Kind,
-    hosts: u8,
-    measure: impl FnOnce(&Swarm, &[Host]) -> Result<T>,
-) -> Result<T> {
-    let lab = kind.lab(hosts)?;
-    let (members, spare) = lab.hosts().split_at(HOSTS.into());
-    let measured = Swarm::of(kind, members).and_then(|swarm| measure(&swarm, spare));
-    lab.down()?;
-    measured
+fn curves_of(points: &Points, objects: &str) -> Vec<Curve> {
+    let all = points
+        .iter()
+        .take(1)
+        .flat_map(|(_, samples)| &samples.series);
+    Vec::from_iter(all.map(|series| {
+        let metric = metric(&series.name, series.unit);
+        let line = |side| {
+            let medians = points
+                .iter()
+                .map(|(size, samples)| (f64::from(*size), samples.median(metric, side)));
+            (side, medians.collect())
+        };
+        Curve {
+            title: format!("{}, {}, by {objects}", metric.name, metric.unit),
+            lines: vec![line(DOCKER), line(ORCHD)],
+        }
+    }))
+}
+
+/// Runs `measure` with the clusters that grow and the small one. The lab is new, so that memory
+/// from earlier measurements does not count.
+fn in_new_lab<T>(run: &mut Run, measure: impl FnOnce(&[Swarm], &Swarm) -> Result<T>) -> Result<T> {
+    let mut kinds = run.orchestrators();
+    kinds.retain(|kind| run.only.is_none() || !matches!(kind, Kind::Docker));
+    kinds.insert(0, Kind::Orchd);
+    let (lab, mut swarms) = swarm::start(&kinds, 4)?;
+    swarms[0].name = SMALL.to_owned();
+    swarms
+        .iter()
+        .try_for_each(|swarm| swarm.make_network(SHARED_NETWORK))?;
+    let measured = measure(&swarms[1..], &swarms[0])?;
+    run.end(lab).map(|()| measured)
 }

@@ -1,6 +1,5 @@
 //! Measures HTTPS by host name on three managers, with Traefik and Pebble.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::time::Instant;
 
@@ -10,18 +9,27 @@ use orch_lab::lab::{self, CLIENT, Host, Lab, Options, host, proxies};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::{Comparison, Summary};
+use super::run::Run;
+use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::table::Limit;
 
 const NAMES: usize = 200;
 /// The published port of the Traefik that orchd does not configure.
 const PLAIN: u16 = 8443;
 const KILLS: [Step; 3] = [Step::Challenge, Step::Finalize, Step::Download];
+/// Turns of `wrk` for each proxy in a round.
+const TURNS: u32 = 2;
 
-/// Measures each time and each rate `rounds` times.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
+const TRAEFIK: &str = "plain Traefik";
+const RATE: Metric = metric("requests", "per s").aim(Aim::Ratio(TRAEFIK, Limit::AtLeast(0.9)));
+const WILDCARD: Metric =
+    metric("first response for a new name, wildcard certificate", "s").at_most(2.0);
+const ORDERED: Metric = metric("first response for a new name, new certificate", "s").at_most(15.0);
+const ISSUED: Metric = metric("certificates for 3 names, with 3 killed leaders", "total")
+    .aim(Aim::Value(Limit::Exactly(KILLS.len() as f64)));
+
+pub fn run(run: &mut Run) -> Result<Results> {
     proxies::prepare()?;
     let lab = Lab::up(Options {
         managers: 3,
@@ -34,30 +42,35 @@ pub fn run(rounds: u32) -> Result<Results> {
         pebble: Pebble::start(secs(30 * 86_400))?,
     };
     scene.deploy()?;
-    let (mut wildcard, mut ordered, mut rates) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 1..=rounds {
-        println!("bench: round {round} of {rounds}");
-        rates.push((scene.rate(PLAIN)?, scene.rate(443)?).into());
-        wildcard.push(scene.delay(&format!("new-{round}.lab.test"))?);
-        ordered.push(scene.delay(&format!("new-{round}.test"))?);
+    let mut samples = Samples::of(ORCHD);
+    for turn in 1..=TURNS * run.rounds {
+        for (side, port) in in_turn(turn, [(TRAEFIK, PLAIN), (ORCHD, 443)]) {
+            samples.add(RATE, side, scene.rate(port)?);
+        }
     }
-    let issued = scene.certificates_despite_kills(lab.hosts())?;
+    for round in run.each_round() {
+        samples.add(
+            WILDCARD,
+            ORCHD,
+            scene.delay(&format!("new-{round}.lab.test"))?,
+        );
+        samples.add(ORDERED, ORCHD, scene.delay(&format!("new-{round}.test"))?);
+    }
+    samples.add(
+        ISSUED,
+        ORCHD,
+        scene.certificates_despite_kills(lab.hosts())? as f64,
+    );
     drop(scene);
-    lab.down()?;
-    let wildcard = Summary::of(wildcard).context("there are rounds")?;
-    let ordered = Summary::of(ordered).context("there are rounds")?;
-    let rates = Comparison::of(rates).context("there are rounds")?;
-    Ok(Results {
-        subject: "http",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "a new name responds after {:.1} s, or {:.1} s with a new certificate; the proxy \
-             serves {:.2} times the requests of plain Traefik",
-            wildcard.median, ordered.median, rates.ratio.median
-        )),
-        page: markdown(&machine, [wildcard, ordered], &rates, issued)?,
-        others: Vec::new(),
-    })
+    run.end(lab)?;
+    let headline = format!(
+        "a new name responds after {:.1} s, or {:.1} s with a new certificate; the proxy serves \
+         {:.2} times the requests of plain Traefik",
+        samples.median(WILDCARD, ORCHD),
+        samples.median(ORDERED, ORCHD),
+        samples.ratio(RATE, TRAEFIK)
+    );
+    Ok(Results::new("HTTPS by host name", headline).table("", samples.table()))
 }
 
 struct Scene {
@@ -136,7 +149,7 @@ impl Scene {
     /// Requests per second through the proxy on this port.
     fn rate(&self, port: u16) -> Result<f64> {
         let report = host::cmd_in(CLIENT, "wrk")
-            .words("--threads 1 --connections 32 --duration 10s --timeout 10s")
+            .words("--threads 1 --connections 32 --duration 3s --timeout 10s")
             .args(["--header", "Host: web.lab.test"])
             .arg(format!("https://{}:{port}/", self.first.address()))
             .ok()?;
@@ -160,46 +173,4 @@ impl Scene {
         }
         Ok(self.pebble.issued()? - before)
     }
-}
-
-fn markdown(
-    machine: &Machine,
-    [wildcard, ordered]: [Summary; 2],
-    rates: &Comparison,
-    issued: usize,
-) -> Result<String> {
-    let mut text = format!(
-        "# HTTPS by host name\n\n{}\nMedians and ranges, beside {NAMES} other names. Plain Traefik \
-         serves {:.0} requests per second.\n\n| | result | aim |\n|---|---|---|\n",
-        machine.markdown(),
-        rates.baseline.median
-    );
-    let mark = |is_met| if is_met { "" } else { ", **missed**" };
-    for (title, Summary { median, min, max }, aim, accepted) in [
-        (
-            "seconds from a label to a response, with a wildcard",
-            wildcard,
-            2.0,
-            0.0..=2.0,
-        ),
-        ("the same with a new certificate", ordered, 15.0, 0.0..=15.0),
-        (
-            "requests per second, relative to plain Traefik",
-            rates.ratio,
-            0.9,
-            0.9..=f64::MAX,
-        ),
-    ] {
-        let missed = mark(accepted.contains(&median));
-        writeln!(
-            text,
-            "| {title} | {median:.2} ({min:.2} to {max:.2}) | {aim}{missed} |"
-        )?;
-    }
-    let (names, missed) = (KILLS.len(), mark(issued == KILLS.len()));
-    writeln!(
-        text,
-        "| certificates for {names} names, each with a killed leader | {issued} | {names}{missed} |"
-    )?;
-    Ok(text)
 }

@@ -9,6 +9,7 @@ mod balance;
 mod cluster;
 mod compose;
 mod curves;
+mod datapath;
 mod failover;
 mod fixed_tunnel;
 mod growth;
@@ -23,33 +24,30 @@ mod paths;
 mod plain;
 mod plot;
 mod policy;
+mod process;
 mod programs;
-mod report;
 mod results;
+mod run;
+mod samples;
 mod scene;
 mod shares;
 mod sleep;
 mod starting;
 mod statistics;
 mod swarm;
+mod table;
 mod volumes;
 mod wireguard;
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
-use xtask_base::ebpf;
-use xtask_base::setup;
-use xtask_base::workspace;
+use orch_lab::lab::congestion::{CUBIC, Cubic};
+use orch_lab::releases::Optimised;
+use xtask_base::{ebpf, setup, workspace};
 
 use machine::Machine;
-use measure::{Round, compare};
-use paths::{Implementation, PAIRS, Pair, Route};
-use report::{NotMeasured, PairResult, Report};
 use results::Results;
-use scene::Scene;
+use run::Run;
 
 /// Smallest number of rounds for which results are saved. With fewer rounds, they are only printed.
 const LEAST_PAIRS: u32 = 5;
@@ -104,16 +102,40 @@ pub struct Options {
     /// Seconds to measure each kind of traffic
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     pub seconds: u32,
-    /// Measure only comparisons with a route or a metric whose name contains this text; for
-    /// `growth`, only `docker` or `orchd`. Results are not saved
+    /// Measure only a part, and do not save the results. `datapath`: any text in the name of a path
+    /// or a metric, such as `floating`. `cluster`: `idle`. `growth`: `orchd`
     #[arg(long)]
     pub only: Option<String>,
+    /// Also measure this commit, in turns with the checkout; for `datapath`, `cluster`, `starting`
+    /// and `growth`
+    #[arg(long, value_name = "COMMIT")]
+    pub against: Option<String>,
     /// Largest number of services for `growth`; results of fewer than 10,000 are not saved
-    #[arg(long, default_value_t = growth::LARGEST)]
+    #[arg(long, default_value_t = growth::LARGEST, value_parser = clap::value_parser!(u32).range(10..))]
     pub services: u32,
 }
 
 impl Options {
+    fn name(&self) -> String {
+        format!("{:?}", self.subject).to_lowercase()
+    }
+
+    /// Refuses flags that the subject would ignore.
+    fn check(&self) -> Result<()> {
+        use Subject::{Cluster, Datapath, Growth, Starting};
+        let (name, has_earlier) = (self.name(), self.against.is_some());
+        ensure!(
+            !has_earlier || matches!(self.subject, Datapath | Cluster | Starting | Growth),
+            "`bench {name}` cannot measure another commit: --against works with datapath, cluster, \
+             starting and growth"
+        );
+        match (self.subject, self.only.as_deref()) {
+            (_, None) | (Cluster, Some("idle")) | (Growth, Some("orchd")) => Ok(()),
+            (Datapath, only) if !datapath::select(only, has_earlier).is_empty() => Ok(()),
+            (_, Some(only)) => bail!("`bench {name}` has no part {only:?}: see --help for --only"),
+        }
+    }
+
     /// Whether the results are saved. Those of a quick try are only printed.
     fn saves(&self) -> bool {
         self.pairs >= LEAST_PAIRS && self.only.is_none() && self.services >= growth::LARGEST
@@ -123,159 +145,111 @@ impl Options {
 /// Runs a benchmark and prints its results. Also saves them, unless an option asks for a shorter
 /// run than the default: fewer rounds, fewer services, or `--only`.
 pub fn run(options: &Options) -> Result<()> {
+    options.check()?;
     if options.saves() {
         machine::require_commit()?;
     }
-    let results = match options.subject {
-        Subject::Datapath => datapath(options),
-        Subject::Balance => {
-            setup::bench()?;
-            prepare(workspace::build)?;
-            balance::run(options.pairs)
-        }
-        Subject::Programs => programs::run(),
-        Subject::Cluster => {
-            prepare(workspace::build_released)?;
-            cluster::run(options.pairs)
-        }
-        Subject::Starting => {
-            prepare(workspace::build_released)?;
-            starting::run(options.pairs)
-        }
-        Subject::Dispatch => in_process::dispatch(),
-        Subject::Scheduler => in_process::scheduler(),
-        Subject::Shares => {
-            prepare(workspace::build)?;
-            shares::run(options.pairs)
-        }
-        Subject::Growth => {
-            prepare(workspace::build_released)?;
-            growth::run(options.services, options.only.as_deref())
-        }
-        Subject::Monitoring => {
-            prepare(workspace::build_released)?;
-            monitoring::run(options.pairs)
-        }
-        Subject::Compose => {
-            prepare(workspace::build_released)?;
-            compose::run(options.pairs)
-        }
-        Subject::Failover => {
-            prepare(workspace::build)?;
-            failover::run(options.pairs)
-        }
-        Subject::Sleep => {
-            prepare(workspace::build)?;
-            sleep::run(options.pairs)
-        }
-        Subject::Policy => {
-            prepare(workspace::build_released)?;
-            policy::run(options.pairs)
-        }
-        Subject::Http => {
-            prepare(workspace::build_released)?;
-            http::run(options.pairs)
-        }
-        Subject::Volumes => {
-            prepare(workspace::build_released)?;
-            volumes::run(options.pairs)
-        }
-    }?;
-    println!("\n{}", results.page);
-    if options.saves() {
-        return results.save();
+    let mut run = Run {
+        rounds: options.pairs,
+        only: options.only.clone(),
+        earlier: options
+            .against
+            .as_deref()
+            .map(Optimised::prepare)
+            .transpose()?,
+        ..Run::default()
+    };
+    let has_lab = !matches!(
+        options.subject,
+        Subject::Programs | Subject::Dispatch | Subject::Scheduler
+    );
+    let _cubic = if has_lab { prepare_lab(options)? } else { None };
+    let mut programs = Vec::from_iter(has_lab.then_some("dockerd"));
+    programs.extend((options.subject == Subject::Volumes).then_some("rsync"));
+    let machine = Machine::look(&programs)?;
+    let results = measure(options, &mut run)?;
+
+    let mut setup = machine.markdown();
+    let algorithms = Vec::from_iter(run.algorithms).join(" and ");
+    if has_lab {
+        setup += &format!("- Release builds; TCP congestion control in the lab: {algorithms}\n");
     }
-    println!("bench: results not saved: `--only`, `--services`, or under {LEAST_PAIRS} rounds");
-    Ok(())
+    if let Some(earlier) = &run.earlier {
+        setup += &format!("- Earlier commit: {}\n", earlier.commit);
+    }
+    let page = results.page(&options.name(), &setup);
+    println!("\n{page}");
+    if options.saves() {
+        ensure!(
+            !has_lab || algorithms == CUBIC,
+            "results not saved: the lab has used {algorithms}"
+        );
+        results.save(workspace::root(), &options.name(), &page, &machine.short())?;
+    } else {
+        println!("bench: results not saved: `--only`, `--services`, or under {LEAST_PAIRS} rounds");
+    }
+    run.failure.map_or(Ok(()), Err)
 }
 
-/// Installs the programs that a lab needs, and builds those of this project that run in it.
-fn prepare(build: fn() -> Result<()>) -> Result<()> {
+/// Installs and builds what a lab needs, and selects CUBIC. A quick run may do without that.
+fn prepare_lab(options: &Options) -> Result<Option<Cubic>> {
     setup::run()?;
     println!("bench: building");
     ebpf::object()?;
-    build()
+    workspace::build_released()?;
+    match Cubic::set() {
+        Err(error) if !options.saves() => {
+            println!("bench: {error:#}");
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
 }
 
-fn datapath(options: &Options) -> Result<Results> {
-    setup::bench()?;
-    prepare(workspace::build)?;
-    let implementation = kernel::wireguard()?;
-    let wanted = || PAIRS.iter().filter(|pair| is_wanted(pair, options));
-    let routes = wanted().flat_map(|pair| [pair.baseline, pair.measured]);
-    let routes: Vec<Route> = routes.collect();
-    if implementation == Implementation::Userspace && routes.iter().any(Route::is_encrypted) {
-        wireguard::build_program()?;
+fn measure(options: &Options, run: &mut Run) -> Result<Results> {
+    match options.subject {
+        Subject::Datapath => datapath::run(run, options.seconds),
+        Subject::Programs => programs::run(),
+        Subject::Dispatch => in_process::dispatch(),
+        Subject::Scheduler => in_process::scheduler(),
+        Subject::Growth => growth::run(run, options.services),
+        Subject::Balance => balance::run(run),
+        Subject::Cluster => cluster::run(run),
+        Subject::Starting => starting::run(run),
+        Subject::Shares => shares::run(run),
+        Subject::Monitoring => monitoring::run(run),
+        Subject::Compose => compose::run(run),
+        Subject::Failover => failover::run(run),
+        Subject::Sleep => sleep::run(run),
+        Subject::Policy => policy::run(run),
+        Subject::Http => http::run(run),
+        Subject::Volumes => volumes::run(run),
     }
-    let machine = Machine::look(&["dockerd"])?;
-    println!("bench: starting the hosts and the plain networks to compare with");
-    let scene = Scene::build(&routes, implementation)?;
-    let (mut pairs, mut not_measured) = (Vec::new(), Vec::new());
-    for pair in wanted() {
-        match scene.lack(pair.measured).or(scene.lack(pair.baseline)) {
-            Some(reason) => not_measured.push(NotMeasured::new(pair, reason)),
-            None => pairs.push(pair),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_that_a_subject_would_ignore_are_refused() {
+        for (subject, only, against, is_accepted) in [
+            (Subject::Cluster, Some("idle"), Some("HEAD"), true),
+            (Subject::Datapath, Some("earlier"), Some("HEAD"), true),
+            (Subject::Datapath, Some("earlier"), None, false),
+            (Subject::Starting, Some("idle"), None, false),
+            (Subject::Http, None, Some("HEAD"), false),
+        ] {
+            let [only, against] = [only, against].map(|value| value.map(str::to_owned));
+            let options = Options {
+                subject,
+                only,
+                against,
+                pairs: 1,
+                seconds: 1,
+                services: 10,
+            };
+            assert_eq!(options.check().is_ok(), is_accepted, "{options:?}");
         }
     }
-    let results = play(&scene, pairs, options)?;
-    scene.end()?;
-    let report = Report {
-        machine,
-        seconds: options.seconds,
-        results,
-        not_measured,
-    };
-    Ok(Results {
-        subject: "datapath",
-        machine: report.machine.short(),
-        headline: report.headline(),
-        page: report.markdown(),
-        others: vec![("json", results::json(&report)?), ("svg", report.plot())],
-    })
-}
-
-/// Measures each pair of routes once in each round, so that gradual changes of the machine's speed
-/// affect all pairs alike.
-fn play(scene: &Scene, pairs: Vec<&Pair>, options: &Options) -> Result<Vec<PairResult>> {
-    let mut probes = BTreeMap::new();
-    for route in pairs.iter().flat_map(|pair| [pair.baseline, pair.measured]) {
-        if let Entry::Vacant(entry) = probes.entry(route) {
-            let probe = scene.probe(route)?;
-            measure::ready(&probe, &route.title())?;
-            entry.insert(probe);
-        }
-    }
-    let mut rounds: Vec<Vec<Round>> = pairs.iter().map(|_| Vec::new()).collect();
-    for number in 0..options.pairs {
-        println!("bench: round {} of {}", number + 1, options.pairs);
-        for (pair, rounds) in pairs.iter().zip(&mut rounds) {
-            let (baseline, measured) = (&probes[&pair.baseline], &probes[&pair.measured]);
-            let round = compare(baseline, measured, pair.metrics, options.seconds)?;
-            show(pair, &round);
-            rounds.push(round);
-        }
-    }
-    Ok(pairs
-        .into_iter()
-        .zip(rounds)
-        .map(|(pair, rounds)| PairResult::new(pair, rounds))
-        .collect())
-}
-
-fn is_wanted(pair: &Pair, options: &Options) -> bool {
-    let mut names = vec![pair.measured.title(), pair.baseline.title()];
-    names.extend(pair.metrics.iter().map(ToString::to_string));
-    options
-        .only
-        .as_ref()
-        .is_none_or(|part| names.iter().any(|name| name.contains(part)))
-}
-
-fn show(pair: &Pair, round: &Round) {
-    let figures = round.figures.iter();
-    let shown: Vec<String> = figures
-        .map(|(metric, figures)| format!("{metric} {:.2}", figures.ratio))
-        .collect();
-    let (measured, baseline) = (pair.measured.title(), pair.baseline.title());
-    println!("  {measured}, against {baseline}: {}", shown.join(", "));
 }

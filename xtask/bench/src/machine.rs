@@ -4,14 +4,13 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use serde::Serialize;
 use xtask_base::cmd::Cmd;
 use xtask_base::engines::Engine;
 use xtask_base::setup;
 use xtask_base::workspace;
 
 /// The machine, and the versions of the programs that were measured.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct Machine {
     /// The processor's model name.
     pub processor: String,
@@ -21,8 +20,6 @@ pub struct Machine {
     pub memory_gib: f64,
     /// The kernel's release.
     pub kernel: String,
-    /// The kernel's TCP congestion control.
-    pub congestion_control: String,
     /// The first line that each program prints for `--version`.
     pub programs: Vec<String>,
     /// The measured commit; "+" after it means that the tree had uncommitted changes.
@@ -42,7 +39,6 @@ impl Machine {
             processors: std::thread::available_parallelism()?.get(),
             memory_gib: (kib / 1024.0 / 1024.0 * 10.0).round() / 10.0,
             kernel: proc_line("sys/kernel/osrelease")?,
-            congestion_control: proc_line("sys/net/ipv4/tcp_congestion_control")?,
             programs: programs
                 .iter()
                 .map(|program| version(program))
@@ -58,11 +54,7 @@ impl Machine {
             self.commit, self.kernel, self.processors, self.processor, self.memory_gib
         );
         if !self.programs.is_empty() {
-            text += &format!(
-                "- {}; TCP congestion control {}\n",
-                self.programs.join(", "),
-                self.congestion_control
-            );
+            text += &format!("- {}\n", self.programs.join("; "));
         }
         text
     }
@@ -153,7 +145,6 @@ impl Machine {
             processors: 2,
             memory_gib: 4.0,
             kernel: "6.1.2-amd64".to_owned(),
-            congestion_control: "cubic".to_owned(),
             programs: vec!["one 1".to_owned(), "two 2".to_owned()],
             commit: "abc".to_owned(),
         }

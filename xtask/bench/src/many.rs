@@ -64,7 +64,7 @@ pub struct Many {
 /// Makes all hosts with their services, clients and servers.
 pub fn create() -> Result<Many> {
     workspace::cargo()
-        .words("build --quiet --package orch-dataplane --example fill")
+        .words("build --quiet --workspace --example fill")
         .limit(secs(1200))
         .through_ok()?;
     let mut planes = vec![create_orchd(Translator::Restricted, RESTRICTED)?];

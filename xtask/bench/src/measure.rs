@@ -6,14 +6,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use orch_lab::lab::place::Place;
-use serde::Serialize;
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use super::machine;
 use super::paths::Metric;
-use super::statistics::Figures;
 
 /// The client and the server of a route, and the address to which the client connects.
 #[derive(Debug, Clone)]
@@ -63,15 +60,11 @@ impl Probe {
 /// network namespace.
 pub const PORTS: [u16; 2] = [11_111, 11_112];
 
+/// The ratio, the baseline's value, and the measured route's value. Except for 99th percentiles,
+/// the ratio is the median over adjacent turns.
+pub type Figures = [f64; 3];
 /// Result of one comparison of a measured route with its baseline.
-#[derive(Debug, Clone, Serialize)]
-pub struct Round {
-    /// The machine's load average just before the comparison.
-    pub load: f64,
-    /// The measured figures.
-    #[serde(flatten)]
-    pub figures: BTreeMap<Metric, Figures>,
-}
+pub type Round = BTreeMap<Metric, Figures>;
 
 /// The kinds of traffic that `probe compare` can measure, and the metrics that it prints for each.
 const RUNS: [(&str, &[Metric]); 7] = [
@@ -92,7 +85,6 @@ pub fn compare(
     metrics: &[Metric],
     seconds: u32,
 ) -> Result<Round> {
-    let load = machine::load()?;
     let mut figures = BTreeMap::new();
     for (what, printed) in RUNS {
         if !printed.iter().any(|metric| metrics.contains(metric)) {
@@ -109,7 +101,7 @@ pub fn compare(
             figures.insert(*metric, read);
         }
     }
-    Ok(Round { load, figures })
+    Ok(figures)
 }
 
 /// Waits until a route carries traffic, which also warms it up.
@@ -124,11 +116,7 @@ pub fn ready(probe: &Probe, title: &str) -> Result<()> {
 fn read(line: &str) -> Option<Figures> {
     let mut numbers = line.split(' ').skip(1).map(str::parse);
     let mut next = || numbers.next()?.ok();
-    Some(Figures {
-        ratio: next()?,
-        baseline: next()?,
-        measured: next()?,
-    })
+    Some([next()?, next()?, next()?])
 }
 
 #[cfg(test)]
@@ -137,11 +125,7 @@ mod tests {
 
     #[test]
     fn figures_are_read_from_the_output_of_probe() {
-        let figures = Figures {
-            ratio: 1.25,
-            baseline: 20.0,
-            measured: 25.5,
-        };
+        let figures = [1.25, 20.0, 25.5];
         assert_eq!(read("p99 1.25 20.000 25.5"), Some(figures));
         assert_eq!(read("p99 1.25 20.000"), None);
         assert_eq!(read("p99 1.25 NaNa 1"), None);

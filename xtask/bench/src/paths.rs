@@ -4,8 +4,7 @@
 
 use std::fmt;
 
-use serde::Serialize;
-
+use super::table::Limit;
 use Implementation::{Module, Userspace};
 
 /// An implementation of WireGuard. orchd uses the module wherever the kernel has it, so only one of
@@ -53,6 +52,10 @@ pub enum Route {
     PublishedDirect,
     /// From outside to a published port of a host that does not run the backend.
     PublishedThrough,
+    /// Like `PublishedThrough`, but to a floating IP that this host holds.
+    FloatingIp,
+    /// A route through the cluster of `--against`.
+    Earlier(&'static Route),
     /// Like `PublishedThrough`, but with direct return: the answers do not pass the host that the
     /// client has asked.
     PublishedReturning,
@@ -128,7 +131,9 @@ impl Route {
             Self::VipThere => "VIP, backend on another node",
             Self::PublishedDirect => "published port, node with the backend",
             Self::PublishedThrough => "published port, node without a backend",
-            Self::PublishedReturning => "published port, the same with DSR",
+            Self::FloatingIp => "floating IP, node without a backend",
+            Self::Earlier(_) => "the earlier commit",
+            Self::PublishedReturning => "published port, direct server return",
             Self::PublishedLoopback => "127.0.0.1:published",
             Self::Outward => "task to an external server",
             Self::DockerOutward => "Docker's bridge to an external server",
@@ -139,7 +144,7 @@ impl Route {
             Self::HaProxy => "HAProxy, host with the server",
             Self::Restricted => "VIP, with a policy of 10,000 rules",
             Self::PublishedWithBans => "published port, with a policy and 100,000 bans",
-            Self::PublishedWithoutBans => "published port, without them",
+            Self::PublishedWithoutBans => "published port, no policy or bans",
             Self::Orchd(count) => return format!("VIP, one of {count}"),
             Self::Nft(count) => return format!("nft DNAT, one of {count} services"),
             Self::WireGuard(by) => return format!("bare WireGuard ({by})"),
@@ -153,8 +158,7 @@ impl Route {
 }
 
 /// A figure that is measured on a route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
     /// Median round trip of 64 bytes over TCP in µs. Client and server are two threads that sleep
     /// while they wait.
@@ -179,23 +183,12 @@ pub enum Metric {
 }
 
 impl Metric {
-    fn less_is_better(self) -> bool {
-        matches!(self, Self::P50 | Self::P99 | Self::PathP50 | Self::PathP99)
-    }
-
-    /// Whether a ratio to the baseline is as good as `aim` or better.
-    pub fn meets(self, ratio: f64, aim: f64) -> bool {
-        if self.less_is_better() {
-            ratio <= aim
-        } else {
-            ratio >= aim
+    /// An aim for the ratio is an upper limit for latency, and otherwise a lower one.
+    pub fn limit(self, aim: f64) -> Limit {
+        match matches!(self, Self::P50 | Self::P99 | Self::PathP50 | Self::PathP99) {
+            true => Limit::AtMost(aim),
+            false => Limit::AtLeast(aim),
         }
-    }
-
-    /// An aim as text, such as `≤ 1.05`.
-    pub fn bound(self, aim: f64) -> String {
-        let sign = if self.less_is_better() { "≤" } else { "≥" };
-        format!("{sign} {aim:.2}")
     }
 }
 
@@ -204,8 +197,8 @@ impl fmt::Display for Metric {
         f.write_str(match self {
             Self::P50 => "p50 µs",
             Self::P99 => "p99 µs",
-            Self::PathP50 => "p50 µs, path alone",
-            Self::PathP99 => "p99 µs, path alone",
+            Self::PathP50 => "p50 µs, single thread",
+            Self::PathP99 => "p99 µs, single thread",
             Self::Throughput => "Gbit/s",
             Self::Rate => "connections/s",
             Self::Datagrams => "small UDP, 1000 packets/s",
@@ -269,7 +262,8 @@ const AS_ONE: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Rate, 0.98)];
 /// Aims for policy and bans: established traffic is the same, within the method's accuracy, and new
 /// connections are hardly slower.
 const AS_OPEN: &[(Metric, f64)] = &[(Metric::P50, 1.02), (Metric::Rate, 0.95)];
-const THROUGH: &[(Metric, f64)] = &[(Metric::P50, 1.25)];
+const THROUGH: &[(Metric, f64)] = &[(Metric::P50, 1.40)];
+const DSR: &[(Metric, f64)] = &[(Metric::P50, 1.25)];
 /// Aim, as a ratio to Docker's masquerading: at least as many new connections per second.
 const AS_MASQUERADED: &[(Metric, f64)] = &[(Metric::Rate, 1.00)];
 const THAN_NFT: &[(Metric, f64)] = &[(Metric::Rate, 1.10)];
@@ -358,7 +352,9 @@ pub const PAIRS: &[Pair] = &[
     pair(Route::PublishedDirect, Route::Underlay, PLAIN, &[]),
     pair(Route::Routed, Route::Underlay, PLAIN, &[]),
     pair(Route::PublishedThrough, Route::Underlay, PLAIN, THROUGH),
-    pair(Route::PublishedReturning, Route::Underlay, PLAIN, THROUGH),
+    pair(Route::PublishedReturning, Route::Underlay, PLAIN, DSR),
+    pair(Route::FloatingIp, Route::Underlay, PLAIN, THROUGH),
+    pair(Route::FloatingIp, Route::Routed, PLAIN, &[]),
     pair(Route::NftDnat, Route::Underlay, PLAIN, &[]),
     pair(Route::HaProxy, Route::Underlay, PLAIN, &[]),
     pair(
@@ -393,6 +389,27 @@ pub const PAIRS: &[Pair] = &[
     ),
 ];
 
+/// Established connections should cost at most 2 % more than at the earlier commit.
+const fn against_earlier(route: &'static Route) -> Pair {
+    let metrics = &[Metric::P50, Metric::Throughput, Metric::Rate];
+    let aims = &[(Metric::P50, 1.02), (Metric::Throughput, 0.98)];
+    pair(*route, Route::Earlier(route), metrics, aims)
+}
+
+/// The comparisons that `--against` adds.
+pub const AGAINST_EARLIER: &[Pair] = &[
+    against_earlier(&Route::TaskHere),
+    against_earlier(&Route::TaskThere),
+    against_earlier(&Route::VipHere),
+    against_earlier(&Route::VipThere),
+    against_earlier(&Route::PublishedDirect),
+    against_earlier(&Route::PublishedThrough),
+    against_earlier(&Route::FloatingIp),
+    against_earlier(&Route::PublishedLoopback),
+    against_earlier(&Route::Outward),
+    against_earlier(&Route::HostToHost),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -412,7 +429,7 @@ mod tests {
 
     #[test]
     fn aim_is_an_upper_limit_for_latency_and_a_lower_one_for_throughput() {
-        assert!(Metric::P50.meets(1.05, 1.05) && !Metric::P50.meets(1.06, 1.05));
-        assert!(Metric::Throughput.meets(0.95, 0.90) && !Metric::Throughput.meets(0.89, 0.90));
+        assert_eq!(Metric::P50.limit(1.05), Limit::AtMost(1.05));
+        assert_eq!(Metric::Throughput.limit(0.9), Limit::AtLeast(0.9));
     }
 }

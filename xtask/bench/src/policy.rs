@@ -1,31 +1,31 @@
 //! How long a changed policy or a new ban takes to be in force, and how much CPU time it costs.
 
-use std::fmt::Write as _;
 use std::io::{ErrorKind, Read as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, CLIENT, Host, probe};
 use orch_lab::story::cluster::Cluster;
 use serde_json::json;
 use xtask_base::wait::{self, secs};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::Summary;
-use super::swarm::{Kind, Swarm};
+use super::run::Run;
+use super::samples::{Metric, Samples, in_turn, metric};
+use super::swarm::{self, Kind, Swarm};
 
 const PORT: u16 = 7000;
-const ROWS: [&str; 5] = [
-    "a removed rule refuses new connections, ms",
-    "a removed rule resets an open connection, ms",
-    "CPU time for removing and adding a rule, ms",
-    "a ban blocks the client on all nodes, ms",
-    "CPU time for adding and removing a ban, ms",
+const FULL: &str = "large policy";
+const ROWS: [Metric; 5] = [
+    metric("rule removal: new connections are refused", "ms").at_most(1000.0),
+    metric("rule removal: an open connection is reset", "ms").at_most(1000.0),
+    metric("CPU time to remove and add a rule", "ms"),
+    metric("ban: the client is blocked on all nodes", "ms").at_most(1000.0),
+    metric("CPU time to add and remove a ban", "ms"),
 ];
 /// Longer than a node goes on looking for denied connections.
 const AFTERMATH: Duration = secs(2);
@@ -35,60 +35,40 @@ const POLL: Duration = Duration::from_millis(2);
 
 /// A client on the worker, and its server on a follower.
 struct Scene<'a> {
-    swarm: Swarm<'a>,
+    swarm: &'a Swarm,
     leader: Host,
     client: Place,
     server: SocketAddr,
 }
 
-/// Measures `rounds` times in an empty cluster, and then in a full one.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
-    let lab = Kind::Orchd.lab(4)?;
-    let scene = Scene::new(lab.hosts())?;
-    let measure = || {
-        (0..rounds)
-            .map(|_| scene.play())
-            .collect::<Result<Vec<_>>>()
-    };
-    let empty = measure()?;
-    scene.fill()?;
-    let full = measure()?;
-    lab.down()?;
-    let of = |rounds: &[[f64; 5]], row: usize| {
-        Summary::of(rounds.iter().map(|it| it[row])).context("there are rounds")
-    };
-    let mut page = format!(
-        "# Changes of policy and bans\n\n{}\nThe median and the range of {rounds} rounds. The \
-         aim for each delay is 1,000 ms.\n\n| | no other rules | with 10,000 rules and 100,000 \
-         bans |\n|---|---|---|\n",
-        machine.markdown()
-    );
-    let cell = |it: Summary| format!("{:.0} ({:.0} to {:.0})", it.median, it.min, it.max);
-    for (row, name) in ROWS.iter().enumerate() {
-        let (empty, full) = (cell(of(&empty, row)?), cell(of(&full, row)?));
-        writeln!(page, "| {name} | {empty} | {full} |")?;
+pub fn run(run: &mut Run) -> Result<Results> {
+    let (lab, swarms) = swarm::start(&[Kind::Orchd, Kind::Orchd], 4)?;
+    let (full, empty) = (Scene::new(&swarms[0])?, Scene::new(&swarms[1])?);
+    full.fill()?;
+    let mut samples = Samples::of(FULL);
+    for round in run.each_round() {
+        for (side, scene) in in_turn(round, [("one rule", &empty), (FULL, &full)]) {
+            for (metric, value) in ROWS.into_iter().zip(scene.play()?) {
+                samples.add(metric, side, value);
+            }
+        }
     }
-    Ok(Results {
-        subject: "policy",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "with 10,000 rules and 100,000 bans, removing a rule resets its connections after \
-             {:.0} ms, and a ban takes effect after {:.0} ms",
-            of(&full, 1)?.median,
-            of(&full, 3)?.median
-        )),
-        page,
-        others: Vec::new(),
-    })
+    run.end(lab)?;
+    let [_, reset, _, banned, _] = ROWS.map(|metric| samples.median(metric, FULL));
+    let headline = format!(
+        "with 10,000 rules and 100,000 bans, removing a rule resets its connections after \
+         {reset:.0} ms, and a ban takes effect after {banned:.0} ms"
+    );
+    let note = "The large policy has 10,000 rules and 100,000 bans.";
+    Ok(Results::new("Changes of policy and bans", headline).table(note, samples.table()))
 }
 
 impl<'a> Scene<'a> {
-    fn new(hosts: &'a [Host]) -> Result<Self> {
-        let &[leader, follower, _, worker] = hosts else {
+    fn new(swarm: &'a Swarm) -> Result<Self> {
+        let &[leader, follower, _, worker] = swarm.hosts() else {
             bail!("the lab should have four hosts");
         };
-        let (swarm, cluster) = (Swarm::of(Kind::Orchd, hosts)?, Cluster::new(hosts));
+        let cluster = Cluster::new(swarm.hosts());
         swarm.make_network("net")?;
         let start = |name: &str, host: Host, options: &str| {
             let create = format!(
@@ -146,7 +126,9 @@ impl<'a> Scene<'a> {
     fn with_cost<T>(&self, change: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
         let used = || -> Result<f64> {
             let hosts = self.swarm.hosts().iter();
-            hosts.map(|host| self.swarm.used(*host)).sum()
+            hosts
+                .map(|host| self.swarm.process(*host)?.cpu_seconds())
+                .sum()
         };
         let (began, before) = (Instant::now(), used()?);
         let result = change()?;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde::Serialize;
-use xtask_base::workspace;
+
+use super::table::Table;
 
 /// The heading of the table that has a row for each benchmark.
 const HEADING: &str = "\n## Results\n\n";
@@ -14,46 +14,84 @@ const HEADING: &str = "\n## Results\n\n";
 /// Results of one run.
 #[derive(Debug)]
 pub struct Results {
-    /// Name of the benchmark on the command line, such as `datapath`. Its files have the same name.
-    pub subject: &'static str,
-    /// The machine on which the benchmark ran, in a few words.
-    pub machine: String,
-    /// The main results as one sentence. This is an error if one of these results was not measured,
-    /// because `--only` left it out. The page with the other results is still worth printing.
-    pub headline: Result<String>,
-    /// The page with all results, in Markdown.
-    pub page: String,
-    /// The other files: the extension and the text of each.
-    pub others: Vec<(&'static str, String)>,
+    title: &'static str,
+    /// The main results as one sentence.
+    headline: String,
+    /// Each table with the Markdown above it.
+    tables: Vec<(String, Table)>,
+    chart: Option<String>,
 }
 
 impl Results {
-    /// Writes the page and the other files, and then the benchmark's row to the benchmarks'
-    /// README.md. If `headline` is an error, writes only the files and returns that error.
-    pub fn save(self) -> Result<()> {
-        self.save_in(workspace::root())
+    pub fn new(title: &'static str, headline: String) -> Self {
+        Self {
+            title,
+            headline,
+            tables: Vec::new(),
+            chart: None,
+        }
     }
 
-    fn save_in(self, root: &Path) -> Result<()> {
-        let (folder, raw) = (root.join("docs/benchmarks"), root.join("target/bench"));
-        fs::create_dir_all(&raw)?;
-        for (extension, text) in self.others.into_iter().chain([("md", self.page)]) {
-            let directory = if extension == "json" { &raw } else { &folder };
-            write(
-                &directory.join(self.subject).with_extension(extension),
-                &text,
-            )?;
+    /// Adds a table below a heading or a note, unless it has no rows.
+    pub fn table(self, caption: &str, table: Table) -> Self {
+        self.tables(caption, vec![table])
+    }
+
+    pub fn tables(mut self, mut caption: &str, tables: Vec<Table>) -> Self {
+        for table in tables.into_iter().filter(|table| !table.0.is_empty()) {
+            self.tables
+                .push((std::mem::take(&mut caption).to_owned(), table));
         }
+        self
+    }
+
+    pub fn chart(self, svg: String) -> Self {
+        Self {
+            chart: Some(svg),
+            ..self
+        }
+    }
+
+    /// The page in Markdown. `setup` is a list that describes the machine and the programs.
+    pub fn page(&self, subject: &str, setup: &str) -> String {
+        let mut page = format!(
+            "# {}\n\n{setup}- Repeated measurements show the median and the range. See the \
+             [method](README.md#{subject}).\n",
+            self.title
+        );
+        let verdicts = Vec::from_iter(self.tables.iter().flat_map(|(_, table)| table.verdicts()));
+        if !verdicts.is_empty() {
+            let met = verdicts.iter().filter(|is_met| **is_met).count();
+            page += &format!("- Aims met: {met} of {}\n", verdicts.len());
+        }
+        for (caption, table) in &self.tables {
+            page += &format!("\n{}", format!("{caption}\n\n{table}").trim_start());
+        }
+        if self.chart.is_some() {
+            page += &format!("\n![chart of the results]({subject}.svg)\n");
+        }
+        page
+    }
+
+    /// Writes the page, the chart, the samples and the README's row in the workspace `root`.
+    pub fn save(&self, root: &Path, subject: &str, page: &str, machine: &str) -> Result<()> {
+        let (folder, raw) = (root.join("docs/benchmarks"), root.join("target/bench"));
+        write(&folder.join(format!("{subject}.md")), page)?;
+        if let Some(svg) = &self.chart {
+            write(&folder.join(format!("{subject}.svg")), svg)?;
+        }
+        fs::create_dir_all(&raw)?;
+        write(
+            &raw.join(format!("{subject}.json")),
+            &serde_json::to_string(&self.tables)?,
+        )?;
         let file = folder.join("README.md");
         let text = fs::read_to_string(&file)?;
-        let text = replace_row(&text, self.subject, &self.headline?, &self.machine)?;
-        write(&file, &text)
+        write(
+            &file,
+            &replace_row(&text, subject, &self.headline, machine)?,
+        )
     }
-}
-
-/// The measurements of a run as JSON, for other programs.
-pub fn json(measurements: &impl Serialize) -> Result<String> {
-    Ok(serde_json::to_string_pretty(measurements)? + "\n")
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {
@@ -125,14 +163,8 @@ mod tests {
         let docs = root.path().join("docs/benchmarks");
         fs::create_dir_all(&docs)?;
         fs::write(docs.join("README.md"), PAGE)?;
-        let results = Results {
-            subject: "cluster",
-            machine: "another".into(),
-            headline: Ok("fast".into()),
-            page: String::new(),
-            others: vec![("json", "[]".into()), ("svg", String::new())],
-        };
-        results.save_in(root.path())?;
+        let results = Results::new("Managers", "fast".into()).chart(String::new());
+        results.save(root.path(), "cluster", "", "another")?;
         assert!(root.path().join("target/bench/cluster.json").exists());
         let saved = ["md", "svg", "json"].map(|kind| docs.join(format!("cluster.{kind}")).exists());
         assert_eq!(saved, [true, true, false]);

@@ -2,7 +2,8 @@
 //!
 //! The services `caller` and `near` run on the first host, `far` and `returning` on the second. All
 //! of them except `caller` are published. The lab also has plain namespaces, containers that the
-//! engine runs without orchd, and two more hosts whose engines form a Docker swarm.
+//! engine runs without orchd, and two more hosts whose engines form a Docker swarm. With
+//! `--against`, two further hosts run the earlier commit, and are set up like the first two.
 //!
 //! The services `encrypted-caller` and `encrypted-far` run on the first and the second host, on an
 //! encrypted network. Docker's encrypted overlay has two further hosts, because its IPsec policies
@@ -12,10 +13,12 @@
 //! containers' network namespaces. As containers, they would also need time for cgroups and for the
 //! system call filter, but the benchmark should show the cost of the network alone.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use orch_lab::lab::place::{Place, inspect};
 use orch_lab::lab::{self, CLIENT, Daemon, Host, Lab, Options};
+use orch_lab::releases::Optimised;
 use orch_lab::story::cluster::Cluster;
+use xtask_base::wait::{self, secs};
 
 use super::fixed_tunnel;
 use super::many::{self, Many};
@@ -44,9 +47,9 @@ const DOCKER_PUBLISHED: u16 = 2_000;
 /// The lab in which the routes are measured. The lab ends when this value is dropped.
 #[derive(Debug)]
 pub struct Scene {
-    lab: Lab,
-    first: Host,
-    second: Host,
+    pub lab: Lab,
+    current: [Host; 2],
+    earlier: Option<[Host; 2]>,
     /// Two hosts outside of orchd's cluster. Their engines form a Docker swarm.
     docker: [Host; 2],
     /// The implementation of WireGuard that orchd's hosts and the baselines' tunnels use.
@@ -61,39 +64,39 @@ impl Scene {
     /// Starts the lab, and makes the clients and servers between which the benchmark measures. The
     /// encrypted routes and the hosts with many services take long to make, so they are made only
     /// if `routes` needs them.
-    pub fn build(routes: &[Route], implementation: Implementation) -> Result<Self> {
+    pub fn build(
+        routes: &[Route],
+        implementation: Implementation,
+        earlier: Option<&Optimised>,
+    ) -> Result<Self> {
         let encrypts = routes.iter().any(Route::is_encrypted);
         let fixed_programs = encrypts.then(fixed_tunnel::build).transpose()?;
         let lack_of_esp = match encrypts {
             true => kernel::lack_of_esp()?,
             false => Some("it was not asked for".to_owned()),
         };
-        let bystanders = if lack_of_esp.is_some() { 2 } else { 4 };
+        let clusters = 2 + u8::from(earlier.is_some()) + u8::from(lack_of_esp.is_none());
         let lab = Lab::up(Options {
-            bystanders,
-            ..Options::swarm(2 + bystanders)
+            engines_only: true,
+            ..Options::daemons(2 * clusters)
         })?;
-        let &[first, second, third, fourth, ref further @ ..] = lab.hosts() else {
-            bail!("the lab should have at least four hosts");
-        };
-        if encrypts && implementation == Implementation::Userspace {
-            wireguard::use_release_build(first)?;
-            wireguard::use_release_build(second)?;
-        }
+        let mut unused = lab.hosts().as_chunks().0.iter().copied();
+        let mut two_hosts = || unused.next().context("the lab has too few hosts");
         plain::create()?;
-        create_services(first, second)?;
-        if encrypts {
-            create_encrypted_services(first, second)?;
-        }
-        create_containers(second)?;
-        let docker = [third, fourth];
-        create_container(third, BRIDGED_CLIENT, Vec::new())?;
+        let current = create_cluster(two_hosts()?, encrypts)?;
+        let earlier = earlier.map(|build| {
+            let hosts = two_hosts()?;
+            lab::on_all(&hosts, |host| build.install(host))?;
+            create_cluster(hosts, encrypts)
+        });
+        let (earlier, docker) = (earlier.transpose()?, two_hosts()?);
+        create_container(docker[0], BRIDGED_CLIENT, Vec::new())?;
         create_overlay(docker, "")?;
         let docker_encrypted = match lack_of_esp {
             Some(reason) => Err(reason),
             // Docker's encrypted overlay can fail even if the kernel has ESP. It also needs kernel
             // modules of the firewall, and which ones depends on Docker's release.
-            None => create_encrypted_overlay(further)
+            None => create_encrypted_overlay(two_hosts()?)
                 .map_err(|error| format!("Docker's encrypted overlay does not work: {error:#}")),
         };
         let needs_many = |route: &Route| {
@@ -104,8 +107,8 @@ impl Scene {
         };
         Ok(Self {
             lab,
-            first,
-            second,
+            current,
+            earlier,
             docker,
             implementation,
             docker_encrypted,
@@ -140,16 +143,19 @@ impl Scene {
 
     /// The client and the server of a route, and the address to which the client connects.
     pub fn probe(&self, route: Route) -> Result<Probe> {
-        let (first, second) = (self.first, self.second);
+        self.probe_in(self.current, route)
+    }
+
+    fn probe_in(&self, [first, second]: [Host; 2], route: Route) -> Result<Probe> {
         let cluster = Cluster::new(&[first, second]);
         let task = |host, service| Place::container(host, &cluster.only(service)?.container);
         let near = || task(first, "near");
         let far = || task(second, "far");
         let from_task = |address, server| Ok(Probe::new(task(first, "caller")?, address, server));
         let address = |service| cluster.address(&cluster.only(service)?, NETWORK);
-        let from_outside = |host: Host, server, offset| {
+        let from_outside = |address, server, offset| {
             let client = Place::Namespace(CLIENT.to_owned());
-            Ok(Probe::new(client, host.address(), server).published(offset))
+            Ok(Probe::new(client, address, server).published(offset))
         };
         let encrypted = |address| {
             let (client, server) = (task(first, ENCRYPTED_CALLER)?, task(second, ENCRYPTED_FAR)?);
@@ -176,11 +182,15 @@ impl Scene {
             Route::TaskThere => from_task(address("far")?, far()?),
             Route::VipHere => from_task(cluster.vip("near", NETWORK)?, near()?),
             Route::VipThere => from_task(cluster.vip("far", NETWORK)?, far()?),
-            Route::PublishedDirect => from_outside(second, far()?, FAR_PUBLISHED),
-            Route::PublishedThrough => from_outside(first, far()?, FAR_PUBLISHED),
-            Route::PublishedReturning => {
-                from_outside(first, task(second, "returning")?, RETURNING_PUBLISHED)
-            }
+            Route::PublishedDirect => from_outside(second.address(), far()?, FAR_PUBLISHED),
+            Route::PublishedThrough => from_outside(first.address(), far()?, FAR_PUBLISHED),
+            Route::FloatingIp => from_outside(floating_ip(first), far()?, FAR_PUBLISHED),
+            Route::Earlier(route) => self.probe_in(self.earlier.context("no --against")?, *route),
+            Route::PublishedReturning => from_outside(
+                first.address(),
+                task(second, "returning")?,
+                RETURNING_PUBLISHED,
+            ),
             Route::PublishedLoopback => {
                 let probe = Probe::new(Place::Host(first), own(), near()?);
                 Ok(probe.published(NEAR_PUBLISHED))
@@ -206,11 +216,27 @@ impl Scene {
             Route::DockerEncrypted => self.docker_encrypted.clone().map_err(anyhow::Error::msg),
         }
     }
+}
 
-    /// Ends the lab. Fails if something cannot be removed.
-    pub fn end(self) -> Result<()> {
-        self.lab.down()
+fn floating_ip(holder: Host) -> String {
+    lab::address(50 + holder.number())
+}
+
+/// Starts orchd on two hosts, with all services, containers and the floating IP.
+fn create_cluster(hosts @ [first, second]: [Host; 2], encrypts: bool) -> Result<[Host; 2]> {
+    lab::on_all(&hosts, |host| lab::start(host, Daemon::Orchd))?;
+    lab::form_cluster(&hosts, 1)?;
+    create_services(first, second)?;
+    if encrypts {
+        create_encrypted_services(first, second)?;
     }
+    create_containers(second)?;
+    let address = |verb| lab::orchctl(first).args(["address", verb, &floating_ip(first)]);
+    address("create").ok()?;
+    wait::until("the floating IP", secs(30), || {
+        address("move").args(["--to", &first.name()]).ok()
+    })?;
+    Ok(hosts)
 }
 
 /// The route from the container `client` to the container `server`. Each of them must be attached
@@ -249,7 +275,7 @@ fn create_services(first: Host, second: Host) -> Result<()> {
         let published = offset.map(|offset| publish("--publish", offset));
         let returns = format!("orch.endpoint.dsr={}", name == "returning");
         lab::orchctl(first)
-            .words("service create --network")
+            .words("service create --update-monitor 1ms --network")
             .args([NETWORK, "--name", name, "--constraint", &constraint])
             .args(["--label", &returns])
             .args(published.into_iter().flatten())
@@ -294,10 +320,7 @@ fn create_container(host: Host, name: &str, ports: Vec<String>) -> Result<()> {
 
 /// Makes a Docker swarm of two hosts with an encrypted overlay, and returns the route through it.
 /// Fails if the overlay carries no traffic.
-fn create_encrypted_overlay(hosts: &[Host]) -> Result<Probe> {
-    let &[manager, worker] = hosts else {
-        bail!("the lab should have two hosts for it");
-    };
+fn create_encrypted_overlay([manager, worker]: [Host; 2]) -> Result<Probe> {
     create_overlay([manager, worker], "--opt encrypted")?;
     let probe = between([manager, worker], OVERLAY_CLIENT, OVERLAY_SERVER)?;
     measure::ready(&probe, &Route::DockerEncrypted.title())?;

@@ -2,7 +2,6 @@
 //! many requests. Both are on an overlay network of orchd. For comparison, the same load comes from
 //! a container outside of orchd, on a bridge network made with `docker network create`.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,11 +13,11 @@ use anyhow::{Context, Result, anyhow};
 use orch_lab::lab::place::{Place, inspect};
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
-use serde::Serialize;
 
-use super::machine::Machine;
-use super::results::{self, Results};
-use super::statistics::{Comparison, Figures};
+use super::results::Results;
+use super::run::Run;
+use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::table::Limit;
 
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
 /// The address to which the benchmark's containers send DNS queries. On orchd's network, the data
@@ -37,7 +36,7 @@ const QUESTION_PAUSE: Duration = Duration::from_millis(1);
 
 /// The requests that a container sends as load: the container `heavy`, or for comparison `outside`.
 /// The answers that the container `light` gets to the same kind of requests are measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum What {
     /// DNS queries for names outside of the cluster. The name server of `heavy` and `outside` does
     /// not answer.
@@ -46,47 +45,25 @@ enum What {
     Conversations,
 }
 
-/// Waiting times of the container `light` during one kind of load.
-#[derive(Debug, Clone, Serialize)]
-struct Line {
-    what: What,
-    /// Two medians in milliseconds for each round: during the load from a container outside of
-    /// orchd, and during the same load from a container in orchd's network.
-    pairs: Vec<(f64, f64)>,
-    /// Number of answers that did not come within [`PATIENCE`], during the load from a container in
-    /// orchd's network. It is the sum of all rounds.
-    lost: u32,
-}
+const BYPASS: &str = "load outside orchd";
+const AIM: Aim = Aim::Ratio(BYPASS, Limit::AtMost(2.0));
+const LOADS: [(What, Metric); 2] = [
+    (
+        What::Names,
+        metric("external DNS lookup during a DNS flood", "ms").aim(AIM),
+    ),
+    (
+        What::Conversations,
+        metric("UDP request during a flood of new flows", "ms").aim(AIM),
+    ),
+];
+const LOST: Metric = metric("lost responses", "total").at_most(0.0);
 
-impl Line {
-    /// Compares how long the container `light` waits for answers while another container sends many
-    /// requests: from orchd's network (measured), or from a bridge network of the engine
-    /// (baseline). The ratio shows how much more a busy container delays its neighbour when both
-    /// use orchd.
-    fn comparison(&self) -> Result<Comparison> {
-        let pairs = self.pairs.iter().copied().map(Figures::from);
-        Comparison::of(pairs).context("a sample")
-    }
-}
-
-/// Measures both kinds of load, in `rounds` rounds.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
-    let lines = measure(rounds)?;
-    Ok(Results {
-        subject: "shares",
-        machine: machine.short(),
-        headline: headline(&lines),
-        page: markdown(&machine, &lines)?,
-        others: vec![("json", results::json(&lines)?)],
-    })
-}
-
-fn measure(rounds: u32) -> Result<Vec<Line>> {
+pub fn run(run: &mut Run) -> Result<Results> {
     let lab = Lab::up(Options::swarm(1))?;
     let host = *lab.hosts().first().context("a lab has hosts")?;
     let stop = &AtomicBool::new(false);
-    let lines = thread::scope(|scope| {
+    let samples = thread::scope(|scope| {
         let measured = Scene::build(host).and_then(|scene| {
             for place in [&scene.server, &scene.outside_server] {
                 let socket = open(place, ("0.0.0.0", PORT))?;
@@ -94,13 +71,18 @@ fn measure(rounds: u32) -> Result<Vec<Line>> {
             }
             let resolver = open(&Place::Host(host), ("127.0.0.1", 53))?;
             scope.spawn(move || answer(&resolver, stop));
-            scene.measure(rounds)
+            scene.measure(run)
         });
         stop.store(true, Ordering::Relaxed);
         measured
-    });
-    lab.down()?;
-    lines
+    })?;
+    run.end(lab)?;
+    let [dns, service] = LOADS.map(|(_, metric)| samples.ratio(metric, BYPASS));
+    let headline = format!(
+        "next to a noisy neighbor, a container waits {dns:.2} times as long for DNS and \
+         {service:.2} times as long for a service as when that load bypasses orchd"
+    );
+    Ok(Results::new("Noisy neighbors", headline).table("", samples.table()))
 }
 
 /// The containers and the servers that they use.
@@ -157,26 +139,22 @@ impl Scene {
         })
     }
 
-    fn measure(&self, rounds: u32) -> Result<Vec<Line>> {
-        let mut lines = [What::Names, What::Conversations].map(|what| Line {
-            what,
-            pairs: Vec::new(),
-            lost: 0,
-        });
-        for round in 1..=rounds {
-            println!("bench: round {round} of {rounds}");
-            for line in &mut lines {
-                let (outside, _) = self.beside(line.what, &self.outside, self.outside_service)?;
-                let (within, lost) = self.beside(line.what, &self.heavy, self.service)?;
-                println!(
-                    "  {:?}: {within:.2} ms, outside of orchd {outside:.2} ms, {lost} lost",
-                    line.what
-                );
-                line.pairs.push((outside, within));
-                line.lost += lost;
+    fn measure(&self, run: &Run) -> Result<Samples> {
+        let mut samples = Samples::of(ORCHD);
+        let sides = [
+            (BYPASS, &self.outside, self.outside_service),
+            (ORCHD, &self.heavy, self.service),
+        ];
+        for round in run.each_round() {
+            for (what, metric) in LOADS {
+                for (side, source, service) in in_turn(round, sides) {
+                    let (latency, lost) = self.beside(what, source, service)?;
+                    samples.add(metric, side, latency);
+                    samples.count(LOST, side, lost.into());
+                }
             }
         }
-        Ok(lines.into())
+        Ok(samples)
     }
 
     /// Runs the load `what` in the given container (`self.heavy` or `self.outside`), and meanwhile
@@ -268,63 +246,4 @@ fn time_answers(from: SocketAddr) -> Result<(f64, u32)> {
     }
     times.sort_by(f64::total_cmp);
     Ok((times[times.len() / 2], lost))
-}
-
-/// The main results as one sentence: for each kind of load, the median ratio of the waiting time
-/// during the load from orchd's network to that during the load from outside of orchd.
-fn headline(lines: &[Line]) -> Result<String> {
-    let [names, conversations] = lines else {
-        anyhow::bail!("both kinds of load are needed");
-    };
-    Ok(format!(
-        "next to a noisy neighbor, a container waits {:.2} times as long for DNS and {:.2} times \
-         as long for a service as when that load bypasses orchd",
-        names.comparison()?.ratio.median,
-        conversations.comparison()?.ratio.median
-    ))
-}
-
-/// The page of results in Markdown: the machine, an explanation, and a table with a row for each
-/// kind of load.
-fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
-    let mut text = format!("# Shares\n\n{}\n", machine.markdown());
-    text += "Milliseconds until a container gets a response while another one on its node \
-             queries an unresponsive DNS server almost 1,000 times a second, or opens UDP \
-             connections as fast as it can. Medians, with the range of the ratio in parentheses. \
-             The aim is at most 2.00, with no response lost.\n\n\
-             | request | load bypasses orchd | load through orchd | ratio | lost |\n\
-             |---|---|---|---|---|\n";
-    for line in lines {
-        let all = line.comparison()?;
-        let what = match line.what {
-            What::Names => "external DNS names",
-            What::Conversations => "a service",
-        };
-        let (outside, within, ratio) = (all.baseline.median, all.measured.median, all.ratio);
-        writeln!(
-            text,
-            "| {what} | {outside:.2} | {within:.2} | {:.2} ({:.2}–{:.2}) | {} |",
-            ratio.median, ratio.min, ratio.max, line.lost
-        )?;
-    }
-    Ok(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn headline_has_the_slowdown_of_dns_queries_and_of_connections_beside_a_flooding_container() {
-        let lines = [(What::Names, 1.1), (What::Conversations, 1.5)].map(|(what, within)| Line {
-            what,
-            pairs: vec![(1.0, within)],
-            lost: 0,
-        });
-        assert_eq!(
-            headline(&lines).unwrap(),
-            "next to a noisy neighbor, a container waits 1.10 times as long for DNS and 1.50 \
-             times as long for a service as when that load bypasses orchd"
-        );
-    }
 }

@@ -10,32 +10,34 @@ use orch_lab::sleep::{self, await_stopped, connect, get};
 use serde_json::json;
 use xtask_base::wait::{self, secs};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::{Comparison, Figures};
+use super::run::Run;
+use super::samples::{Aim, Metric, ORCHD, Samples, metric};
+use super::table::Limit;
 
 const PORT: u16 = 8080;
-/// The most seconds that waking may take longer than scaling from 0.
-const AIM: f64 = 0.5;
+const SCALED: &str = "scaling from 0";
+const DELAY: Metric = metric("first response of a sleeping stack", "s")
+    .aim(Aim::Difference(SCALED, Limit::AtMost(0.5)));
+const WRITES: Metric = metric("Raft writes in 30 s with 200 sleeping stacks", "total").at_most(0.0);
 const STACKS: usize = 200;
 const SERVICES: usize = 5;
 /// For how long the writes are counted.
 const WINDOW: Duration = secs(30);
 
-/// Measures the delay `rounds` times, and 200 connections for each.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
+pub fn run(run: &mut Run) -> Result<Results> {
     let lab = Lab::up(Options::swarm(3))?;
     let hosts = lab.hosts();
     sleep::create(hosts[0], "nap", PORT)?;
     sleep::create(hosts[0], "scaled", PORT + 1)?;
-    let samples: Result<Vec<Figures>> = (0..rounds).map(|_| first_byte(hosts)).collect();
-    let delay = Comparison::of(samples?).context("there are rounds")?;
-    let responses = sleep::race(hosts, ("nap", PORT), 10 * rounds)?;
-    let writes = idle_writes(hosts[0])?;
-    lab.down()?;
+    let mut samples = Samples::of(ORCHD);
+    run.each_round()
+        .try_for_each(|_| first_byte(hosts, &mut samples))?;
+    let responses = sleep::race(hosts, ("nap", PORT), 10 * run.rounds)?;
+    samples.add(WRITES, ORCHD, idle_writes(hosts[0])? as f64);
+    run.end(lab)?;
 
-    let (scaled, woken) = (delay.baseline.median, delay.measured.median);
+    let [scaled, woken] = [SCALED, ORCHD].map(|side| samples.median(DELAY, side));
     let (total, tasks) = (
         responses.len(),
         BTreeSet::from_iter(responses.iter().flatten()).len(),
@@ -44,31 +46,16 @@ pub fn run(rounds: u32) -> Result<Results> {
         .iter()
         .filter_map(|response| response.as_ref().err());
     let failed = errors.inspect(|error| println!("bench: {error:#}")).count();
-    let [slow, lossy, busy] = [woken - scaled > AIM, failed > 0, writes > 0]
-        .map(|is_missed| if is_missed { ", **missed**" } else { "" });
-    let page = format!(
-        "# Sleeping stacks\n\n{}\n| measurement | result | aim |\n|---|---|---|\n\
-         | first response after scaling from 0 (median) | {scaled:.2} s | |\n\
-         | first response of a sleeping stack (median) | {woken:.2} s | {AIM} s more{slow} |\n\
-         | failed connections around falling asleep | {failed} of {total}, to {tasks} successive \
-         tasks | 0{lossy} |\n\
-         | Raft writes in {} s, with {STACKS} sleeping stacks | {writes} | 0{busy} |\n",
-        machine.markdown(),
-        WINDOW.as_secs()
+    let name = format!("failed connections, of {total} during {tasks} sleep cycles");
+    samples.add(metric(&name, "total").at_most(0.0), ORCHD, failed as f64);
+    let headline = format!(
+        "a sleeping stack responds after {woken:.2} s (scaling from 0: {scaled:.2} s); {failed} of \
+         {total} connections fail while it goes to sleep"
     );
-    Ok(Results {
-        subject: "sleep",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "a sleeping stack responds after {woken:.2} s (scaling from 0: {scaled:.2} s); \
-             {failed} of {total} connections fail around falling asleep"
-        )),
-        page,
-        others: Vec::new(),
-    })
+    Ok(Results::new("Sleeping stacks", headline).table("", samples.table()))
 }
 
-fn first_byte(hosts: &[Host]) -> Result<Figures> {
+fn first_byte(hosts: &[Host], samples: &mut Samples) -> Result<()> {
     let orchctl = |words| lab::orchctl(hosts[0]).words(words).ok();
     let request = |port| get(connect(&hosts[1].address(), port)?, "/hostname");
     orchctl("service scale -d scaled_web=0")?;
@@ -86,7 +73,9 @@ fn first_byte(hosts: &[Host]) -> Result<Figures> {
     }
     let (scaled, began) = (began.elapsed(), Instant::now());
     request(PORT)?;
-    Ok((scaled.as_secs_f64(), began.elapsed().as_secs_f64()).into())
+    samples.add(DELAY, ORCHD, began.elapsed().as_secs_f64());
+    samples.add(DELAY, SCALED, scaled.as_secs_f64());
+    Ok(())
 }
 
 fn idle_writes(manager: Host) -> Result<u64> {

@@ -1,23 +1,19 @@
 //! Measures how long it takes until containers run, and until they are gone, for services of orchd
-//! and of Docker Swarm. Right before each service, the same number of plain containers is measured.
-//! These are started all at once, and show the time that the engines alone need.
-//!
-//! The lab has three hosts. The plain containers use one network, and the services' containers use
-//! another one.
+//! and of Docker Swarm. They take turns with the same number of plain containers, which are started
+//! all at once on orchd's hosts, and show the time that the engines alone need.
 
-use std::fmt::Write as _;
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{Daemon, Host};
-use serde::Serialize;
 use serde_json::json;
 
-use super::machine::Machine;
-use super::results::{self, Results};
-use super::statistics::{Comparison, Figures, Summary};
-use super::swarm::{Kind, Swarm};
+use super::results::Results;
+use super::run::Run;
+use super::samples::{Aim, ORCHD, Samples, in_turn, metric};
+use super::swarm::{self, DOCKER, Swarm};
+use super::table::Limit;
 
 /// Numbers of containers that are started at once.
 const SIZES: [u64; 3] = [10, 30, 60];
@@ -28,160 +24,61 @@ const REPLACED: u64 = 4;
 /// until containers are gone would only show the grace period after which the engine kills them.
 const OBEDIENT: [&str; 3] = ["sh", "-c", "trap exit TERM; sleep 1000000 & wait"];
 
-/// The starter of the measured containers: the engines alone (plain containers), Docker Swarm or
-/// orchd.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+const PLAIN: &str = "plain containers";
+const AIM: Aim = Aim::Ratio(PLAIN, Limit::AtMost(1.15));
+
+/// What starts the containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Starter {
     Engines,
-    Swarm,
-    Orchd,
+    Orchestrator,
 }
 
-/// The action that is measured, with its number of containers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-enum What {
-    /// Start this number of containers at once, and wait until all of them run.
-    Run(u64),
-    /// Remove this number of running containers at once, and wait until all of them are gone.
-    End(u64),
-    /// Stop one container and start another one, until all have been replaced.
-    Replace(u64),
-}
-
-/// Times of one action, for a service and for plain containers.
-#[derive(Debug, Clone, Serialize)]
-struct Line {
-    #[serde(rename = "who")]
-    starter: Starter,
-    what: What,
-    /// For each round: the seconds that the plain containers took, and those that the service took
-    /// right after them.
-    pairs: Vec<(f64, f64)>,
-}
-
-impl Line {
-    /// Compares the service with the plain containers. `None` if nothing was measured.
-    fn comparison(&self) -> Option<Comparison> {
-        Comparison::of(self.pairs.iter().copied().map(Figures::from))
+pub fn run(run: &mut Run) -> Result<Results> {
+    let (lab, swarms) = swarm::start(&run.orchestrators(), HOSTS)?;
+    let mut sides = vec![(PLAIN, &swarms[0], Starter::Engines)];
+    for swarm in &swarms {
+        swarm.make_network("bench")?;
+        for host in swarm.hosts() {
+            let plain = json!({ "Name": "plain", "Driver": "bridge" }).to_string();
+            host.api(Daemon::Engine).post("/networks/create", &plain)?;
+        }
+        sides.push((&swarm.name, swarm, Starter::Orchestrator));
     }
-}
-
-/// Measures starting, removing and replacing containers with Docker Swarm and with orchd, in
-/// `rounds` rounds. Returns the results without saving them.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd"])?;
-    let lines = measure(rounds)?;
-    Ok(Results {
-        subject: "starting",
-        machine: machine.short(),
-        headline: headline(&lines),
-        page: markdown(&machine, &lines)?,
-        others: vec![("json", results::json(&lines)?)],
-    })
-}
-
-fn measure(rounds: u32) -> Result<Vec<Line>> {
-    let mut lines = Vec::new();
-    for round in 1..=rounds {
-        println!("bench: round {round} of {rounds}");
-        for (kind, starter) in [
-            (Kind::Docker, Starter::Swarm),
-            (Kind::Orchd, Starter::Orchd),
-        ] {
-            let lab = kind.lab(HOSTS)?;
-            let swarm = Swarm::of(kind, lab.hosts())?;
-            swarm.make_network("bench")?;
-            for host in swarm.hosts() {
-                let plain = json!({ "Name": "plain", "Driver": "bridge" }).to_string();
-                host.api(Daemon::Engine).post("/networks/create", &plain)?;
+    // Warms up, because all hosts still have to create the network.
+    for &(_, swarm, starter) in &sides {
+        once(swarm, starter, HOSTS.into())?;
+    }
+    let mut samples = Samples::of(ORCHD);
+    for round in run.each_round() {
+        for size in SIZES {
+            for &(side, swarm, starter) in in_turn(round, &sides) {
+                let (started, removed) = once(swarm, starter, size)?;
+                samples.add(
+                    metric(&format!("start {size} containers"), "s").aim(AIM),
+                    side,
+                    started,
+                );
+                samples.add(
+                    metric(&format!("remove {size} containers"), "s"),
+                    side,
+                    removed,
+                );
             }
-            // Warms up: starts and removes containers once without measuring, because the last host
-            // has only just joined, and all hosts still have to make the network.
-            for starter in [Starter::Engines, starter] {
-                once(&swarm, starter, HOSTS.into())?;
-            }
-            for containers in SIZES {
-                let (plain_run, plain_end) = once(&swarm, Starter::Engines, containers)?;
-                let (run, end) = once(&swarm, starter, containers)?;
-                note(&mut lines, starter, What::Run(containers), (plain_run, run));
-                note(&mut lines, starter, What::End(containers), (plain_end, end));
-            }
-            let replaced = (
-                replace(&swarm, Starter::Engines)?,
-                replace(&swarm, starter)?,
-            );
-            note(&mut lines, starter, What::Replace(REPLACED), replaced);
-            lab.down()?;
+        }
+        let name = format!("rolling update of {REPLACED} containers");
+        for &(side, swarm, starter) in in_turn(round, &sides) {
+            samples.add(metric(&name, "s"), side, replace(swarm, starter)?);
         }
     }
-    Ok(lines)
-}
-
-fn note(lines: &mut Vec<Line>, starter: Starter, what: What, pair: (f64, f64)) {
-    println!(
-        "  {starter:?}, {what:?}: {:.2} s, plain {:.2} s",
-        pair.1, pair.0
+    run.end(lab)?;
+    let [plain, docker] =
+        [PLAIN, DOCKER].map(|side| samples.ratio(metric("start 60 containers", "s"), side));
+    let headline = format!(
+        "starting 60 tasks takes {plain:.2} times as long as starting plain containers \
+         concurrently, and {docker:.2} times as long as with Docker Swarm"
     );
-    match lines
-        .iter_mut()
-        .find(|l| (l.starter, l.what) == (starter, what))
-    {
-        Some(line) => line.pairs.push(pair),
-        None => lines.push(Line {
-            starter,
-            what,
-            pairs: vec![pair],
-        }),
-    }
-}
-
-/// The main results as one sentence: how long a start takes compared with plain containers, from
-/// the smallest to the largest ratio of all [`SIZES`].
-fn headline(lines: &[Line]) -> Result<String> {
-    let range = |starter: Starter| {
-        let started = |line: &&Line| line.starter == starter && matches!(line.what, What::Run(_));
-        let all = lines.iter().filter(started).filter_map(Line::comparison);
-        let ratios = Summary::of(all.map(|comparison| comparison.ratio.median));
-        let Summary { min, max, .. } =
-            ratios.with_context(|| format!("not measured: {starter:?}"))?;
-        anyhow::Ok(format!("{min:.2} to {max:.2} times"))
-    };
-    Ok(format!(
-        "starting a service's containers takes {} as long as starting plain ones concurrently \
-         (Docker Swarm: {})",
-        range(Starter::Orchd)?,
-        range(Starter::Swarm)?
-    ))
-}
-
-/// The page of results in Markdown: the machine, an explanation, and a table with a row for each
-/// action and number of containers.
-fn markdown(machine: &Machine, lines: &[Line]) -> Result<String> {
-    let mut text = format!("# Containers\n\n{}\n", machine.markdown());
-    text += "Seconds until all containers are running, and until all are removed, on three nodes \
-             on one machine: plain containers started concurrently, a Docker Swarm service, and \
-             an orchd service. Each has its own network. Replaced: one at a time, stop-first, as \
-             in a rolling update. Medians; in parentheses, the ratio to the plain containers \
-             started just before.\n\n\
-             | containers | | plain | Swarm | orchd |\n|---|---|---|---|---|\n";
-    for of_orchd in lines.iter().filter(|line| line.starter == Starter::Orchd) {
-        let comparison = |starter: Starter| {
-            let mut lines = lines.iter().filter(|line| line.what == of_orchd.what);
-            let line = lines.find(|line| line.starter == starter);
-            line.and_then(Line::comparison).context("a sample")
-        };
-        let (swarm, orchd) = (comparison(Starter::Swarm)?, comparison(Starter::Orchd)?);
-        let shown = |c: Comparison| format!("{:.1} ({:.2})", c.measured.median, c.ratio.median);
-        let plain = orchd.baseline.median;
-        let (swarm, orchd) = (shown(swarm), shown(orchd));
-        let (size, what) = match of_orchd.what {
-            What::Run(size) => (size, "running"),
-            What::End(size) => (size, "removed"),
-            What::Replace(size) => (size, "replaced"),
-        };
-        writeln!(text, "| {size} | {what} | {plain:.1} | {swarm} | {orchd} |")?;
-    }
-    Ok(text)
+    Ok(Results::new("Starting containers", headline).table("", samples.table()))
 }
 
 /// Starts `REPLACED` containers, replaces them one after the other, and removes them. Returns the
@@ -292,31 +189,4 @@ fn on_each_of(
         let mut ended = running.into_iter().map(|thread| thread.join());
         ended.try_for_each(|done| done.unwrap_or_else(|_| anyhow::bail!("a thread panicked")))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn headline_has_the_range_of_start_times_relative_to_plain_containers() {
-        let line = |starter, what, seconds| Line {
-            starter,
-            what,
-            pairs: vec![(10.0, seconds)],
-        };
-        let lines = [
-            line(Starter::Swarm, What::Run(10), 17.4),
-            line(Starter::Swarm, What::Run(60), 12.5),
-            line(Starter::Orchd, What::Run(10), 11.5),
-            line(Starter::Orchd, What::Run(60), 10.9),
-            line(Starter::Orchd, What::End(60), 99.0),
-        ];
-        assert_eq!(
-            headline(&lines).unwrap(),
-            "starting a service's containers takes 1.09 to 1.15 times as long as starting plain \
-             ones concurrently (Docker Swarm: 1.25 to 1.74 times)"
-        );
-        assert!(headline(&lines[..2]).is_err());
-    }
 }

@@ -1,74 +1,123 @@
 //! A swarm of orchd or of Docker, for benchmarks of managers.
 
-use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use nix::time::ClockId;
-use nix::unistd::Pid;
 use orch_lab::lab::http::Api;
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
+use orch_lab::releases::Optimised;
 use serde_json::{Value, json};
-use xtask_base::wait;
+use xtask_base::{interrupt, wait};
 
+use super::process::Process;
+use super::samples::ORCHD;
 use super::statistics::Summary;
 
-/// Pause between the start of the daemons and `docker swarm init`, whose time is measured. Users,
-/// too, install the daemons some time before they make a swarm.
-const STARTING: Duration = Duration::from_secs(5);
+pub const DOCKER: &str = "Docker Swarm";
 /// Command of the containers.
 pub const SLEEP: [&str; 2] = ["sleep", "1000000"];
 /// Time limit of each wait for the swarm, such as for tasks to run. Waits are normally far shorter.
 pub const LONG: Duration = Duration::from_secs(300);
 
 /// The orchestrator that runs a swarm.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(super) enum Kind {
     /// Docker Swarm, which is part of the engines.
     Docker,
     /// orchd.
     Orchd,
+    /// The orchd of `--against`.
+    Earlier(Optimised),
 }
 
-impl Kind {
-    /// Starts a lab with this number of hosts, which are in no swarm yet.
-    pub(super) fn lab(self, hosts: u8) -> Result<Lab> {
-        let lab = Lab::up(Options {
-            engines_only: self == Self::Docker,
-            ..Options::daemons(hosts)
-        })?;
-        thread::sleep(STARTING);
-        Ok(lab)
-    }
+/// Starts a lab with a swarm of `size` hosts for each of `kinds`.
+pub(super) fn start(kinds: &[Kind], size: u8) -> Result<(Lab, Vec<Swarm>)> {
+    let lab = Lab::up(Options {
+        engines_only: true,
+        ..Options::daemons(size * u8::try_from(kinds.len())?)
+    })?;
+    let groups = kinds.iter().zip(lab.hosts().chunks(size.into()));
+    let swarms = groups
+        .map(|(kind, hosts)| Swarm::of(kind, hosts))
+        .collect::<Result<_>>()?;
+    Ok((lab, swarms))
 }
 
 /// A swarm of orchd or of Docker, on hosts of a lab.
-pub(super) struct Swarm<'lab> {
-    hosts: &'lab [Host],
-    daemon: Daemon,
+pub(super) struct Swarm {
+    /// The heading of its column.
+    pub(super) name: String,
+    hosts: Vec<Host>,
+    pub(super) daemon: Daemon,
     /// Seconds that `docker swarm init` took.
     pub(super) init: f64,
 }
 
-impl<'lab> Swarm<'lab> {
+impl Swarm {
     /// Makes a swarm of these hosts. The first three are managers, any others are workers.
-    pub(super) fn of(kind: Kind, hosts: &'lab [Host]) -> Result<Self> {
-        let daemon = match kind {
-            Kind::Orchd => Daemon::Orchd,
-            Kind::Docker => Daemon::Engine,
+    fn of(kind: &Kind, hosts: &[Host]) -> Result<Self> {
+        let (name, daemon) = match kind {
+            Kind::Docker => (DOCKER, Daemon::Engine),
+            Kind::Orchd => (ORCHD, Daemon::Orchd),
+            Kind::Earlier(build) => {
+                lab::on_all(hosts, |host| build.install(host))?;
+                (build.commit.as_str(), Daemon::Orchd)
+            }
         };
+        if daemon == Daemon::Orchd {
+            lab::on_all(hosts, lab::start_cold)?;
+        }
+        // Neither the daemons' start nor the last join may slow what is measured next.
+        let settle = || lab::on_all(hosts, |host| Process::of(host, daemon)?.settle());
+        settle()?;
         let init = form(hosts, daemon)?;
+        settle()?;
         Ok(Self {
-            hosts,
+            name: name.to_owned(),
+            hosts: hosts.to_vec(),
             daemon,
             init,
         })
     }
 
+    pub(super) fn leader(&self) -> Result<Host> {
+        wait::until("a leader", LONG, || {
+            let nodes = self.api(self.hosts[0]).want("/nodes")?;
+            let mut nodes = nodes.as_array().into_iter().flatten();
+            let leader = nodes.find(|node| node["ManagerStatus"]["Leader"] == true);
+            let name = leader.and_then(|node| node["Description"]["Hostname"].as_str());
+            lab::host::find(name.context("there is none")?)
+        })
+    }
+
+    pub(super) fn follower_of(&self, leader: Host) -> Host {
+        self.hosts[usize::from(self.hosts[0] == leader)]
+    }
+
+    pub(super) fn worker(&self) -> Host {
+        self.hosts[self.hosts.len() - 1]
+    }
+
+    /// Returns the seconds from the leader's death until a follower accepts a write.
+    pub(super) fn kill_leader(&self, leader: Host) -> Result<f64> {
+        self.kill(leader)?;
+        let api = self.api(self.follower_of(leader));
+        let config = json!({ "Name": "elected", "Data": "eA==" }).to_string();
+        let ((), seconds) = soon("a write", || {
+            // An earlier attempt may have succeeded without a response, and taken the name.
+            let (status, body) = api.post("/configs/create", &config)?;
+            ensure!(matches!(status, 201 | 409), "{status} {body}");
+            Ok(())
+        })?;
+        let (status, body) = api.request("DELETE", "/configs/elected", "")?;
+        ensure!(status == 204, "{status} {body}");
+        Ok(seconds)
+    }
+
     /// The swarm's hosts. The first one has made the swarm, so it is the leader at the beginning.
     pub(super) fn hosts(&self) -> &[Host] {
-        self.hosts
+        &self.hosts
     }
 
     /// The API of the host's orchd, or of its dockerd in a Docker swarm.
@@ -196,26 +245,9 @@ impl<'lab> Swarm<'lab> {
         })
     }
 
-    fn proc(&self, host: Host, file: &str) -> Result<String> {
-        let pid = host.pid(self.daemon).context("the leader runs")?;
-        Ok(fs::read_to_string(
-            host.path(&format!("/proc/{pid}/{file}"))?,
-        )?)
-    }
-
-    /// Seconds of processor time that the host's orchd has used, or its dockerd in a Docker swarm.
-    pub(super) fn used(&self, host: Host) -> Result<f64> {
-        let pid = host.pid(self.daemon).context("the daemon runs")?;
-        let clock = ClockId::pid_cpu_clock_id(outer_pid(host, pid)?)?;
-        Ok(Duration::from(clock.now()?).as_secs_f64())
-    }
-
-    /// Resident memory (RSS) of the host's orchd, or of its dockerd in a Docker swarm, in MB.
-    pub(super) fn memory(&self, host: Host) -> Result<f64> {
-        let status = self.proc(host, "status")?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-        Ok(kib.context("proc(5)")? * 1024.0 / 1e6)
+    /// The host's orchd, or its dockerd in a Docker swarm.
+    pub(super) fn process(&self, host: Host) -> Result<Process> {
+        Process::of(host, self.daemon)
     }
 
     /// Median time of a list request in milliseconds.
@@ -227,24 +259,23 @@ impl<'lab> Swarm<'lab> {
             times.push(began.elapsed().as_secs_f64() * 1e3);
             ensure!(list.contains(" 200 OK\r\n"), "{path}: {list}");
         }
-        Ok(Summary::of(times).context("there are lists")?.median)
+        Ok(Summary::of(times).median)
     }
 }
 
-/// This machine's number for the process that has the number `inner` on a host.
-fn outer_pid(host: Host, inner: u32) -> Result<Pid> {
-    let namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
-    let of_host = namespace(host.first_process()?.try_into()?);
-    let is_it = |pid: &i32| {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        // The line has the process's number in each namespace, the innermost one last.
-        let numbers = status.lines().find(|line| line.starts_with("NSpid:"));
-        numbers.is_some_and(|numbers| numbers.ends_with(&format!("\t{inner}")))
-    };
-    let pids = fs::read_dir("/proc")?.flatten();
-    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let found = pids.filter(|pid| namespace(*pid) == of_host).find(is_it);
-    found.map(Pid::from_raw).context("the daemon has ended")
+/// Repeats an attempt until it succeeds, with shorter pauses than `wait::until`. Returns its
+/// result, and the seconds until then.
+pub fn soon<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Ok(result) => return Ok((result, began.elapsed().as_secs_f64())),
+            Err(error) if began.elapsed() > LONG || interrupt::raised() => {
+                return Err(error.context(format!("waited for {what}")));
+            }
+            Err(_) => thread::sleep(Duration::from_millis(10)),
+        }
+    }
 }
 
 /// Makes a swarm: the first three hosts are managers, the others workers. Returns the seconds that

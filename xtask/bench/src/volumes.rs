@@ -11,12 +11,16 @@ use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::{Cluster, Task};
 use xtask_base::wait::{self, secs};
 
-use super::machine::Machine;
 use super::results::Results;
-use super::statistics::{Comparison, Figures};
+use super::run::Run;
+use super::samples::{Aim, Metric, ORCHD, Samples, metric};
+use super::table::Limit;
 
-const MOVE_AIM: f64 = 1.3;
-const DOWNTIME_AIM_SECONDS: f64 = 5.0;
+const RSYNC: &str = "rsync over SSH";
+const RESTART: &str = "a restart";
+const MOVE: Metric =
+    metric("move 2 GB in 100,000 files", "s").aim(Aim::Ratio(RSYNC, Limit::AtMost(1.3)));
+const DOWNTIME: Metric = metric("downtime", "s").aim(Aim::Difference(RESTART, Limit::AtMost(5.0)));
 /// 100 directories with 1,000 files of 20 kB each.
 const FILL: &str = "for d in $(seq 100); do
     mkdir $d; head -c 20000000 /dev/urandom | split -d -a 3 -b 20000 - $d/; done; sync";
@@ -32,49 +36,20 @@ struct Scene {
     key: String,
 }
 
-/// Moves the volume `rounds` times.
-pub fn run(rounds: u32) -> Result<Results> {
-    let machine = Machine::look(&["dockerd", "rsync"])?;
+pub fn run(run: &mut Run) -> Result<Results> {
     let lab = Lab::up(Options::swarm(3))?;
     let scene = Scene::new(lab.hosts())?;
-    let mut samples = Vec::new();
-    for round in 1..=rounds {
-        println!("bench: round {round} of {rounds}");
-        samples.push(scene.round()?);
-    }
-    lab.down()?;
-    let row =
-        |index: usize| Comparison::of(samples.iter().map(|round: &[Figures; 2]| round[index]));
-    let (whole, down) = row(0).zip(row(1)).context("there are rounds")?;
-    let (ratio, longer) = (whole.ratio, down.measured.median - down.baseline.median);
-    let missed = |is_missed| if is_missed { ", **missed**" } else { "" };
-    let page = format!(
-        "# Moving a volume\n\n{}\nMedians in seconds. The volume has 2 GB in 100,000 files, and its \
-         task rewrites 1 % of them.\n\n| | orchd | baseline | | result | aim |\n|---|---|---|---|---|---|\n\
-         | whole move | {:.1} | {:.1} | the same passes of rsync over ssh | {:.2} times ({:.2} to {:.2}) | {MOVE_AIM}{} |\n\
-         | downtime | {:.1} | {:.1} | a restart | {longer:.1} s more | {DOWNTIME_AIM_SECONDS} s{} |\n",
-        machine.markdown(),
-        whole.measured.median,
-        whole.baseline.median,
-        ratio.median,
-        ratio.min,
-        ratio.max,
-        missed(ratio.median > MOVE_AIM),
-        down.measured.median,
-        down.baseline.median,
-        missed(longer > DOWNTIME_AIM_SECONDS),
+    let mut samples = Samples::of(ORCHD);
+    run.each_round()
+        .try_for_each(|_| scene.round(&mut samples))?;
+    run.end(lab)?;
+    let headline = format!(
+        "moving 2 GB in 100,000 files takes {:.2} times as long as rsync by hand, with {:.1} s \
+         more downtime than a restart",
+        samples.ratio(MOVE, RSYNC),
+        samples.difference(DOWNTIME, RESTART)
     );
-    Ok(Results {
-        subject: "volumes",
-        machine: machine.short(),
-        headline: Ok(format!(
-            "moving 2 GB in 100,000 files takes {:.2} times as long as rsync by hand, with {longer:.1} s \
-             more downtime than a restart",
-            ratio.median
-        )),
-        page,
-        others: Vec::new(),
-    })
+    Ok(Results::new("Moving a volume", headline).table("", samples.table()))
 }
 
 impl Scene {
@@ -110,8 +85,8 @@ impl Scene {
             .ok()
     }
 
-    /// The duration of a move, and its downtime.
-    fn round(&self) -> Result<[Figures; 2]> {
+    /// Measures the duration of a move, and its downtime.
+    fn round(&self, samples: &mut Samples) -> Result<()> {
         let (restart, _) = self.downtime("orchctl service update -q --force db")?;
         let source = self.cluster.host_of(&self.cluster.only("db")?)?;
         let began = Instant::now();
@@ -131,7 +106,11 @@ impl Scene {
             .next()
             .and_then(|text| text.rsplit(' ').next());
         let by_hand = self.by_hand(source, passes.context("no passes")?.parse()?)?;
-        Ok([(by_hand, duration).into(), (restart, downtime).into()])
+        samples.add(MOVE, ORCHD, duration);
+        samples.add(MOVE, RSYNC, by_hand);
+        samples.add(DOWNTIME, ORCHD, downtime);
+        samples.add(DOWNTIME, RESTART, restart);
+        Ok(())
     }
 
     /// Runs a command that replaces the task. Returns the downtime in seconds, and its output.

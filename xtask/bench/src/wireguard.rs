@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use orch_lab::lab::host::cmd_in;
-use orch_lab::lab::{self, DEFAULT_MTU, Host, MAX_NODES, links};
+use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES, links};
 use serde_json::json;
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait::{patient, secs};
@@ -129,29 +129,6 @@ pub struct Tunnels {
     _programs: Vec<Background>,
 }
 
-/// Makes the release build of `orchd-wireguard`.
-pub fn build_program() -> Result<()> {
-    println!("bench: building {PROGRAM} with optimisation");
-    workspace::cargo()
-        .words("build --quiet --release --workspace --bin")
-        .arg(PROGRAM)
-        .limit(secs(2400))
-        .through_ok()
-}
-
-/// Makes a host's orchd start the release build of `orchd-wireguard`, by mounting it over the one
-/// beside orchd. Only this host has the mount. Call this before the first encrypted network is
-/// made.
-pub fn use_release_build(host: Host) -> Result<()> {
-    let mount = host.cmd("mount")?.arg("--bind");
-    let files = [release_build(), workspace::binary(PROGRAM)];
-    mount.args(files).ok().map(drop)
-}
-
-fn release_build() -> PathBuf {
-    workspace::target().join("release").join(PROGRAM)
-}
-
 /// Makes the namespaces of [`BARE`] and [`FIXED`], and the tunnels between them. `fixed_programs`
 /// is the result of [`fixed_tunnel::build`].
 pub fn create(implementation: Implementation, fixed_programs: &Path) -> Result<Tunnels> {
@@ -179,7 +156,7 @@ fn start_program(end: &End) -> Result<Background> {
     fs::write(end.file("json"), format!("{identity}\n"))?;
     let mut program = cmd_in(end.namespace, "sh")
         .args(["-c", RUN_PROGRAM])
-        .args([end.file("json"), release_build()])
+        .args([end.file("json"), workspace::binary(PROGRAM)])
         .arg(DEVICE)
         .arg(end.file("sock"))
         .background()?;

@@ -1,11 +1,11 @@
 //! Builds earlier releases of orchd from the project's history. Tests install them on hosts, and
-//! then upgrade these hosts.
+//! then upgrade these hosts. Benchmarks compare today's build with them.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use xtask_base::arch::Arch;
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::secs;
@@ -99,36 +99,14 @@ impl Release {
 
     /// Builds this release, unless that was done on this machine before.
     fn prepare(&self) -> Result<()> {
-        if self.files().exists() {
-            return Ok(());
-        }
-        let Self {
-            commit, version, ..
-        } = self;
-        println!("setup: building orchd {version} (minutes, once on this machine)");
-        // This folder with the source stays if the build is interrupted. The next build then
-        // continues in it.
-        let source = self.files().with_extension("source");
-        fs::create_dir_all(&source)?;
-        self.build(&source)
-            .with_context(|| format!("cannot build commit {commit}"))?;
-        fs::rename(source.join("installed"), self.files())?;
-        Ok(fs::remove_dir_all(source)?)
+        build_once(self.commit, &self.files(), |source| self.build(source))
     }
 
     /// Builds this release in the folder `source`. The files to install are then in its subfolder
     /// `installed`, and the package, if the release has one, is beside `source`.
     fn build(&self, source: &Path) -> Result<()> {
-        let unpack = format!("git archive {} | tar -x -C \"$0\"", self.commit);
-        let git = Cmd::new("sh").args(["-c", &unpack]).arg(source);
-        git.dir(workspace::root()).ok()?;
         let target = source.join("target");
-        let cargo = |words: &str| {
-            let cargo = workspace::cargo()
-                .dir(source)
-                .env("CARGO_TARGET_DIR", &target);
-            cargo.words(words).limit(secs(3600)).through_ok()
-        };
+        let cargo = |words: &str| cargo_in(source, words);
         let installed = source.join("installed");
         if self.has_package {
             cargo("xtask package --debug")?;
@@ -170,5 +148,84 @@ impl Release {
             .ok()?;
         fs::remove_dir_all(host.path("/released")?)?;
         host.answers(Daemon::Orchd)
+    }
+}
+
+/// Creates the directory `files`, unless it exists. `build` gets a directory with the commit's
+/// source, and leaves the files in its subdirectory `installed`.
+fn build_once(commit: &str, files: &Path, build: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    if files.exists() {
+        return Ok(());
+    }
+    println!("setup: building commit {commit} (minutes, once on this machine)");
+    // The source stays if the build is interrupted. The next build then continues in it.
+    let source = PathBuf::from(format!("{}.source", files.display()));
+    fs::create_dir_all(&source)?;
+    let unpack = format!("git archive {commit} | tar -x -C \"$0\"");
+    let git = Cmd::new("sh").args(["-c", &unpack]).arg(&source);
+    git.dir(workspace::root()).ok()?;
+    build(&source).with_context(|| format!("cannot build commit {commit}"))?;
+    fs::rename(source.join("installed"), files)?;
+    Ok(fs::remove_dir_all(source)?)
+}
+
+fn cargo_in(source: &Path, words: &str) -> Result<()> {
+    let cargo = workspace::cargo().dir(source).env_remove("ORCH_BPF_OBJECT");
+    let cargo = cargo.env("CARGO_TARGET_DIR", source.join("target"));
+    cargo.words(words).limit(secs(3600)).through_ok()
+}
+
+/// The optimised daemon of any commit since release 0.3.
+#[derive(Debug, Clone)]
+pub struct Optimised {
+    /// The first eight digits of the commit's hash.
+    pub commit: String,
+}
+
+impl Optimised {
+    const PROGRAMS: [&str; 2] = ["orchd", "orchd-wireguard"];
+
+    /// Builds a revision, such as a hash or a tag, unless that was done on this machine before.
+    pub fn prepare(revision: &str) -> Result<Self> {
+        let git = |words| Cmd::new("git").dir(workspace::root()).words(words);
+        let hash = git("rev-parse --verify --short=8").arg(format!("{revision}^{{commit}}"));
+        let hash = hash
+            .ok()
+            .with_context(|| format!("{revision} is no commit of this repository"))?;
+        let build = Self {
+            commit: hash.trim().to_owned(),
+        };
+        let is_recent = git("merge-base --is-ancestor").args([THIRD.commit, &build.commit]);
+        ensure!(
+            is_recent.output()?.success(),
+            "{revision} is too old: choose release 0.3 or later"
+        );
+        build_once(&build.commit, &build.files(), |source| {
+            let programs = Self::PROGRAMS.join(" --bin ");
+            cargo_in(
+                source,
+                &format!("build --release --workspace --bin {programs}"),
+            )?;
+            let (built, installed) = (source.join("target/release"), source.join("installed"));
+            fs::create_dir_all(&installed)?;
+            for program in Self::PROGRAMS {
+                fs::copy(built.join(program), installed.join(program))?;
+            }
+            Ok(())
+        })?;
+        Ok(build)
+    }
+
+    fn files(&self) -> PathBuf {
+        Path::new(CACHE).join(format!("{}.optimised", self.commit))
+    }
+
+    /// Mounts the programs over today's on one thin host, for all later starts of its orchd.
+    pub fn install(&self, host: Host) -> Result<()> {
+        for program in Self::PROGRAMS {
+            let files = [self.files().join(program), workspace::binary(program)];
+            host.cmd("mount")?.arg("--bind").args(files).ok()?;
+        }
+        Ok(())
     }
 }

@@ -2,60 +2,47 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use orch_lab::lab::Daemon;
 use orch_lab::lab::http::Api;
 use orch_lab::lab::processors::Processors;
 use serde_json::json;
 
-use super::client::{APART, Client, ROUNDS, median, on_network, service, soon};
-use super::{Metric, Point, metric};
-use crate::swarm::{Kind, Swarm};
+use super::SMALL;
+use super::client::{Client, median, service, take_turns};
+use crate::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::swarm::{Swarm, soon};
+use crate::table::Limit;
 
-pub const ENGINE_LOG: Metric = metric("read 200,000 log lines from the task's engine", "s");
-pub const LEADER_LOG: Metric = metric("read the service's log from the leader", "s");
-pub const FOLLOWER_LOG: Metric = metric("read the service's log from a follower", "s");
-/// Time to create a service while ten clients read a long log: first from the task's engine, then
-/// from the leader. Changes follow each other without a pause, and so keep the managers' processors
-/// busy.
-pub const BUSY: [Metric; 2] = [
-    metric("create a service with ten log readers on the engine", "ms"),
-    metric("create a service with ten log readers on the leader", "ms"),
-];
-/// Time to create a service after a pause, while ten clients read a long log: first from the task's
-/// engine, then from the leader. [`BUSY`] is the same without the pause.
-pub const ALONE: [Metric; 2] = [
-    metric("unbatched creation with log readers on the engine", "ms"),
-    metric("unbatched creation with log readers on the leader", "ms"),
-];
-pub const START: Metric = metric("start a task", "s");
-pub const BESIDE_CONFIGS: Metric = metric("start a task with 80 configs of 1,000 KiB", "s");
+/// The aim for a time that should equal its baseline. These times vary by a tenth.
+const NO_SLOWER: f64 = 1.1;
+const WITH_CONFIGS: Metric = metric("start a task on a node with 80 configs of 1,000 KiB", "s")
+    .aim(Aim::Ratio(SMALL, Limit::AtMost(NO_SLOWER)));
 
+/// How long each kind of creation is measured in one turn.
+const TURN: Duration = Duration::from_secs(4);
 const LINES: usize = 200_000;
 const READERS: usize = 10;
 /// Number of turns in which changes are measured while clients read a log from the engine, and then
 /// while they read it from the leader.
-const TURNS: usize = 3;
+const TURNS: u32 = 3;
 const CONFIGS: u32 = 80;
 /// Length of a config's data in Base64. A config must be smaller than 1,000 KiB. Base64 has four
 /// letters for three bytes.
 const CONFIG_LETTERS: usize = (1_000 * 1_024 - 1) / 3 * 4;
 
-pub fn measure(swarm: &Swarm, kind: Kind) -> Result<Point> {
-    let client = Client::prepare(swarm)?;
-    let mut point = Point::at(1);
-    point.add(START, client.starts()?);
-    // Large configs are not measured with Docker Swarm, because their aim compares orchd's starts
-    // with and without them.
-    if kind == Kind::Orchd {
-        add_configs(&client)?;
-        point.add(BESIDE_CONFIGS, client.starts()?);
-    }
+pub fn measure(swarms: &[Swarm], small: &Swarm) -> Result<Samples> {
+    let mut samples = Samples::of(ORCHD);
+    let of_orchd = || swarms.iter().filter(|swarm| swarm.daemon == Daemon::Orchd);
+    take_turns(1, of_orchd(), add_configs)?;
+    take_turns(7, of_orchd().chain([small]), |client| {
+        client.time_start(WITH_CONFIGS, &mut samples)
+    })?;
     // Logs are measured last, because `logs` leaves each host with only half of the processors.
-    logs(swarm, &client, &mut point)?;
-    Ok(point)
+    logs(swarms, &mut samples)?;
+    Ok(samples)
 }
 
 /// The API and the path from which the log of a container or of a service is read.
@@ -83,79 +70,80 @@ impl Log {
     }
 }
 
-fn logs(swarm: &Swarm, client: &Client, point: &mut Point) -> Result<()> {
+/// Starts a task with a long log. Returns that log at its engine, the leader and a follower.
+fn write_log(swarm: &Swarm) -> Result<(Client<'_>, [Log; 3])> {
+    let client = Client::of(swarm)?;
     let mut spec = service("talking");
     let script = format!("seq {LINES} | sed 's/^/line /'; sleep 1000000");
     spec["TaskTemplate"]["ContainerSpec"]["Command"] = json!(["sh", "-c", script]);
     let (container, _) = client.start(spec)?;
-    let worker = swarm.hosts().last().context("a lab has hosts")?;
+    let worker = swarm.worker();
     let path = format!("/containers/{container}/logs?stdout=1&stderr=1");
     let at_engine = Log(worker.api(Daemon::Engine), path);
     soon("the whole log", || at_engine.check())?;
     // Asks for the log with `details=1`, as Docker's client does. Each line then also has the ids
     // of its task and node.
     let path = "/services/talking/logs?stdout=1&stderr=1&details=1";
-    let follower = swarm.hosts().iter().find(|host| **host != client.leader);
-    let follower = *follower.context("a lab has hosts")?;
+    let follower = swarm.follower_of(client.leader);
     let [at_leader, at_follower] =
         [client.leader, follower].map(|host| Log(swarm.api(host), path.to_owned()));
-    for (metric, log) in [
-        (ENGINE_LOG, &at_engine),
-        (LEADER_LOG, &at_leader),
-        (FOLLOWER_LOG, &at_follower),
-    ] {
-        log.check()?;
-        point.add(metric, median((0..3).map(|_| log.read()))?);
+    at_leader.check().and(at_follower.check())?;
+    Ok((client, [at_engine, at_leader, at_follower]))
+}
+
+fn logs(swarms: &[Swarm], samples: &mut Samples) -> Result<()> {
+    let sides: Vec<_> = swarms.iter().map(write_log).collect::<Result<_>>()?;
+    let mut add = |client: &Client, name: &str, unit, [engine, manager]: [f64; 2], aim| {
+        samples.add(metric(name, unit), &client.swarm.name, manager);
+        let relative = format!("{name}, relative to the engine");
+        samples.add(
+            metric(&relative, "ratio").at_most(aim),
+            &client.swarm.name,
+            manager / engine,
+        );
+    };
+    for (client, [engine, leader, follower]) in (1..=TURNS).flat_map(|turn| in_turn(turn, &sides)) {
+        let (leader, engine, follower) = (leader.read()?, engine.read()?, follower.read()?);
+        for (manager, seconds) in [("the leader", leader), ("a follower", follower)] {
+            let name = format!("read 200,000 log lines from {manager}");
+            add(client, &name, "s", [engine, seconds], 2.0);
+        }
     }
     // Gives the managers one half of the processors and the worker the other. Otherwise the
     // worker's engine would take processor time from the managers, which it cannot on separate
     // machines.
     let halves @ [of_managers, of_worker] = Processors::halves()?;
-    for host in swarm.hosts() {
-        let half = if host == worker {
-            of_worker
-        } else {
-            of_managers
-        };
-        half.bind(*host)?;
+    for swarm in swarms {
+        swarm
+            .hosts()
+            .iter()
+            .try_for_each(|host| of_managers.bind(*host))?;
+        of_worker.bind(swarm.worker())?;
     }
-    // Measures in turns beside readers of the engine's log and of the leader's, so that changes in
-    // the machine's speed affect both alike.
-    let mut times: [Times; 2] = Default::default();
-    for _ in 0..TURNS {
-        for (times, log) in times.iter_mut().zip([&at_engine, &at_leader]) {
-            beside_readers(log, halves, || times.measure(client))?;
+    for turn in 1..=TURNS {
+        for (client, logs) in in_turn(turn, &sides) {
+            let (mut batched, mut unbatched) = ([0.0; 2], [0.0; 2]);
+            for source in in_turn(turn, 0..2) {
+                beside_readers(&logs[source], halves, || {
+                    batched[source] = median_of_turn(|| Ok(client.round("beside")?[0]))?;
+                    unbatched[source] = median_of_turn(|| client.unbatched())?;
+                    Ok(())
+                })?;
+            }
+            for (kind, times) in [("service", batched), ("unbatched", unbatched)] {
+                let name = format!("{kind} creation with ten log readers on the leader");
+                add(client, &name, "ms", times, NO_SLOWER);
+            }
         }
-    }
-    for (index, Times { busy, alone }) in times.into_iter().enumerate() {
-        point.add(BUSY[index], median(busy.into_iter().map(Ok))?);
-        point.add(ALONE[index], median(alone.into_iter().map(Ok))?);
     }
     Ok(())
 }
 
-/// Milliseconds of each creation of a service while clients read a log. `busy` has the creations
-/// that follow other changes at once, and `alone` those that come after a pause.
-#[derive(Default)]
-struct Times {
-    busy: Vec<f64>,
-    alone: Vec<f64>,
-}
-
-impl Times {
-    fn measure(&mut self, client: &Client) -> Result<()> {
-        for round in 0..ROUNDS {
-            let [created, ..] = client.round(&format!("beside{round}"))?;
-            self.busy.push(created);
-        }
-        for _ in 0..ROUNDS / 2 {
-            thread::sleep(APART);
-            let created = client.create("services", &on_network("alone"))?;
-            self.alone.push(created);
-            client.remove("services", "alone")?;
-        }
-        Ok(())
-    }
+fn median_of_turn(measure: impl Fn() -> Result<f64>) -> Result<f64> {
+    let began = Instant::now();
+    median(std::iter::from_fn(|| {
+        (began.elapsed() < TURN).then(&measure)
+    }))
 }
 
 /// Runs `work` on the managers' processors, while many clients on the worker's processors read a

@@ -1,6 +1,5 @@
 //! The requests whose time the benchmark of growth measures.
 
-use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -8,11 +7,10 @@ use anyhow::{Context, Result, ensure};
 use orch_lab::lab::Host;
 use orch_lab::lab::http::Api;
 use serde_json::{Value, json};
-use xtask_base::interrupt;
 
-use super::{Metric, Point, metric};
+use crate::samples::{Metric, Samples, in_turn, metric};
 use crate::statistics::Summary;
-use crate::swarm::{LONG, SLEEP, Swarm};
+use crate::swarm::{SLEEP, Swarm, soon};
 
 pub const CREATE: Metric = metric("create a service", "ms");
 pub const UPDATE: Metric = metric("update a service", "ms");
@@ -20,68 +18,51 @@ pub const SCALE: Metric = metric("scale a service", "ms");
 pub const REMOVE: Metric = metric("remove a service", "ms");
 pub const PUBLISH: Metric = metric("create a service with a published port", "ms");
 pub const NETWORK: Metric = metric("create a network", "ms");
-/// All kinds of changes whose time is measured.
-pub const KINDS: [Metric; 6] = [CREATE, UPDATE, SCALE, REMOVE, PUBLISH, NETWORK];
+pub const START: Metric = metric("start a task", "s");
 /// The changes of one round, in their order.
 pub const CHANGES: [Metric; 4] = [CREATE, UPDATE, SCALE, REMOVE];
-/// Number of rounds of which the median is taken.
-pub const ROUNDS: u32 = 200;
+/// Number of turns that each cluster gets, and the rounds of changes in each.
+pub const TURNS: u32 = 10;
+const ROUNDS: u32 = 20;
 /// Pause before a change, so that the leader sends it to the hosts on its own. When there are many
 /// changes, orchd sends those within about 20 ms together.
 pub const APART: Duration = Duration::from_millis(25);
 
 /// The network of the services that [`Client::round`] creates and changes.
-const SHARED_NETWORK: &str = "changing";
+pub const SHARED_NETWORK: &str = "changing";
 /// A constraint that no node meets, so that no container starts.
 pub const NOWHERE: &str = "node.labels.none==here";
 
-/// The milliseconds that single changes took, with the kind of each.
-#[derive(Debug, Default)]
-pub struct Times(Vec<(Metric, f64)>);
-
-impl Times {
-    pub fn median(&self, kind: Metric) -> Result<f64> {
-        let of_kind = self.0.iter().filter(|(known, _)| *known == kind);
-        median(of_kind.map(|(_, time)| Ok(*time)))
+/// Runs `measure` with a client of each swarm, `turns` times.
+pub fn take_turns<'a>(
+    turns: u32,
+    swarms: impl IntoIterator<Item = &'a Swarm>,
+    mut measure: impl FnMut(&Client) -> Result<()>,
+) -> Result<()> {
+    let clients: Vec<Client> = swarms.into_iter().map(Client::of).collect::<Result<_>>()?;
+    for client in (1..=turns).flat_map(|turn| in_turn(turn, &clients)) {
+        measure(client).with_context(|| client.swarm.name.clone())?;
+        // Lets the hosts apply the last changes, so that they do not slow the next cluster.
+        thread::sleep(2 * APART);
     }
-
-    /// For each of these kinds of change, adds its median time to `point`, which collects the
-    /// figures for one size of the cluster.
-    pub fn add_medians(&self, kinds: &[Metric], point: &mut Point) -> Result<()> {
-        for kind in kinds {
-            point.add(*kind, self.median(*kind)?);
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// A client of the leader's API.
-pub struct Client {
+pub struct Client<'a> {
+    pub swarm: &'a Swarm,
     pub leader: Host,
     pub api: Api,
 }
 
-impl Client {
-    /// Finds the swarm's leader, and returns a client of its API.
-    pub fn of(swarm: &Swarm) -> Result<Self> {
-        let managers = swarm.hosts().iter().take(3);
-        let leads = |host: &&Host| {
-            let info = swarm.api(**host).want("/info").unwrap_or_default();
-            let id = info["Swarm"]["NodeID"].as_str().unwrap_or_default();
-            let node = swarm.api(**host).want(&format!("/nodes/{id}"));
-            node.is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
-        };
-        let (leader, _) = soon("a leader", || managers.clone().find(leads).context("none"))?;
+impl<'a> Client<'a> {
+    pub fn of(swarm: &'a Swarm) -> Result<Self> {
+        let leader = swarm.leader()?;
         Ok(Self {
-            leader: *leader,
-            api: swarm.api(*leader),
+            swarm,
+            leader,
+            api: swarm.api(leader),
         })
-    }
-
-    /// Finds the leader of a new swarm, and creates the network for [`Self::round`].
-    pub fn prepare(swarm: &Swarm) -> Result<Self> {
-        swarm.make_network(SHARED_NETWORK)?;
-        Self::of(swarm)
     }
 
     /// Sends a request that must succeed. Returns the milliseconds until its answer had arrived.
@@ -120,31 +101,43 @@ impl Client {
         Ok([created, updated, scaled, self.remove("services", name)?])
     }
 
-    /// Creates, updates, scales and removes one service for each number in `rounds`. The number is
-    /// part of the service's name. Adds the time of each change to `times`.
-    pub fn changes(&self, rounds: Range<u32>, times: &mut Times) -> Result<()> {
-        for number in rounds {
-            let round = self.round(&format!("changing{number}"))?;
-            times.0.extend(CHANGES.into_iter().zip(round));
+    /// Measures one turn of [`CHANGES`].
+    pub fn changes(&self, samples: &mut Samples) -> Result<()> {
+        let rounds = (0..ROUNDS).map(|number| self.round(&format!("changing{number}")));
+        let rounds: Vec<_> = rounds.collect::<Result<_>>()?;
+        for (index, metric) in CHANGES.into_iter().enumerate() {
+            let times = Summary::of(rounds.iter().map(|round| round[index]));
+            samples.add(metric, &self.swarm.name, times.median);
         }
         Ok(())
     }
 
-    /// For each of these numbers, creates and removes a service with a published port. Then does
-    /// the same with networks. Only the creations are timed.
-    pub fn ports_and_networks(&self, rounds: Range<u32>, times: &mut Times) -> Result<()> {
-        for name in rounds.clone().map(|number| format!("published{number}")) {
-            let mut spec = on_network(&name);
-            spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
-            times.0.push((PUBLISH, self.create("services", &spec)?));
-            self.remove("services", &name)?;
-        }
-        for name in rounds.map(|number| format!("more{number}")) {
-            let spec = json!({ "Name": name, "Driver": "overlay" });
-            times.0.push((NETWORK, self.create("networks", &spec)?));
-            self.remove("networks", &name)?;
+    /// Measures one turn of [`PUBLISH`] and [`NETWORK`].
+    pub fn ports_and_networks(&self, samples: &mut Samples) -> Result<()> {
+        let mut published = on_network("");
+        published["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
+        let network = json!({ "Driver": "overlay" });
+        for (metric, kind, mut spec) in [
+            (PUBLISH, "services", published),
+            (NETWORK, "networks", network),
+        ] {
+            let times = (0..ROUNDS).map(|number| {
+                let name = format!("more{number}");
+                spec["Name"] = json!(name);
+                let created = self.create(kind, &spec)?;
+                self.remove(kind, &name).map(|_| created)
+            });
+            samples.add(metric, &self.swarm.name, median(times)?);
         }
         Ok(())
+    }
+
+    /// Creates and removes a service, each after a pause. Returns the creation's milliseconds.
+    pub fn unbatched(&self) -> Result<f64> {
+        thread::sleep(APART);
+        let created = self.create("services", &on_network("alone"))?;
+        thread::sleep(APART);
+        self.remove("services", "alone").map(|_| created)
     }
 
     /// Reads a service's spec, changes it and sends it as an update. Returns the milliseconds of
@@ -178,15 +171,13 @@ impl Client {
         Ok((container, created + waited))
     }
 
-    /// The median of the seconds until a new small task runs on the worker.
-    pub fn starts(&self) -> Result<f64> {
-        median((0..7).map(|_| {
-            let (_, seconds) = self.start(service("starting"))?;
-            self.remove("services", "starting")?;
-            // Lets the engine remove this container, so that it does not slow the next start.
-            thread::sleep(Duration::from_secs(1));
-            Ok(seconds)
-        }))
+    /// Measures the time until a new small task runs on the worker.
+    pub fn time_start(&self, metric: Metric, samples: &mut Samples) -> Result<()> {
+        samples.add(metric, &self.swarm.name, self.start(service("starting"))?.1);
+        self.remove("services", "starting")?;
+        // Lets the engine remove this container, so that it does not slow the next start.
+        thread::sleep(Duration::from_secs(1));
+        Ok(())
     }
 }
 
@@ -214,20 +205,5 @@ pub fn tasks_of(service: &str) -> String {
 
 pub fn median(figures: impl Iterator<Item = Result<f64>>) -> Result<f64> {
     let figures: Vec<f64> = figures.collect::<Result<_>>()?;
-    Ok(Summary::of(figures).context("nothing was measured")?.median)
-}
-
-/// Repeats an attempt until it succeeds, with shorter pauses than `wait::until`. Returns its
-/// result, and the seconds until then.
-pub fn soon<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<(T, f64)> {
-    let began = Instant::now();
-    loop {
-        match attempt() {
-            Ok(result) => return Ok((result, began.elapsed().as_secs_f64())),
-            Err(error) if began.elapsed() > LONG || interrupt::raised() => {
-                return Err(error.context(format!("waited for {what}")));
-            }
-            Err(_) => thread::sleep(Duration::from_millis(10)),
-        }
-    }
+    Ok(Summary::of(figures).median)
 }

@@ -4,32 +4,48 @@ use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use orch_lab::lab::Host;
 use serde_json::json;
 
-use super::client::{APART, CHANGES, Client, KINDS, ROUNDS, Times, on_network, service, soon};
-use super::{Metric, Point, metric, turns};
-use crate::swarm::Swarm;
+use super::client::{
+    CHANGES, CREATE, Client, NETWORK, PUBLISH, START, TURNS, UPDATE, service, take_turns,
+};
+use super::{LARGEST, Points, SMALL};
+use crate::samples::{Aim, Metric, ORCHD, Samples, metric};
+use crate::swarm::{DOCKER, Swarm, soon};
+use crate::table::Limit::AtMost;
 
-const SLOWEST: Metric = metric("slowest creation while the cluster grew", "ms");
-pub const LIST: Metric = metric("list all services", "ms");
-pub const LEADER: Metric = metric("leader CPU per change", "ms");
+const SLOWEST: Metric = metric("slowest creation during growth", "ms");
+pub const LIST: Metric =
+    metric("list all services", "ms").aim(Aim::Difference(DOCKER, AtMost(0.3)));
+const LEADER: Metric = metric("leader CPU per change", "ms");
 const FOLLOWER: Metric = metric("follower CPU per change", "ms");
-pub const WORKER: Metric = metric("worker CPU per change", "ms");
+const WORKER: Metric = metric("worker CPU per change", "ms");
 const SINGLE: Metric = metric("worker CPU per unbatched change", "ms");
-pub const MEMORY: Metric = metric("leader memory", "MB");
+const MEMORY: Metric = metric("leader memory", "MB");
 const FOLLOWER_MEMORY: Metric = metric("follower memory", "MB");
 const WORKER_MEMORY: Metric = metric("worker memory", "MB");
-const START: Metric = metric("start a task", "s");
-pub const RESTART: Metric = metric("manager restart, until its list is complete", "s");
-const WORKER_RESTART: Metric = metric("worker restart, until a task starts", "s");
+const ADDED_MEMORY: Metric = metric("leader memory growth since 10 services", "MB");
+const RESTART: Metric = metric("manager restart", "s");
+const WORKER_RESTART: Metric = metric("worker restart", "s");
 const ELECTION: Metric = metric("first write after the leader is killed", "s");
 
 /// Numbers of services at which everything is measured.
-const SIZES: [u32; 5] = [10, 50, 100, 1_000, super::LARGEST];
-/// Numbers of services with which the largest cluster is compared.
-const SMALL_SIZES: [u32; 2] = [10, 50];
+const SIZES: [u32; 4] = [10, 100, 1_000, LARGEST];
+/// The aims for the largest size.
+const AIMS: [(Metric, Aim); 10] = [
+    (CREATE, Aim::Ratio(SMALL, AtMost(1.5))),
+    (UPDATE, Aim::Ratio(SMALL, AtMost(1.5))),
+    (PUBLISH, Aim::Ratio(SMALL, AtMost(1.5))),
+    (NETWORK, Aim::Ratio(SMALL, AtMost(1.5))),
+    (CREATE, Aim::Ratio(DOCKER, AtMost(1.0))),
+    (UPDATE, Aim::Ratio(DOCKER, AtMost(1.0))),
+    (ADDED_MEMORY, Aim::Ratio(DOCKER, AtMost(1.0))),
+    (WORKER, Aim::Value(AtMost(0.2))),
+    (LEADER, Aim::Value(AtMost(2.0))),
+    (RESTART, Aim::Value(AtMost(2.0))),
+];
 /// Number of services in a group. They share one network, and two of them publish a port. Each
 /// group also adds a secret and a config to the cluster, which no service uses.
 const GROUP: u32 = 10;
@@ -41,53 +57,46 @@ const PREFIX: u32 = 26;
 /// Time for the hosts to finish the work that follows from changes.
 const SETTLING: Duration = Duration::from_secs(1);
 
-pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
-    let mut client = Client::prepare(swarm)?;
-    let mut points: Vec<Point> = Vec::new();
+pub fn measure(swarms: &[Swarm], small: &Swarm, largest: u32) -> Result<Points> {
+    let client = Client::of(small)?;
+    (0..SIZES[0]).try_for_each(|number| add_service(&client, number).map(drop))?;
+    let mut points = Points::new();
     for size in SIZES.into_iter().filter(|size| *size <= largest) {
-        let mut slowest = 0.0_f64;
-        for number in points.last().map_or(0, |last| last.size)..size {
-            slowest = slowest.max(add_service(&client, number)?);
-        }
+        println!("bench: {size} services");
+        let mut samples = Samples::of(ORCHD);
+        take_turns(1, swarms, |client| {
+            let mut slowest = 0.0_f64;
+            for number in points.last().map_or(0, |(size, _)| *size)..size {
+                slowest = slowest.max(add_service(client, number)?);
+            }
+            samples.add(SLOWEST, &client.swarm.name, slowest);
+            Ok(())
+        })?;
         thread::sleep(SETTLING);
-        let mut point = Point::at(size);
-        let mut managers = swarm.hosts().iter().copied();
-        let follower = managers.find(|host| *host != client.leader);
-        let worker = swarm.hosts().last().copied();
-        let (follower, worker) = follower.zip(worker).context("a lab has hosts")?;
-        let hosts = [client.leader, follower, worker];
-        changes(swarm, &client, hosts, &mut point)?;
-        point.add(SLOWEST, slowest);
-        point.add(LIST, swarm.list(client.leader, "/services", 21)?);
-        for (metric, host) in [MEMORY, FOLLOWER_MEMORY, WORKER_MEMORY]
-            .into_iter()
-            .zip(hosts)
-        {
-            point.add(metric, swarm.memory(host)?);
-        }
-        point.add(START, client.starts()?);
-        point.add(RESTART, restart_manager(swarm, follower, size)?);
-        point.add(WORKER_RESTART, restart_worker(swarm, &client, worker)?);
-        point.add(
-            ELECTION,
-            replace_leader(swarm, client.leader, follower, size)?,
-        );
-        client = Client::of(swarm)?;
-        points.push(point);
-    }
-    Ok(points)
-}
-
-/// Grows the new swarm `small` to each of the [`SMALL_SIZES`], and compares `large` with it.
-pub fn compare(large: &Swarm, small: &Swarm) -> Result<Vec<Point>> {
-    let (large, small) = (Client::of(large)?, Client::prepare(small)?);
-    let mut points: Vec<Point> = Vec::new();
-    for size in SMALL_SIZES {
-        for number in points.last().map_or(0, |last| last.size)..size {
-            add_service(&small, number)?;
-        }
+        take_turns(TURNS, [small].into_iter().chain(swarms), |client| {
+            client.changes(&mut samples)?;
+            client.ports_and_networks(&mut samples)
+        })?;
+        take_turns(7, swarms, |Client { swarm, leader, .. }| {
+            samples.add(LIST, &swarm.name, swarm.list(*leader, "/services", 3)?);
+            Ok(())
+        })?;
         thread::sleep(SETTLING);
-        points.push(turns::growth(&large, &small, size)?);
+        take_turns(2, swarms, |client| resources(client, &mut samples))?;
+        take_turns(7, swarms, |client| client.time_start(START, &mut samples))?;
+        take_turns(1, swarms, |client| restarts(client, size, &mut samples))?;
+        if let Some((_, first)) = points.first() {
+            for Swarm { name, .. } in swarms {
+                let added = samples.median(MEMORY, name) - first.median(MEMORY, name);
+                samples.add(ADDED_MEMORY, name, added);
+            }
+        }
+        if size == LARGEST {
+            for (metric, aim) in AIMS {
+                samples.aim(metric, aim);
+            }
+        }
+        points.push((size, samples));
     }
     Ok(points)
 }
@@ -118,26 +127,28 @@ fn add_service(client: &Client, number: u32) -> Result<f64> {
     client.create("services", &spec)
 }
 
-/// Measures the time of changes, and their cost on the leader, a follower and the worker.
-fn changes(swarm: &Swarm, client: &Client, hosts: [Host; 3], point: &mut Point) -> Result<()> {
-    let mut times = Times::default();
-    let used = processor(swarm, hosts, || client.changes(0..ROUNDS, &mut times))?;
-    let count = f64::from(ROUNDS) * CHANGES.len() as f64;
-    client.ports_and_networks(0..ROUNDS, &mut times)?;
-    times.add_medians(&KINDS, point)?;
-    for (metric, used) in [LEADER, FOLLOWER, WORKER].into_iter().zip(used) {
-        point.add(metric, used / count);
-    }
+/// Measures CPU time per change, and memory, on the leader, a follower and the worker.
+fn resources(client: &Client, samples: &mut Samples) -> Result<()> {
+    const ROUNDS: usize = 100;
     const PAIRS: u32 = 40;
-    let [.., used] = processor(swarm, hosts, || {
-        (0..PAIRS).try_for_each(|_| {
-            thread::sleep(APART);
-            client.create("services", &on_network("alone"))?;
-            thread::sleep(APART);
-            client.remove("services", "alone").map(drop)
-        })
+    let &Client { swarm, leader, .. } = client;
+    let hosts = [leader, swarm.follower_of(leader), swarm.worker()];
+    let used = processor(swarm, hosts, || {
+        (0..ROUNDS).try_for_each(|number| client.round(&format!("changing{number}")).map(drop))
     })?;
-    point.add(SINGLE, used / f64::from(2 * PAIRS));
+    for (metric, used) in [LEADER, FOLLOWER, WORKER].into_iter().zip(used) {
+        samples.add(metric, &swarm.name, used / (ROUNDS * CHANGES.len()) as f64);
+    }
+    let [.., used] = processor(swarm, hosts, || {
+        (0..PAIRS).try_for_each(|_| client.unbatched().map(drop))
+    })?;
+    samples.add(SINGLE, &swarm.name, used / f64::from(2 * PAIRS));
+    for (metric, host) in [MEMORY, FOLLOWER_MEMORY, WORKER_MEMORY]
+        .into_iter()
+        .zip(hosts)
+    {
+        samples.add(metric, &swarm.name, swarm.process(host)?.megabytes()?);
+    }
     Ok(())
 }
 
@@ -149,25 +160,37 @@ fn processor(
     work: impl FnOnce() -> Result<()>,
 ) -> Result<[f64; 3]> {
     let mut used = [0.0; 3];
-    thread::sleep(SETTLING);
     for (used, host) in used.iter_mut().zip(hosts) {
-        *used -= swarm.used(host)? * 1e3;
+        *used -= swarm.process(host)?.cpu_seconds()? * 1e3;
     }
     work()?;
     thread::sleep(SETTLING);
     for (used, host) in used.iter_mut().zip(hosts) {
-        *used += swarm.used(host)? * 1e3;
+        *used += swarm.process(host)?.cpu_seconds()? * 1e3;
     }
     Ok(used)
 }
 
-/// Kills a manager and starts it again. Returns the seconds from its start until it lists all
-/// services.
-fn restart_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
-    swarm.kill(manager)?;
-    start_manager(swarm, manager, services)
+/// Kills and restarts a follower, the worker and the leader.
+fn restarts(client: &Client, services: u32, samples: &mut Samples) -> Result<()> {
+    let &Client { swarm, leader, .. } = client;
+    let follower = swarm.follower_of(leader);
+    swarm.kill(follower)?;
+    samples.add(
+        RESTART,
+        &swarm.name,
+        start_manager(swarm, follower, services)?,
+    );
+    samples.add(
+        WORKER_RESTART,
+        &swarm.name,
+        restart_worker(swarm, client, swarm.worker())?,
+    );
+    samples.add(ELECTION, &swarm.name, swarm.kill_leader(leader)?);
+    start_manager(swarm, leader, services).map(drop)
 }
 
+/// Returns the seconds from a manager's start until it lists all services.
 fn start_manager(swarm: &Swarm, manager: Host, services: u32) -> Result<f64> {
     let began = Instant::now();
     swarm.start(manager)?;
@@ -190,20 +213,4 @@ fn restart_worker(swarm: &Swarm, client: &Client, worker: Host) -> Result<f64> {
     client.start(service("restarted"))?;
     let seconds = began.elapsed().as_secs_f64();
     client.remove("services", "restarted").map(|_| seconds)
-}
-
-/// Seconds until a follower accepts a write after the leader was killed. Then starts the old leader
-/// again.
-fn replace_leader(swarm: &Swarm, leader: Host, follower: Host, services: u32) -> Result<f64> {
-    swarm.kill(leader)?;
-    let (api, spec) = (swarm.api(follower), service("elected").to_string());
-    let ((), seconds) = soon("a write", || {
-        // Status 409 (the name exists) counts as success too, because an earlier attempt may have
-        // created the service without getting an answer.
-        let (status, words) = api.post("/services/create", &spec)?;
-        ensure!(matches!(status, 201 | 409), "{status} {words}");
-        Ok(())
-    })?;
-    swarm.remove(follower, "elected")?;
-    start_manager(swarm, leader, services).map(|_| seconds)
 }

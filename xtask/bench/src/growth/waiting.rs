@@ -4,23 +4,32 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use xtask_base::wait;
 
-use super::Point;
-use super::client::{CHANGES, Client, ROUNDS, Times, service, tasks_of};
+use super::client::{CHANGES, Client, TURNS, service, take_turns, tasks_of};
+use super::{LARGEST, Points, SMALL};
+use crate::samples::{Aim, ORCHD, Samples};
 use crate::swarm::{LONG, Swarm};
+use crate::table::Limit;
 
 /// Numbers of waiting tasks at which changes are measured.
-const SIZES: [u32; 5] = [10, 100, 1_000, 5_000, super::LARGEST];
+const SIZES: [u32; 4] = [10, 1_000, 5_000, LARGEST];
 
-pub fn measure(swarm: &Swarm, largest: u32) -> Result<Vec<Point>> {
-    let client = Client::prepare(swarm)?;
-    let mut points: Vec<Point> = Vec::new();
+pub fn measure(swarms: &[Swarm], small: &Swarm, largest: u32) -> Result<Points> {
+    add_tasks(&Client::of(small)?, SIZES[0])?;
+    let mut points = Points::new();
     for size in SIZES.into_iter().filter(|size| *size <= largest) {
-        add_tasks(&client, size - points.last().map_or(0, |last| last.size))?;
-        let mut point = Point::at(size);
-        let mut times = Times::default();
-        client.changes(0..ROUNDS, &mut times)?;
-        times.add_medians(&CHANGES, &mut point)?;
-        points.push(point);
+        println!("bench: {size} pending tasks");
+        let added = size - points.last().map_or(0, |(size, _)| *size);
+        take_turns(1, swarms, |client| add_tasks(client, added))?;
+        let mut samples = Samples::of(ORCHD);
+        take_turns(TURNS, [small].into_iter().chain(swarms), |client| {
+            client.changes(&mut samples)
+        })?;
+        if size == 5_000 {
+            for metric in CHANGES {
+                samples.aim(metric, Aim::Ratio(SMALL, Limit::AtMost(1.5)));
+            }
+        }
+        points.push((size, samples));
     }
     Ok(points)
 }

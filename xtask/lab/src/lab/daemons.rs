@@ -23,6 +23,13 @@ pub fn start(host: Host, daemon: Daemon) -> Result<()> {
     host.answers(daemon)
 }
 
+/// Starts orchd on a thin host as after a boot, without the verifier's cached answer. That fits
+/// only one build, which would have an advantage in a comparison.
+pub fn start_cold(host: Host) -> Result<()> {
+    verdicts::withhold(host)?;
+    start(host, Daemon::Orchd)
+}
+
 /// Starts orchd on a thin host with additional options, and waits until it answers requests.
 pub fn start_with(host: Host, options: &[String]) -> Result<()> {
     start_orchd(host, &[], options)?;

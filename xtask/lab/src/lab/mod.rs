@@ -7,6 +7,7 @@
 //! This module starts and removes the hosts. It must not depend on the tests that use them.
 
 mod cluster;
+pub mod congestion;
 mod daemons;
 pub mod environment;
 mod first_process;
@@ -43,7 +44,7 @@ use xtask_base::engines::Engine;
 use xtask_base::{wait, workspace};
 
 pub use cluster::form as form_cluster;
-pub use daemons::start_with_variables;
+pub use daemons::{start_cold, start_with_variables};
 use environment::Environment;
 pub use full::{debian, install_package};
 pub use host::{Daemon, Host};

@@ -39,6 +39,12 @@ pub fn give(host: Host) -> Result<()> {
     }
 }
 
+/// Gives a host an empty file in place of the cached one, so that its orchd asks the verifier.
+pub fn withhold(host: Host) -> Result<()> {
+    fs::create_dir_all(host.run().join("orchd"))?;
+    Ok(fs::write(on_host(host), "")?)
+}
+
 /// Caches for later labs the file in which a host's orchd has noted that the kernel's verifier
 /// accepts its BPF programs. Does nothing if the host has no such file, or if the same one is
 /// cached already. Writes a new file and renames it, because several labs may do this at the same
