@@ -161,7 +161,7 @@ const BPF_LINKER: &[Need] = &[
     file("/usr/include/zstd.h", &["libzstd-dev"]),
 ];
 
-/// Needed by `cargo xtask bench datapath`.
+/// Needed by `cargo xtask bench datapath` and `balance`.
 const BENCH: &[Need] = &[
     program("nft", &["nftables"]),
     program("haproxy", &["haproxy"]),
