@@ -34,5 +34,5 @@ pub(crate) enum Clockwork {
     Stands,
 }
 
-/// When each service must be looked at again.
+/// When each service or volume must be looked at again.
 pub(crate) type Alarms = Marks<Timestamp>;

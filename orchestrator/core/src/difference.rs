@@ -85,7 +85,9 @@ impl<T: Ord + Clone> Differ for BTreeSet<T> {
     }
 
     fn apply(&mut self, SetDifference { gone, new }: SetDifference<T>) {
-        self.retain(|item| !gone.contains(item));
+        for item in &gone {
+            self.remove(item);
+        }
         self.extend(new);
     }
 }
@@ -103,6 +105,23 @@ impl<K: Ord, V, D> MapDifference<K, V, D> {
     fn new(gone: BTreeSet<K>, new: BTreeMap<K, V>, changed: BTreeMap<K, D>) -> Option<Self> {
         let differs = !(gone.is_empty() && new.is_empty() && changed.is_empty());
         differs.then_some(Self { gone, new, changed })
+    }
+
+    /// Takes the new entries out of a difference.
+    pub(crate) fn take_new(difference: &mut Option<Self>) -> BTreeMap<K, V> {
+        let Some(Self { gone, new, changed }) = difference.take() else {
+            return BTreeMap::new();
+        };
+        *difference = Self::new(gone, BTreeMap::new(), changed);
+        new
+    }
+
+    /// Adds new entries to a difference.
+    pub(crate) fn add_new(difference: &mut Option<Self>, new: BTreeMap<K, V>) {
+        match difference {
+            Some(difference) => difference.new.extend(new),
+            None => *difference = Self::new(BTreeSet::new(), new, BTreeMap::new()),
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use crate::objects::node::{Availability, NodeDescription, NodeState, Role};
 use crate::objects::service::{EndpointSpec, ServiceMode};
 use crate::objects::task::{ContainerSpec, NetworkAttachmentConfig, TaskSpec, TaskStatus};
 use crate::objects::{ClusterSpec, Level, NetworkSpec, NodeSpec, Service, ServiceSpec, Task};
-use crate::reconcile;
+use crate::reconcile::{self, Reconciler};
 use crate::store::usage::{Reports, Usage};
 use crate::store::{Change, Entropy, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
@@ -35,6 +35,8 @@ pub(crate) struct Bench {
     /// The samples of the nodes.
     pub reports: Reports,
     nodes: Vec<NodeId>,
+    /// Follows the complete passes, to be compared with them.
+    scoped: Reconciler,
 }
 
 impl Bench {
@@ -56,6 +58,7 @@ impl Bench {
             entropy: Entropy::from_seed(7),
             wake_at: None,
             reports: Reports::new(),
+            scoped: Reconciler::default(),
             nodes: (1..=count)
                 .map(|n| NodeId::from_random(u128::from(n)))
                 .collect(),
@@ -115,8 +118,39 @@ impl Bench {
         }
     }
 
-    /// Runs one pass of reconciliation and applies it.
+    /// Runs one pass of reconciliation and applies it. With tracked volumes or floating IPs, also
+    /// checks that a scoped pass decides the same.
     pub(crate) fn step(&mut self) -> Vec<Change> {
+        if self.state.volumes().next().is_none() && self.state.floating_ips().next().is_none() {
+            return self.complete_step();
+        }
+        self.scoped.usage = self.usage();
+        let scoped = self
+            .scoped
+            .step(&self.state, self.now, &mut self.entropy.clone());
+        let complete = self.complete_step();
+        let lacking = |these: &[Change], those: &[Change]| {
+            Vec::from_iter(
+                these
+                    .iter()
+                    .filter(|change| !those.contains(change))
+                    .cloned(),
+            )
+        };
+        let differences = [lacking(&complete, &scoped), lacking(&scoped, &complete)];
+        assert_eq!(
+            differences,
+            [[], []],
+            "only in the complete pass, only in the scoped one"
+        );
+        if !complete.is_empty() {
+            self.scoped
+                .step(&self.state, self.now, &mut self.entropy.clone());
+        }
+        complete
+    }
+
+    fn complete_step(&mut self) -> Vec<Change> {
         let known = (&self.state, &self.usage());
         let outcome = reconcile::step_with(known, self.now, Clockwork::Runs, &mut self.entropy);
         self.apply(&outcome.changes);

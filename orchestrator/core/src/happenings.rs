@@ -3,6 +3,7 @@
 
 mod encryption;
 mod options;
+pub(crate) mod storage;
 
 use std::time::Duration;
 
@@ -118,6 +119,7 @@ pub(crate) enum Happening {
     },
     Encryption(encryption::Event),
     Options(options::Event),
+    Storage(storage::Event),
     Pass {
         millis: u64,
     },
@@ -258,6 +260,7 @@ pub(crate) fn happen(bench: &mut Bench, happening: &Happening) {
         H::Network { number } => toggle_network(bench, &format!("extra{number}")),
         H::Encryption(event) => encryption::happen(bench, event),
         H::Options(event) => options::happen(bench, event),
+        H::Storage(event) => storage::happen(bench, event),
         H::Pass { millis } => bench.now = bench.now + Duration::from_millis(millis),
     }
 }
@@ -311,6 +314,7 @@ fn ask(bench: &mut Bench, happening: &Happening) {
         | H::Network { .. }
         | H::Encryption(_)
         | H::Options(_)
+        | H::Storage(_)
         | H::Pass { .. } => {}
     }
 }
@@ -448,6 +452,7 @@ fn disturb(bench: &mut Bench, happening: &Happening) {
         | H::Network { .. }
         | H::Encryption(_)
         | H::Options(_)
+        | H::Storage(_)
         | H::Pass { .. } => {}
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use crate::fixture::Bench;
-use crate::happenings::{bench, happen, happening};
+use crate::happenings::{bench, happen, happening, storage};
 use crate::ids::{NetworkId, ServiceId};
 use crate::level::Level;
 use crate::network::Family;
@@ -198,6 +198,19 @@ proptest! {
             prop_assert_eq!(&partial, &bench.state);
             make_room(&mut bench);
         }
+    }
+
+    /// [`Bench::step`] compares the passes.
+    #[test]
+    fn reconciliation_of_changed_volumes_and_floating_ips_decides_the_same_as_a_complete_pass(
+        happenings in prop::collection::vec(storage::mixed(), 1..80)
+    ) {
+        let mut bench = storage::bench();
+        for happening in &happenings {
+            happen(&mut bench, happening);
+            prop_assert!((0..50).any(|_| bench.step().is_empty()), "the passes never end");
+        }
+        check_index(&bench.state);
     }
 
     #[test]

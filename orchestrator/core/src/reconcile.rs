@@ -9,6 +9,7 @@
 //! the last state in which nothing was left to do, and then only looks at the services that a
 //! change concerns. So a change costs the same in a large cluster. Both decide the same.
 
+mod related;
 mod shortage;
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ use crate::{
     allocate, artifacts, cluster_backup, floating, level, orchestrate, outage, schedule, trust,
     volume_lifecycle,
 };
-use shortage::Shortages;
+use shortage::{Shortage, Shortages};
 
 /// Time between two complete passes. They only check the others, so they can be rare.
 const COMPLETE_PERIOD: Duration = Duration::from_secs(600);
@@ -78,7 +79,7 @@ struct Pass {
     changes: Vec<Change>,
     /// The state after these changes, but for versions.
     after: State,
-    /// When a node, a volume or a ban needs another complete pass.
+    /// When a node, a ban or the cluster's backup needs another complete pass.
     complete_at: Option<Timestamp>,
     alarms: Alarms,
     shortages: Shortages,
@@ -95,17 +96,12 @@ impl Pass {
         let mut alarms = Alarms::default();
         // Every change of a node leads to a complete pass.
         let outage_at = (*scope == Scope::All).then(|| outage::age(&mut tx));
-        let storage_at = volume_lifecycle::run(&mut tx, scope, clockwork);
+        let needs = volume_lifecycle::run(&mut tx, scope, clockwork, &mut alarms);
         let bans_at =
             (*scope == Scope::All).then(|| bans::delete_expired(&mut tx, COMPLETE_PERIOD));
         let backup_at = (*scope == Scope::All && clockwork == Clockwork::Runs)
             .then(|| cluster_backup::follow_schedule(&mut tx));
-        let times = [
-            outage_at.flatten(),
-            storage_at,
-            bans_at.flatten(),
-            backup_at.flatten(),
-        ];
+        let times = [outage_at.flatten(), bans_at.flatten(), backup_at.flatten()];
         let complete_at = times.into_iter().flatten().min();
         orchestrate::run(&mut tx, scope, clockwork, &mut alarms);
         // Again, for the new tasks.
@@ -121,14 +117,20 @@ impl Pass {
         orchestrate::reap(&mut tx, scope);
         if *scope == Scope::All {
             artifacts::replicate(&mut tx);
+        }
+        if scope.includes(&Unit::FloatingIps) {
             floating::run(&mut tx);
         }
         trust::run(&mut tx);
         level::raise(&mut tx);
+        let mut shortages = shortage::of(&tx, scope, &refused, &waits);
+        for (volume, need) in needs {
+            shortages.add_to(&volume, Shortage::Volume(need));
+        }
         Self {
             alarms,
             complete_at,
-            shortages: shortage::of(&tx, scope, &refused, &waits),
+            shortages,
             after: State::clone(&tx),
             changes: tx.into_changes(),
         }
@@ -230,7 +232,7 @@ impl Reconciler {
         now + COMPLETE_PERIOD < self.check_at
     }
 
-    /// The services and containers that must be looked at.
+    /// The units that must be looked at.
     fn scope(&self, state: &State, now: Timestamp) -> Scope {
         let settled = self.settled.as_ref().filter(|_| !self.is_check_due(now));
         let Some(before) = settled.filter(|before| !concerns_all(before, state)) else {
@@ -239,7 +241,6 @@ impl Reconciler {
         let changed = state.changed_services(before);
         let changed = changed.filter_map(|change| Some(&change.any()?.id));
         let mut services: BTreeSet<&ServiceId> = changed.collect();
-        services.extend(self.alarms.up_to(now));
         let claims = state.changed_claims(before);
         services.extend(
             claims
@@ -252,27 +253,22 @@ impl Reconciler {
             services.extend(state.sleepers(&group.name).map(|service| &service.id));
         }
         services.extend(with_other_retired_addresses(before, state));
-        for shortage in shortage::changed(before, state) {
-            services.extend(self.shortages.with(shortage));
-        }
         let services = services.into_iter().cloned().map(Unit::Service);
         let tasks = state.changed_tasks(before);
         let tasks = tasks.filter_map(|change| Some(Unit::of(change.any()?)));
-        let mut units: BTreeSet<Unit> = services.chain(tasks).collect();
-        units.extend(in_same_groups(&units, [before, state]));
-        Scope::Only(units)
+        let mut units = Vec::from_iter(services.chain(tasks));
+        units.extend(self.alarms.up_to(now).cloned());
+        for shortage in shortage::changed(before, state) {
+            units.extend(self.shortages.with(shortage).cloned());
+        }
+        units.extend(related::changed_volumes(before, state));
+        units.extend(
+            state
+                .changed_floating_ips(before)
+                .map(|_| Unit::FloatingIps),
+        );
+        Scope::Only(related::closure(units, [before, state]))
     }
-}
-
-/// The services that share a placement or sleep group with one of `units`, or did so before.
-fn in_same_groups(units: &BTreeSet<Unit>, states @ [_, now]: [&State; 2]) -> Vec<Unit> {
-    let ids = units.iter().filter_map(Unit::service);
-    let services = ids.flat_map(|id| states.into_iter().filter_map(|state| state.service(id)));
-    let members =
-        services.flat_map(|service| now.group_of(service).chain(now.sleeping_with(service)));
-    members
-        .map(|member| Unit::Service(member.id.clone()))
-        .collect()
 }
 
 /// Whether the changes since `before` may concern any service.
@@ -290,9 +286,7 @@ fn concerns_all(before: &State, state: &State) -> bool {
         || before.cluster() != state.cluster()
         || nodes.next().is_some()
         || has_other_networks
-        || state.changed_floating_ips(before).next().is_some()
         || state.changed_backup_schedules(before).next().is_some()
-        || volume_lifecycle::has_changed(before, state)
 }
 
 /// The services with a retired address that a changed task has or had, or whose network is gone.

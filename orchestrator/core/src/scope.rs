@@ -14,6 +14,10 @@ pub enum Unit {
     Service(ServiceId),
     /// A container that belongs to no service.
     Container(TaskId),
+    /// A tracked volume, which may be gone, and its operation.
+    Volume(String),
+    /// All floating IPs.
+    FloatingIps,
 }
 
 impl Unit {
@@ -29,14 +33,14 @@ impl Unit {
     pub fn service(&self) -> Option<&ServiceId> {
         match self {
             Self::Service(id) => Some(id),
-            Self::Container(_) => None,
+            Self::Container(_) | Self::Volume(_) | Self::FloatingIps => None,
         }
     }
 
     /// Its tasks, in id order.
     pub fn tasks<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Arc<Task>> {
         let container = match self {
-            Self::Service(_) => None,
+            Self::Service(_) | Self::Volume(_) | Self::FloatingIps => None,
             Self::Container(id) => state.task(id),
         };
         let service = self.service().into_iter();
@@ -46,7 +50,7 @@ impl Unit {
     }
 }
 
-/// The services and containers that a decision looks at.
+/// The units that a decision looks at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
     /// All of them.
@@ -56,6 +60,14 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// Whether it has this unit.
+    pub fn includes(&self, unit: &Unit) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(units) => units.contains(unit),
+        }
+    }
+
     /// Its services, in id order.
     pub fn services<'a>(
         &'a self,

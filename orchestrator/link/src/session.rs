@@ -1,31 +1,31 @@
 //! A node's permanent link to the managers. It holds a session, sends heartbeats and reports, and
 //! connects again whenever necessary.
 
-use std::collections::BTreeMap;
+mod reporter;
+
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use orch_core::dispatch::{Assignment, Piece, SessionReceiver, TaskReport};
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::dispatch::{Assignment, Baseline, Piece, SessionReceiver, TaskReport};
+use orch_core::ids::NodeId;
 use orch_core::objects::node::NodeDescription;
-use orch_core::objects::task::TaskStatus;
 use orch_proto::{SessionMessage, SessionRequest};
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Streaming;
 
+use self::reporter::Reporter;
 use super::client::{ManagerClient, dispatcher};
 use super::clock::ClockOffset;
 use super::connection::{Connected, Timeouts};
 use super::last_arrival::LastArrival;
-use super::search::{MAX_PAUSE, Search};
+use super::search::Search;
 use super::{LocalManager, RpcError, connection, standing, wire};
 
 /// Time that a manager may take to open a session.
@@ -34,8 +34,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOCK_CHECK: Duration = Duration::from_secs(1);
 /// An engine that needs longer than this to describe its host is starting, or hangs.
 const ENGINE_BOOTS: Duration = Duration::from_secs(1);
-/// Time between reports. Those that come meanwhile are sent together.
-const REPORT_BATCH: Duration = Duration::from_millis(20);
 /// Reports that the queue holds. When it is full, the agent waits.
 const REPORT_QUEUE: usize = 256;
 /// Heartbeat period until the manager sends another one. Docker's default.
@@ -70,6 +68,9 @@ pub struct LinkConfig<D> {
     pub describe: D,
     /// What orchd knows of this host by itself, for sessions while the engine does not answer.
     pub partial_description: NodeDescription,
+    /// The assignment from before orchd's start. It only shortens the leader's first message, and
+    /// never appears in [`NodeLink::assignments`].
+    pub saved: Option<Assignment>,
 }
 
 /// An open link.
@@ -157,14 +158,18 @@ where
     F: Future<Output = Result<NodeDescription, E>> + Send,
     E: std::fmt::Display + Send,
 {
-    async fn run(self) {
+    async fn run(mut self) {
         let mut search = Search::new(self.config.local.clone());
         let mut first = true;
+        let mut baseline = baseline_of(self.config.saved.take()).await;
         loop {
             self.certified().await;
             let manager = search.next(&self.known());
             let mut opened = false;
-            let error = match self.hold(&manager, &search, &mut opened).await {
+            let error = match self
+                .hold(&manager, &search, &mut baseline, &mut opened)
+                .await
+            {
                 Ok(()) => "the manager ended it".to_owned(),
                 Err(RpcError::NotLeader { leader }) => {
                     search.refer(leader);
@@ -185,6 +190,8 @@ where
             self.connection.send_replace(None);
             if opened {
                 search.start_over();
+                let last = self.assignments.borrow().clone();
+                baseline = baseline_of(last).await;
             }
             // Warns once per outage, because further attempts fail for the same reason.
             if opened || std::mem::take(&mut first) {
@@ -228,24 +235,25 @@ where
         latest.chain(self.config.managers.iter().cloned()).collect()
     }
 
-    /// One session, from the connection to its end.
+    /// One session, from the connection to its end. Takes the baseline if it is opened.
     async fn hold(
         &self,
         manager: &str,
         search: &Search,
+        baseline: &mut Baseline,
         opened: &mut bool,
     ) -> Result<(), RpcError> {
         let credentials = Arc::clone(&self.config.credentials.borrow());
         let tls = tls::client(&credentials)?;
         let patience = Timeouts::of_session(self.config.tick);
         let connected = connection::connect_within(manager, tls, patience).await?;
-        let mut stream = self.register(&connected).await?;
+        let mut stream = self.register(&connected, baseline).await?;
         let Some(first) = stream.message().await? else {
             return Ok(());
         };
         let session = first.session_id.clone();
         self.note_fault(None);
-        let mut receiver = SessionReceiver::default();
+        let mut receiver = SessionReceiver::new(std::mem::take(baseline));
         self.take(first, &mut receiver)?;
         tracing::info!(manager, session, "session with the manager");
         *opened = true;
@@ -268,11 +276,16 @@ where
 
     /// Opens a session, if need be without the engine's description of this host: the node's tasks
     /// with local data stay only while it has a session.
-    async fn register(&self, connected: &Connected) -> Result<Streaming<SessionMessage>, RpcError> {
+    async fn register(
+        &self,
+        connected: &Connected,
+        baseline: &Baseline,
+    ) -> Result<Streaming<SessionMessage>, RpcError> {
         let mut request = SessionRequest {
             address: self.config.address.ip().to_string(),
             manager_address: self.config.address.to_string(),
             takes_differences: true,
+            summary: baseline.summary(),
             ..SessionRequest::default()
         };
         let described = tokio::time::timeout(ENGINE_BOOTS, (self.config.describe)()).await;
@@ -395,6 +408,14 @@ where
     }
 }
 
+async fn baseline_of(assignment: Option<Assignment>) -> Baseline {
+    let Some(assignment) = assignment else {
+        return Baseline::default();
+    };
+    let computed = tokio::task::spawn_blocking(|| Baseline::new(assignment));
+    computed.await.unwrap_or_default()
+}
+
 async fn request_session(
     connected: &Connected,
     request: SessionRequest,
@@ -427,60 +448,4 @@ fn is_own_fault(error: &RpcError) -> bool {
 /// The period, or a little less, so that nodes do not send heartbeats at the same time.
 fn jittered(period: Duration) -> Duration {
     period - period * rand::random_range(0..JITTER_PERCENT) / 100
-}
-
-/// The task that repeats reports until a manager has taken them.
-struct Reporter {
-    client: ManagerClient,
-    queue: mpsc::Receiver<TaskReport>,
-}
-
-impl Reporter {
-    async fn run(mut self) {
-        let mut waiting: BTreeMap<TaskId, TaskStatus> = BTreeMap::new();
-        let mut pause = REPORT_BATCH;
-        // Each step of an update waits for a report, so a single one is sent at once.
-        let mut next = Instant::now();
-        loop {
-            if waiting.is_empty() {
-                let Some(report) = self.queue.recv().await else {
-                    return;
-                };
-                waiting.insert(report.id, report.status);
-            }
-            self.gather(&mut waiting, next).await;
-            let batch: Vec<TaskReport> = waiting
-                .iter()
-                .map(|(id, status)| TaskReport {
-                    id: id.clone(),
-                    status: status.clone(),
-                })
-                .collect();
-            match self.client.report_tasks(&batch).await {
-                Ok(()) => {
-                    waiting.clear();
-                    pause = REPORT_BATCH;
-                }
-                Err(error) => {
-                    tracing::debug!(%error, tasks = batch.len(), "cannot report tasks yet");
-                    pause = (pause * 2).min(MAX_PAUSE);
-                }
-            }
-            next = Instant::now() + pause;
-        }
-    }
-
-    /// Takes further reports until `end`; newer ones replace older ones.
-    async fn gather(&mut self, waiting: &mut BTreeMap<TaskId, TaskStatus>, end: Instant) {
-        let end = tokio::time::sleep_until(end);
-        tokio::pin!(end);
-        loop {
-            tokio::select! {
-                () = &mut end => return,
-                Some(report) = self.queue.recv() => {
-                    waiting.insert(report.id, report.status);
-                }
-            }
-        }
-    }
 }

@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_core::agent::{self, Action, Container, ContainerState, Exit, Health, Refusal, Step};
-use orch_core::dispatch::{Assignment, Message, SessionError, SessionReceiver, TaskReport};
+use orch_core::dispatch::{
+    Assignment, Baseline, Message, SessionError, SessionReceiver, TaskReport,
+};
 use orch_core::ids::{NodeId, TaskId};
 use orch_core::level::Level;
 use orch_core::objects::FileMount;
@@ -70,6 +72,8 @@ pub(super) struct Host {
     started: BTreeSet<TaskId>,
     receiver: SessionReceiver,
     assignment: Option<Assignment>,
+    /// The last assignment that it has received, which outlasts sessions and daemons.
+    saved: Assignment,
     statuses: BTreeMap<TaskId, TaskStatus>,
     busy: BTreeSet<TaskId>,
 }
@@ -97,6 +101,7 @@ impl Host {
             started: BTreeSet::new(),
             receiver: SessionReceiver::default(),
             assignment: None,
+            saved: Assignment::default(),
             statuses: BTreeMap::new(),
             busy: BTreeSet::new(),
         }
@@ -119,8 +124,10 @@ impl Host {
     pub(super) fn receive(&mut self, message: &Message) -> Result<Vec<Wish>, SessionError> {
         let mut wishes = Vec::new();
         for piece in message.pieces() {
-            let assignment = self.receiver.take(piece)?;
-            wishes.extend(assignment.into_iter().flat_map(|a| self.assign(a)));
+            if let Some(assignment) = self.receiver.take(piece)? {
+                self.saved = assignment.clone();
+                wishes.extend(self.assign(assignment));
+            }
         }
         Ok(wishes)
     }
@@ -340,10 +347,22 @@ impl Host {
         }
     }
 
+    /// Prepares for the messages of a new session. Returns the summary that opens it, which is
+    /// empty if the host's release sends none.
+    pub(super) fn resume(&mut self) -> Vec<u8> {
+        if self.level < Level::FIFTH {
+            self.receiver = SessionReceiver::default();
+            return Vec::new();
+        }
+        let baseline = Baseline::new(self.saved.clone());
+        let summary = baseline.summary();
+        self.receiver = SessionReceiver::new(baseline);
+        summary
+    }
+
     /// Begins a new session, and forgets the assignment of the old one. Returns reports of the
     /// statuses of all tasks, because managers may have missed earlier reports.
     pub(super) fn register(&mut self) -> Vec<TaskReport> {
-        self.receiver = SessionReceiver::default();
         self.assignment = None;
         let known = self.statuses.iter();
         known

@@ -8,6 +8,7 @@
 mod chapters;
 pub mod growth;
 mod specs;
+pub mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use orch_core::consensus::Group;
 use orch_core::control::{self, ControlError};
-use orch_core::dispatch::{Publication, SessionReceiver, SessionSender, TaskReport};
+use orch_core::dispatch::{Baseline, Publication, SessionReceiver, SessionSender, TaskReport};
 use orch_core::ids::{NodeId, TaskId};
 use orch_core::lead::{Act, Lead, Moment};
 use orch_core::level::Level;
@@ -44,6 +45,12 @@ const RECEIVER_EVERY: usize = 500;
 /// Virtual time within which a chapter must end.
 const LIMIT: Duration = Duration::from_secs(120);
 
+/// The chapter in which nodes resume with a new leader. They have missed the failure of a node and
+/// the replacement of its tasks.
+pub const ELECTION: &str = "another manager leads";
+/// The same with nodes that get everything again, in the format of releases up to 0.4.
+pub const FULL_RESEND: &str = "another manager leads nodes of 0.4";
+
 /// The size of the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
@@ -70,6 +77,8 @@ pub struct Chapter {
     pub bytes: u64,
     /// Bytes of the largest message that the manager sent to a node in the chapter.
     pub largest: usize,
+    /// Total bytes of the summaries with which nodes opened their sessions in the chapter.
+    pub summary_bytes: u64,
 }
 
 impl Chapter {
@@ -82,6 +91,7 @@ impl Chapter {
             messages: 0,
             bytes: 0,
             largest: 0,
+            summary_bytes: 0,
         }
     }
 }
@@ -92,6 +102,8 @@ struct Session {
     sender: SessionSender,
     receiver: Option<SessionReceiver>,
     begun: bool,
+    /// What the host resumes from; `None` if its release cannot.
+    baseline: Option<Baseline>,
 }
 
 struct Crowd {
@@ -133,11 +145,14 @@ pub fn play(size: Size, seed: u64) -> Result<Vec<Chapter>, Violation> {
     chapter(&mut crowd, "a task exits", &mut Crowd::end_task)?;
     chapter(&mut crowd, "a service is updated", &mut Crowd::update)?;
     chapter(&mut crowd, "one node in a hundred fails", &mut Crowd::lose)?;
-    chapter(
-        &mut crowd,
-        "another manager leads",
-        &mut Crowd::change_leader,
-    )?;
+    let baselines = crowd.baselines();
+    chapter(&mut crowd, "one more node fails", &mut Crowd::lose_one)?;
+    chapter(&mut crowd, ELECTION, &mut |crowd| {
+        crowd.change_leader(&baselines)
+    })?;
+    chapter(&mut crowd, FULL_RESEND, &mut |crowd| {
+        crowd.change_leader(&[])
+    })?;
     Ok(chapters)
 }
 
@@ -191,14 +206,16 @@ impl Crowd {
         self.hosts
             .push(Host::new(id, address(index), Level::CURRENT));
         self.sessions.push(Session::default());
-        self.open(index);
+        self.open(index, Some(Baseline::default()));
     }
 
     /// Opens a host's session with the current leader.
-    fn open(&mut self, index: usize) {
+    fn open(&mut self, index: usize, baseline: Option<Baseline>) {
         let has_receiver = index.is_multiple_of(RECEIVER_EVERY);
         self.sessions[index] = Session {
-            receiver: has_receiver.then(SessionReceiver::default),
+            receiver: has_receiver
+                .then(|| SessionReceiver::new(baseline.clone().unwrap_or_default())),
+            baseline,
             ..Session::default()
         };
         let (node, now) = (self.hosts[index].id.clone(), self.moment());
@@ -336,6 +353,11 @@ impl Crowd {
 
     fn send_assignment(&mut self, index: usize) -> Result<(), Violation> {
         let (host, session) = (&mut self.hosts[index], &mut self.sessions[index]);
+        if let Some(baseline) = session.baseline.take() {
+            let summary = baseline.summary();
+            self.chapter.summary_bytes += summary.len() as u64;
+            session.sender = SessionSender::new(&summary);
+        }
         let publication = &self.publication;
         let assignment = || {
             let unknown = || Violation(format!("{} is not known", host.id));

@@ -147,9 +147,10 @@ fn messages_to_a_host_stay_below_200_kb_unless_it_needs_its_whole_assignment() {
         println!("{chapter:?}");
         // A message to a host may have 200 kB or more only in these two parts of the simulation.
         // Creating all services changes much of each assignment at once, and a new leader sends
-        // each host its whole assignment.
-        let whole = ["services are created", "another manager leads"];
+        // each host of 0.4 its whole assignment.
+        let whole = ["services are created", scale::FULL_RESEND];
         assert!(chapter.largest < 200_000 || whole.contains(&chapter.what));
+        assert!(chapter.largest < 25_000 || chapter.what != scale::ELECTION);
     }
 }
 

@@ -2,9 +2,10 @@
 
 mod admission;
 mod artifacts;
+mod session;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::SystemTime;
 
 use futures_util::StreamExt as _;
@@ -31,13 +32,13 @@ use orch_proto::{
     SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
     SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::access::Peer;
-use super::feed::{Feed, Publisher, Source};
+use super::feed::{Publisher, Source};
 use super::logs::Logs;
 use super::refused::write_refused;
 use crate::manager::{ManagerHandle, SessionEvent};
@@ -89,45 +90,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let node = Peer::of(&request)?.node;
-        let request = request.into_inner();
-        let address = parse_address(&request.address)?;
-        let serves_at = match request.manager_address.as_str() {
-            "" => None,
-            text => Some(text.parse::<SocketAddr>().map_err(|_| {
-                Status::invalid_argument(format!("\"{text}\" is not ADDRESS:PORT"))
-            })?),
-        };
-        let description = self.description(&node, &request)?;
-        // Before the session counts as opened: a node that is refused each time must not seem
-        // alive.
-        let (state, host) = (self.manager.state(), &description.hostname);
-        control::check_session_level(&state, host, description.level)
-            .map_err(|error| write_refused(error.into()))?;
-        let claimant = Claimant {
-            host: description.host.clone(),
-            address,
-        };
-        self.admit(&node, claimant).await?;
-        let session = format!("{:032x}", rand::random::<u128>());
-        let opened = SessionEvent::Opened {
-            node: node.clone(),
-            session: session.clone(),
-        };
-        self.manager.session(opened).await;
-        let of = node.clone();
-        self.manager
-            .write(move |tx| {
-                control::open_session(tx, &of, description, address)?;
-                serves_at.map_or(Ok(()), |address| control::relocate(tx, &of, address))
-            })
-            .await
-            .map_err(write_refused)?;
-        tracing::info!(%node, session, %address, "session opened");
-        let (out, stream) = mpsc::channel(1);
-        let source = self.source.clone();
-        let feed = Feed::new((node, session), self.manager.clone(), source, out);
-        let stop = self.stop.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(feed.run()).await });
+        let stream = self.open_session(node, request.into_inner()).await?;
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

@@ -110,6 +110,10 @@ impl Publisher {
                     Affected::All
                 }
             };
+            if !fresh.is_empty() {
+                // After an error, each new session ends with it.
+                self.publication.prepare_for_sessions().ok();
+            }
             let said = InForce::among(&state, &self.acknowledged.borrow_and_update());
             self.published.send_replace(self.publication.clone());
             self.in_force.send_if_modified(|known| {
@@ -172,6 +176,7 @@ impl Feed {
         (node, session): (NodeId, String),
         manager: ManagerHandle,
         source: Source,
+        sender: SessionSender,
         out: mpsc::Sender<Result<SessionMessage, Status>>,
     ) -> Self {
         Self {
@@ -183,7 +188,7 @@ impl Feed {
             wakeup: Arc::default(),
             drain: Drain::default(),
             held_until: None,
-            sender: SessionSender::default(),
+            sender,
         }
     }
 

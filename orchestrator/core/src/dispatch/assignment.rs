@@ -384,7 +384,7 @@ pub(super) fn assemble<'a>(
     let used: BTreeSet<&NetworkId> = attachments.map(|a| &a.network).collect();
     let files = live().flat_map(|t| &t.spec.container.files);
     let mut files: BTreeSet<&FileId> = files.map(|mount| &mount.file).collect();
-    let working = state.operations().filter(|of| of.worker == *node);
+    let working = state.operations_on(node).filter(|of| of.worker == *node);
     files.extend(working.flat_map(|operation| operation.secrets()));
     let (volumes, operations) = super::volumes::assigned(state, node);
     let host_ports = live()

@@ -1,5 +1,6 @@
 //! Encodes what is sent to nodes.
 
+use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -12,4 +13,14 @@ pub struct EncodeError(String);
 pub(super) fn encode(content: &impl Serialize) -> Result<Arc<[u8]>, EncodeError> {
     let bytes = rmp_serde::to_vec_named(content).map_err(|e| EncodeError(e.to_string()))?;
     Ok(bytes.into())
+}
+
+/// Identifies encoded content. It is never stored, and a build with another hash function only
+/// finds no match.
+pub(super) type Digest = u64;
+
+pub(super) fn digest(content: &[u8]) -> Digest {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(content);
+    hasher.finish()
 }

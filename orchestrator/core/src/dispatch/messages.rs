@@ -1,26 +1,29 @@
-//! The messages of a session, which bring a node its assignment: first all of it, then differences.
-//! Each message has a number, and the number of the one that it builds on.
+//! The messages of a session, which bring a node its assignment: first what it lacks, then
+//! differences. Each message has a number, and the number of the one that it builds on.
 //!
 //! A message is MessagePack: a head, and then the differences of the part that is common to all
 //! data planes, which are encoded once for all nodes. It is sent in pieces, so that no piece is
 //! large.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{Assignment, AssignmentDifference};
-use super::encode::{EncodeError, encode};
+use super::encode::{Digest, EncodeError, encode};
 use super::publication::Publication;
+use super::resume::{Baseline, Summary, own_parts};
 use crate::difference::Differ;
 use crate::ids::NodeId;
 use crate::network::NetworkDifference;
+use crate::network::packed::Packed;
 
 /// Maximum bytes of a piece.
 const PIECE: usize = 64 << 10;
 
-/// A node cannot apply a message. It opens another session, which begins with the whole assignment.
+/// A node cannot apply a message. It opens another session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// A message in between got lost.
@@ -43,7 +46,7 @@ pub enum SessionError {
 struct Head {
     /// Counts the messages of a session, from 1.
     number: u64,
-    /// Number of the message that this one builds on; 0 if it has the whole assignment.
+    /// Number of the message that this one builds on; 0 if there is none.
     builds_on: u64,
     /// Version of the state to which it brings the node.
     version: u64,
@@ -51,6 +54,19 @@ struct Head {
     own: Option<AssignmentDifference>,
     /// The number of common differences that follow.
     common: usize,
+    /// Whether they are [`Packed`].
+    #[serde(rename = "packed", default, skip_serializing_if = "std::ops::Not::not")]
+    is_packed: bool,
+    /// If set, the message builds on the node's [`Baseline`] without these parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    obsolete: Option<BTreeSet<Digest>>,
+}
+
+/// What a message changes.
+struct Body {
+    own: Option<AssignmentDifference>,
+    common: Vec<Arc<[u8]>>,
+    obsolete: Option<BTreeSet<Digest>>,
 }
 
 /// A message to a node.
@@ -105,9 +121,24 @@ pub struct SessionSender {
     /// Whether a task in it is being stopped. The ports that the node keeps for such a task depend
     /// on other services.
     has_leaving: bool,
+    /// Whether the node can read [`Packed`] differences.
+    is_packed: bool,
+    /// What the node has, until the first message.
+    summary: Option<Summary>,
 }
 
 impl SessionSender {
+    /// For a node that has sent this [summary](Baseline::summary). Without a readable one, as from
+    /// releases up to 0.4, the node gets everything in the format of those releases.
+    pub fn new(summary: &[u8]) -> Self {
+        let summary = Summary::decode(summary);
+        Self {
+            is_packed: summary.is_some(),
+            summary,
+            ..Self::default()
+        }
+    }
+
     /// The message that brings the node to `next`, an assignment of this publication; `None` if it
     /// is there already. A node that is behind gets one message for everything that it missed.
     pub fn next_message(
@@ -136,6 +167,39 @@ impl SessionSender {
         self.message(None, publication)
     }
 
+    /// The body of a message that builds on no other one.
+    fn first_body(
+        &self,
+        summary: Option<Summary>,
+        next: &Assignment,
+        publication: &Publication,
+    ) -> Result<Body, EncodeError> {
+        // The digests that nothing matches remain.
+        let mut obsolete = summary.map(|summary| summary.digests);
+        let kept = match &mut obsolete {
+            Some(digests) => own_parts(next, &mut |digest| digests.remove(&digest)),
+            None => Assignment::default(),
+        };
+        let mut common = Vec::new();
+        if self.is_packed {
+            for bucket in publication.buckets()? {
+                if !obsolete
+                    .as_mut()
+                    .is_some_and(|digests| digests.remove(&bucket.digest))
+                {
+                    common.push(Arc::clone(&bucket.content));
+                }
+            }
+        } else {
+            common.extend(publication.log.all().cloned());
+        }
+        Ok(Body {
+            own: kept.difference(next),
+            common,
+            obsolete,
+        })
+    }
+
     /// Without `next`, the node's own part stays as it is.
     fn message(
         &mut self,
@@ -144,13 +208,22 @@ impl SessionSender {
     ) -> Result<Option<Message>, EncodeError> {
         let log = &publication.log;
         let since = log.since(self.common).filter(|_| self.number > 0);
-        let (builds_on, common): (_, Vec<_>) = match since {
-            Some(since) => (self.number, since.cloned().collect()),
-            None => (0, log.all().cloned().collect()),
-        };
-        let own = match builds_on {
-            0 => Assignment::default().difference(next.as_ref().unwrap_or(&self.own)),
-            _ => next.as_ref().and_then(|next| self.own.difference(next)),
+        let builds_on = if since.is_some() { self.number } else { 0 };
+        let summary = self.summary.take();
+        let Body {
+            own,
+            common,
+            obsolete,
+        } = match since {
+            Some(since) => Body {
+                own: next.as_ref().and_then(|next| self.own.difference(next)),
+                common: Vec::from_iter(since.map(|encoded| match self.is_packed {
+                    true => Arc::clone(&encoded.packed),
+                    false => Arc::clone(&encoded.plain),
+                })),
+                obsolete: None,
+            },
+            None => self.first_body(summary, next.as_ref().unwrap_or(&self.own), publication)?,
         };
         let is_empty = builds_on > 0 && own.is_none() && common.is_empty();
         let head = Head {
@@ -159,6 +232,8 @@ impl SessionSender {
             version: publication.state().version(),
             own,
             common: common.len(),
+            is_packed: self.is_packed,
+            obsolete,
         };
         let head = (!is_empty).then(|| encode(&head)).transpose()?;
         if let Some(next) = next {
@@ -180,9 +255,19 @@ pub struct SessionReceiver {
     assignment: Assignment,
     /// The pieces of a message that is not complete yet.
     coming: Vec<u8>,
+    /// Until the first message.
+    baseline: Baseline,
 }
 
 impl SessionReceiver {
+    /// For a session that was opened with the summary of this baseline.
+    pub fn new(baseline: Baseline) -> Self {
+        Self {
+            baseline,
+            ..Self::default()
+        }
+    }
+
     /// Adds the next piece. Returns the new assignment when a message is complete.
     pub fn take(
         &mut self,
@@ -197,7 +282,9 @@ impl SessionReceiver {
         let mut content = rmp_serde::Deserializer::from_read_ref(&message);
         let head = Head::deserialize(&mut content).map_err(nonsense)?;
         if head.builds_on == 0 {
-            self.assignment = Assignment::default();
+            let baseline = std::mem::take(&mut self.baseline);
+            let kept = head.obsolete.map(|obsolete| baseline.without(&obsolete));
+            self.assignment = kept.unwrap_or_default();
         } else if head.builds_on != self.number {
             return Err(SessionError::Gap {
                 number: head.number,
@@ -209,8 +296,13 @@ impl SessionReceiver {
             self.assignment.follow(own);
         }
         for _ in 0..head.common {
-            let common = NetworkDifference::deserialize(&mut content).map_err(nonsense)?;
-            self.assignment.network.apply(common);
+            let network = Arc::make_mut(&mut self.assignment.network);
+            if head.is_packed {
+                let packed = Packed::deserialize(&mut content).map_err(nonsense)?;
+                packed.apply_to(network);
+            } else {
+                network.apply(NetworkDifference::deserialize(&mut content).map_err(nonsense)?);
+            }
         }
         self.number = head.number;
         self.assignment.version = head.version;

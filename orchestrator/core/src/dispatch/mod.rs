@@ -1,11 +1,13 @@
 //! The assignments of nodes, and which nodes are alive.
 
 mod assignment;
+mod buckets;
 mod claims;
 mod drain;
 mod encode;
 mod messages;
 mod publication;
+mod resume;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,7 @@ pub use drain::{Acknowledged, Acknowledgement, Drain, InForce};
 pub use encode::EncodeError;
 pub use messages::{Message, Piece, SessionError, SessionReceiver, SessionSender};
 pub use publication::{Affected, Publication};
+pub use resume::Baseline;
 pub use sessions::{Due, Finding, Sessions, Timeouts};
 
 use crate::ids::TaskId;

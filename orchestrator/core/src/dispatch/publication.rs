@@ -2,16 +2,18 @@
 //! together with the list of affected nodes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, Vector};
 
 use super::assignment::{Assignment, Common, assemble, attachable, is_paused, managers};
+use super::buckets::{self, Bucket};
 use super::drain::InForce;
 use super::encode::{EncodeError, encode};
 use crate::difference::{Differ, Listed};
 use crate::http::{self, proxy::ProxyConfig};
 use crate::ids::NodeId;
+use crate::network::packed::Packed;
 use crate::network::{CommonNetwork, DesiredNetwork, NetworkDifference};
 use crate::objects::{Artifact, Network, Service, Task};
 use crate::store::State;
@@ -34,6 +36,8 @@ pub struct Publication {
     common: Common,
     network: CommonNetwork,
     pub(super) log: Log,
+    /// Computed when a session begins, and shared until the common part changes.
+    buckets: Arc<OnceLock<Result<Vec<Bucket>, EncodeError>>>,
 }
 
 /// The nodes whose assignments have changed.
@@ -81,6 +85,18 @@ impl Publication {
         assemble(&self.state, node, self.state.tasks_on(node), &self.common)
     }
 
+    /// Computes now what new sessions need, so that they do not all block on the first one.
+    pub fn prepare_for_sessions(&self) -> Result<(), EncodeError> {
+        self.buckets().map(drop)
+    }
+
+    pub(super) fn buckets(&self) -> Result<&[Bucket], EncodeError> {
+        let buckets = self
+            .buckets
+            .get_or_init(|| buckets::encode_all(&self.common.network));
+        buckets.as_deref().map_err(Clone::clone)
+    }
+
     /// Whether a node's assignment may differ from that at `version` in more than the common part
     /// of data planes.
     pub(super) fn has_changed_for(&self, node: &NodeId, version: u64) -> bool {
@@ -96,6 +112,7 @@ impl Publication {
         if let Some(difference) = &difference {
             self.log.push(difference, network.desired())?;
             self.common.network = Arc::clone(network.desired());
+            self.buckets = Arc::default();
             self.network_version = state.version();
         }
         self.network = network;
@@ -217,6 +234,14 @@ fn look_at_services(state: &State, before: &State, effects: &mut Effects) {
     effects.add_nodes_of(changed.flat_map(|service| state.tasks_of(Some(&service.id))));
 }
 
+/// A difference in both wire formats.
+#[derive(Debug, Clone)]
+pub(super) struct Encoded {
+    /// For nodes up to 0.4.
+    pub plain: Arc<[u8]>,
+    pub packed: Arc<[u8]>,
+}
+
 /// The common part of all data planes as a log: its whole content at one point, and the differences
 /// since. Each part is encoded once for all nodes.
 #[derive(Debug, Clone, Default)]
@@ -226,7 +251,7 @@ pub(super) struct Log {
     /// The whole content after a difference, with the number of that difference.
     whole: (u64, Arc<[u8]>),
     /// The last differences.
-    differences: Vector<Arc<[u8]>>,
+    differences: Vector<Encoded>,
     /// The size of `differences` in bytes.
     bytes: usize,
     /// The size of the differences after `whole` in bytes.
@@ -240,19 +265,18 @@ impl Log {
     }
 
     /// The differences after the one with this number; `None` if not all of them are kept.
-    pub(super) fn since(&self, number: u64) -> Option<impl Iterator<Item = &Arc<[u8]>>> {
+    pub(super) fn since(&self, number: u64) -> Option<impl Iterator<Item = &Encoded>> {
         let behind = usize::try_from(self.last.checked_sub(number)?).ok()?;
         let known = self.differences.len().checked_sub(behind)?;
         Some((known..self.differences.len()).filter_map(|index| self.differences.get(index)))
     }
 
-    /// The whole content, as differences from an empty one.
+    /// The whole content, as plain differences from an empty one.
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<[u8]>> {
         let (number, whole) = &self.whole;
         let first = (*number > 0).then_some(whole);
-        first
-            .into_iter()
-            .chain(self.since(*number).into_iter().flatten())
+        let later = self.since(*number).into_iter().flatten();
+        first.into_iter().chain(later.map(|encoded| &encoded.plain))
     }
 
     /// Adds a difference. No node gets more than about twice the size of the whole content: beyond
@@ -262,11 +286,12 @@ impl Log {
         difference: &NetworkDifference,
         next: &DesiredNetwork,
     ) -> Result<(), EncodeError> {
-        let difference = encode(difference)?;
+        let plain = encode(difference)?;
+        let packed = encode(&Packed::new(difference.clone()))?;
         self.last += 1;
-        self.bytes += difference.len();
-        self.bytes_since_whole += difference.len();
-        self.differences.push_back(difference);
+        self.bytes += plain.len();
+        self.bytes_since_whole += plain.len();
+        self.differences.push_back(Encoded { plain, packed });
         if self.whole.0 == 0 || self.bytes_since_whole > self.limit() {
             let whole = DesiredNetwork::default().difference(next);
             self.whole = (self.last, encode(&whole.unwrap_or_default())?);
@@ -275,7 +300,7 @@ impl Log {
         while self.bytes > self.limit()
             && let Some(oldest) = self.differences.pop_front()
         {
-            self.bytes -= oldest.len();
+            self.bytes -= oldest.plain.len();
         }
         Ok(())
     }

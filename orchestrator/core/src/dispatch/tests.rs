@@ -1,5 +1,7 @@
 //! Tests that nodes know the same by differences as by whole assignments.
 
+mod resume;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -18,9 +20,20 @@ struct Session {
     knows: Assignment,
     /// Whether it did not get the last change that concerned it.
     behind: bool,
+    /// The bytes that it was sent.
+    received: Vec<u8>,
 }
 
 impl Session {
+    fn resume(known: Assignment) -> Self {
+        let baseline = Baseline::new(known);
+        Self {
+            sender: SessionSender::new(&baseline.summary()),
+            receiver: SessionReceiver::new(baseline),
+            ..Self::default()
+        }
+    }
+
     /// Sends the node what is new; returns `false` if nothing is.
     fn send_changes(&mut self, publication: &Publication, node: &NodeId) -> bool {
         let message = if self.sender.lacks_only_common(node, publication) {
@@ -33,6 +46,7 @@ impl Session {
             return false;
         };
         for piece in message.pieces() {
+            self.received.extend(&piece.data);
             if let Some(assignment) = self.receiver.take(piece).unwrap() {
                 self.knows = assignment;
             }
@@ -41,11 +55,14 @@ impl Session {
     }
 }
 
+/// Every second node is of a release that sends no summary.
 fn sessions(bench: &Bench) -> Vec<(NodeId, Session)> {
-    let nodes = bench.state.nodes();
-    nodes
-        .map(|node| (node.id.clone(), Session::default()))
-        .collect()
+    let nodes = bench.state.nodes().enumerate();
+    let sessions = nodes.map(|(index, node)| match index % 2 {
+        0 => (node.id.clone(), Session::resume(Assignment::default())),
+        _ => (node.id.clone(), Session::default()),
+    });
+    sessions.collect()
 }
 
 proptest! {

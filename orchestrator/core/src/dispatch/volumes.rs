@@ -14,7 +14,7 @@ type Assigned = (
 
 /// Operations lack their progress, which would make the node save its assignment again and again.
 pub(super) fn assigned(state: &State, node: &NodeId) -> Assigned {
-    let operations = || (state.operations()).filter(|of| of.nodes().any(|id| id == node));
+    let operations = || state.operations_on(node);
     let incoming = operations().flat_map(|operation| &operation.volumes);
     let incoming = incoming.filter_map(|name| state.volume(name));
     let volumes = state.volumes_on(node).chain(incoming);

@@ -8,6 +8,7 @@
 mod desired;
 mod groups;
 mod names;
+pub(crate) mod packed;
 pub mod policy;
 mod resolver;
 pub mod suggest;

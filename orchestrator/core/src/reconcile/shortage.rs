@@ -11,6 +11,7 @@ use crate::allocate;
 use crate::ids::{NetworkId, NodeId, ServiceId};
 use crate::marks::Marks;
 use crate::objects::net::Protocol;
+use crate::objects::operation::OperationKind;
 use crate::objects::service::PortConfig;
 use crate::objects::task::NetworkAttachment;
 use crate::objects::{Service, Task};
@@ -18,6 +19,7 @@ use crate::schedule::Wait;
 use crate::scope::Scope;
 use crate::store::State;
 use crate::task_state::TaskState;
+use crate::volume_lifecycle::Need;
 
 /// Something that services compete for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,9 +36,11 @@ pub(super) enum Shortage {
     HostPort(Protocol, u16),
     /// A place on the node that has a task's data.
     Node(NodeId),
+    /// What the move or the backup of a volume needs.
+    Volume(Need),
 }
 
-/// The services that may be waiting because of each shortage.
+/// The units that may be waiting because of each shortage.
 pub(super) type Shortages = Marks<Shortage>;
 
 /// The shortages of a scope after a pass. `refused` services did not get all addresses and ports.
@@ -87,7 +91,7 @@ pub(super) fn of(
 /// The shortages that the changes since `before` may have eased or made worse. Both matter: a task
 /// that goes on waiting may have to give another reason.
 pub(super) fn changed(before: &State, state: &State) -> BTreeSet<Shortage> {
-    let mut changed = BTreeSet::new();
+    let mut changed = BTreeSet::from_iter(changed_needs(before, state).map(Shortage::Volume));
     for change in state.changed_services(before) {
         let (old, new) = (change.old, change.new);
         let versions = || old.into_iter().chain(new);
@@ -123,6 +127,26 @@ pub(super) fn changed(before: &State, state: &State) -> BTreeSet<Shortage> {
         }
     }
     changed
+}
+
+/// The same for what volumes wait for.
+fn changed_needs(before: &State, state: &State) -> impl Iterator<Item = Need> {
+    let operations = || state.changed_operations(before);
+    let has_other_moves = operations()
+        .filter_map(|change| change.old.xor(change.new))
+        .any(|operation| operation.kind() == OperationKind::Move);
+    let has_other_room = state
+        .changed_tasks(before)
+        .any(|change| place(change.old) != place(change.new))
+        || state
+            .changed_services(before)
+            .any(|change| ports(change.old) != ports(change.new));
+    let has_other_repositories = operations().any(|change| change.new.is_none())
+        || state.changed_files(before).next().is_some();
+    let target = (has_other_moves || has_other_room).then_some(Need::Target);
+    target
+        .into_iter()
+        .chain(has_other_repositories.then_some(Need::Repository))
 }
 
 /// Whether a task takes resources of its node.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::control;
 use crate::fixture::{Bench, network_spec, on_network, service_spec};
+use crate::happenings::storage::{self, Event};
 use crate::objects::ServiceSpec;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
@@ -106,4 +107,51 @@ fn service_that_waits_for_a_constraint_is_not_looked_at_when_other_tasks_come_an
     let other = start(&mut bench, spec);
     assert!(!looks_at(&mut bench, &waiting, |b| remove(b, &other)));
     assert!(looks_at(&mut bench, &waiting, |b| b.scale(&waiting, 2)));
+}
+
+#[test]
+fn backups_and_floating_ips_cause_no_pass_over_other_services() {
+    let mut bench = storage::bench();
+    let service = bench.state.service_by_name("db0").unwrap().id.clone();
+    let own = BTreeSet::from([Unit::Service(service), Unit::Volume("db0".to_owned())]);
+    let other = start(&mut bench, service_spec("other", 1));
+    let mut reconciler = Reconciler::default();
+    for (event, units) in [
+        (Event::Request { volume: 0, kind: 0 }, own.clone()),
+        (
+            Event::Report {
+                operation: 0,
+                kind: 0,
+            },
+            own,
+        ),
+        (
+            Event::Address { number: 1, kind: 0 },
+            [Unit::FloatingIps].into(),
+        ),
+    ] {
+        assert_eq!(
+            reconciler.step(&bench.state, bench.now, &mut bench.entropy),
+            []
+        );
+        storage::happen(&mut bench, event);
+        assert_eq!(
+            reconciler.scope(&bench.state, bench.now),
+            Scope::Only(units)
+        );
+        bench.settle();
+    }
+    let due = bench
+        .state
+        .volume_by_name("db1")
+        .unwrap()
+        .backups
+        .plan
+        .clone()
+        .unwrap()
+        .next_at;
+    assert_eq!(reconciler.wake_at(), Some(due));
+    let scope = reconciler.scope(&bench.state, due);
+    assert!(scope.includes(&Unit::Volume("db1".to_owned())));
+    assert!(!scope.includes(&Unit::Service(other)));
 }

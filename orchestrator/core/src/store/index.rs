@@ -5,11 +5,15 @@ use std::net::IpAddr;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
+use crate::objects::repository::Location;
 use crate::objects::schedule::is_add_on;
-use crate::objects::{Artifact, FileKind, Network, Service, StoredFile, Task, Volume};
+use crate::objects::{
+    Artifact, ClaimKey, FileKind, Network, Operation, Service, StoredFile, Task, Volume,
+    VolumeClaim,
+};
 use crate::planted::{self, Fault};
 
 /// How many objects have an address.
@@ -99,6 +103,14 @@ pub(super) struct Index {
     pub mounted: Pairs<ServiceId, String>,
     /// The tracked volumes by the nodes that have a copy.
     pub copies: Pairs<NodeId, String>,
+    /// The tracked volumes by the repositories that they have used.
+    pub repositories: Pairs<Location, String>,
+    /// The tasks, claims and operations by the names of their volumes.
+    pub mounting: Pairs<String, TaskId>,
+    pub claims: Pairs<String, ClaimKey>,
+    pub operations: Pairs<String, CopyId>,
+    /// The operations by their sources and workers.
+    pub working: Pairs<NodeId, CopyId>,
 }
 
 /// The objects that have a key; `first` is the lowest id.
@@ -127,6 +139,10 @@ impl Index {
             let mounts = task.spec.container.files.iter();
             let mounts = mounts.filter(|_| !task.status.state.is_terminal());
             mounts.map(|mount| (mount.file.clone(), task.id.clone()))
+        });
+        follow(&mut self.mounting, change, |task| {
+            task.volume_mounts()
+                .map(|(name, _)| (name, task.id.clone()))
         });
         follow(&mut self.notable, change, |task| {
             let claims = task.occupies_node() && !task.claimed.0.is_empty();
@@ -273,6 +289,29 @@ impl Index {
         follow(&mut self.copies, (old, new), |volume| {
             let nodes = volume.nodes();
             nodes.map(|node| (node.clone(), volume.name.clone()))
+        });
+        follow(&mut self.repositories, (old, new), |volume| {
+            let locations = volume.backups.locations.iter();
+            locations.map(|location| (*location, volume.name.clone()))
+        });
+    }
+
+    /// Follows a claim that was added, replaced or removed.
+    pub fn claim(&mut self, old: Option<&VolumeClaim>, new: Option<&VolumeClaim>) {
+        follow(&mut self.claims, (old, new), |claim| {
+            [(claim.key.volume.clone(), claim.key.clone())]
+        });
+    }
+
+    /// Follows an operation that was added, replaced or removed.
+    pub fn operation(&mut self, old: Option<&Operation>, new: Option<&Operation>) {
+        follow(&mut self.operations, (old, new), |operation| {
+            let names = operation.volumes.iter();
+            names.map(|name| (name.clone(), operation.id.clone()))
+        });
+        follow(&mut self.working, (old, new), |operation| {
+            let nodes = operation.nodes();
+            nodes.map(|node| (node.clone(), operation.id.clone()))
         });
     }
 

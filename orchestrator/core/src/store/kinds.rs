@@ -78,6 +78,7 @@ stored_kinds! {
         table: claims,
         get: claim,
         changed: changed_claims,
+        index: Index::claim,
     }
     /// A pushed image, or an archive of files.
     Artifact(Artifact) {
@@ -104,6 +105,7 @@ stored_kinds! {
         table: operations,
         get: operation,
         changed: changed_operations,
+        index: Index::operation,
     }
     /// The statistics of a service.
     Stats(ServiceStats) {

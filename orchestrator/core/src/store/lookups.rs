@@ -8,12 +8,13 @@ use imbl::OrdMap;
 
 use super::index::{self, Load, TakenAddresses};
 use super::kinds::State;
-use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::{Gateway, Protocol};
+use crate::objects::repository::Location;
 use crate::objects::token::{Scope, stack_of};
 use crate::objects::{
-    Artifact, ClaimKey, FileKind, HttpSettings, ImageRef, Network, Service, ServiceSpec,
+    Artifact, ClaimKey, FileKind, HttpSettings, ImageRef, Network, Operation, Service, ServiceSpec,
     SleepPhase, StoredFile, Task, Volume, VolumeClaim,
 };
 
@@ -57,6 +58,50 @@ impl State {
     pub fn volumes_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Volume>> + use<'_> {
         index::of(&self.index.copies, node.clone(), String::new())
             .filter_map(|name| self.volume(name))
+    }
+
+    /// The tasks that mount a local volume with this name, ended ones included.
+    pub(crate) fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> + use<'_> {
+        index::of(&self.index.mounting, name.to_owned(), TaskId::LOWEST)
+            .filter_map(|id| self.task(id))
+    }
+
+    /// The claims on a volume, in key order.
+    pub(crate) fn claims_on(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = &Arc<VolumeClaim>> + use<'_> {
+        let lowest = ClaimKey {
+            service: String::new(),
+            slot: 0,
+            volume: String::new(),
+        };
+        index::of(&self.index.claims, name.to_owned(), lowest).filter_map(|key| self.claim(key))
+    }
+
+    /// The operations that include a volume.
+    pub(crate) fn operations_of(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = &Arc<Operation>> + use<'_> {
+        index::of(&self.index.operations, name.to_owned(), CopyId::LOWEST)
+            .filter_map(|id| self.operation(id))
+    }
+
+    /// The operations of which a node is the source or the worker.
+    pub(crate) fn operations_on(
+        &self,
+        node: &NodeId,
+    ) -> impl Iterator<Item = &Arc<Operation>> + use<'_> {
+        index::of(&self.index.working, node.clone(), CopyId::LOWEST)
+            .filter_map(|id| self.operation(id))
+    }
+
+    /// Whether a volume's record has this repository.
+    pub(crate) fn has_used_repository(&self, location: Location) -> bool {
+        index::of(&self.index.repositories, location, String::new())
+            .next()
+            .is_some()
     }
 
     /// The tracked volume with this name.

@@ -188,7 +188,7 @@ pub(crate) fn follow_owner(tx: &mut Tx<'_>, volume: &Volume) {
     let Some(current) = &volume.current else {
         return;
     };
-    let claims = tx.claims().filter(|claim| claim.key.volume == volume.name);
+    let claims = tx.claims_on(&volume.name);
     for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
         claim.current = current.place.clone();
         (claim.earlier).retain(|earlier| earlier.copy.node != current.place.node);
@@ -199,7 +199,7 @@ pub(crate) fn follow_owner(tx: &mut Tx<'_>, volume: &Volume) {
 
 /// Removes the claims on a volume whose data a user has given up.
 pub(crate) fn drop_claims(tx: &mut Tx<'_>, volume: &str) {
-    let claims = tx.claims().filter(|claim| claim.key.volume == volume);
+    let claims = tx.claims_on(volume);
     for key in Vec::from_iter(claims.map(|claim| claim.key.clone())) {
         tx.remove(ObjectKey::Claim(key));
     }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::repositories::{self, is_being_created};
-use super::{busy, change, find, moves, operations, tracking, unreadable};
-use crate::alarm::Alarm;
+use super::{Need, Waits, busy, change, find, moves, operations, tracking, unreadable};
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
@@ -98,7 +97,7 @@ pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
 }
 
 /// Begins a backup that is due. One that was missed, as while the node was down, is made up once.
-pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
+pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits) {
     let now = tx.now();
     change(tx, name, |state, volume| plan(state, volume, now));
     let Some(volume) = tx.volume(name).cloned() else {
@@ -106,13 +105,12 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
     };
     let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
     let method = method(tx, &volume);
-    let must_wait = || {
-        let group = Group::of(tx, [name]);
-        unreadable(tx, &volume).is_some()
-            || is_being_created(tx, &method.repository)
-            || group.has_requests()
-    };
-    if is_due(&volume) && !must_wait() {
+    let is_ready = is_due(&volume)
+        && unreadable(tx, &volume).is_none()
+        && !Group::of(tx, [name]).has_requests();
+    if is_ready && is_being_created(tx, &method.repository) {
+        waits.needs.push(Need::Repository);
+    } else if is_ready {
         // An automatic recovery needs backups of one instant.
         let together = companions(tx, &volume, |other| is_due(other) || other.lease.is_some());
         let id = CopyId::from_random(tx.random());
@@ -128,7 +126,7 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
     }
     let planned = tx.volume(name).and_then(|of| of.backups.plan.as_ref());
     if let Some(plan) = planned.filter(|plan| plan.next_at > now) {
-        alarm.set(plan.next_at);
+        waits.alarm.set(plan.next_at);
     }
 }
 

@@ -49,21 +49,40 @@ pub use warnings::{Departure, left_behind, users_by_volume};
 
 use std::collections::BTreeSet;
 
-use crate::alarm::{Alarm, Clockwork};
+use crate::alarm::{Alarm, Alarms, Clockwork};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::Volume;
 use crate::objects::operation::{CopyEvent, VolumeReport};
 use crate::refusal::ControlError;
-use crate::scope::Scope;
+use crate::scope::{Scope, Unit};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 use crate::volume_binding::Group;
 
+/// What a volume can wait for that depends on volumes and services outside of its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    /// A node with room for its tasks and for another move.
+    Target,
+    /// The end of the backup that creates its repository.
+    Repository,
+}
+
+/// When a volume must be looked at again even if its group does not change.
+#[derive(Default)]
+struct Waits {
+    alarm: Alarm,
+    needs: Vec<Need>,
+}
+
 /// Runs before the orchestrators, which leave a task alone while its volumes are being moved.
-/// Returns when a complete pass is needed again. Every such time is in a volume's record, and a
-/// change of a record leads to a complete pass.
-pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Option<Timestamp> {
-    let mut alarm = Alarm::default();
+/// Returns what volumes wait for.
+pub(crate) fn run(
+    tx: &mut Tx<'_>,
+    scope: &Scope,
+    clockwork: Clockwork,
+    alarms: &mut Alarms,
+) -> Vec<(Unit, Need)> {
+    let mut needs = Vec::new();
     track(tx, scope);
     let names = names(tx, scope);
     let mut followed = BTreeSet::new();
@@ -74,23 +93,29 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork) -> Optio
             followed.extend(group.volumes().map(|volume| volume.name.clone()));
         }
     }
-    operations::advance(tx);
+    operations::advance(tx, &names);
     names.iter().for_each(|name| queue::advance(tx, name));
     for name in names {
-        automatic::consider(tx, &name, &mut alarm);
-        moves::consider(tx, &name, &mut alarm);
+        let mut waits = Waits::default();
+        automatic::consider(tx, &name, &mut waits.alarm);
+        moves::consider(tx, &name, &mut waits);
         let expiry = tx
             .volume(&name)
             .and_then(|volume| tracking::outcome_expiry(volume));
         if let Some(expiry) = expiry.filter(|expiry| *expiry > tx.now()) {
-            alarm.set(expiry);
+            waits.alarm.set(expiry);
         }
         if clockwork == Clockwork::Runs {
-            backups::follow_schedule(tx, &name, &mut alarm);
-            copies::expire(tx, &name, &mut alarm);
+            backups::follow_schedule(tx, &name, &mut waits);
+            copies::expire(tx, &name, &mut waits.alarm);
         }
+        let unit = Unit::Volume(name);
+        if let Some(at) = waits.alarm.earliest {
+            alarms.add_to(&unit, at);
+        }
+        needs.extend(waits.needs.into_iter().map(|need| (unit.clone(), need)));
     }
-    alarm.earliest
+    needs
 }
 
 /// Stores a node's reports. Ignores those about other nodes' copies and about earlier phases.
@@ -127,33 +152,28 @@ fn deleted_copies(reports: &[VolumeReport]) -> BTreeSet<(&String, &CopyId)> {
     deleted
 }
 
-/// Whether the changes since `before` matter for decisions. Progress and sizes do not.
-pub(crate) fn has_changed(before: &State, state: &State) -> bool {
-    let is_same_volume = |old: &Volume, new: &Volume| {
-        *new == Volume {
-            meta: new.meta,
-            size: new.size,
-            ..old.clone()
-        }
-    };
-    let mut volumes = state.changed_volumes(before);
-    let mut operations = state.changed_operations(before);
-    volumes.any(|change| !change.is_alike(is_same_volume))
-        || operations.any(|change| {
-            !change.is_alike(|a, b| (a.phase, a.staging_node()) == (b.phase, b.staging_node()))
-        })
-}
-
-/// The tracked volumes of the scope's services, also of those that are gone.
+/// The volumes of a scope, and the tracked volumes of its services, also of those that are gone.
 fn names(state: &State, scope: &Scope) -> BTreeSet<String> {
-    match scope {
-        Scope::All => state.volumes().map(|volume| volume.name.clone()).collect(),
-        Scope::Only(units) => {
-            let services = units.iter().filter_map(|unit| unit.service());
-            let volumes = services.flat_map(|id| state.volumes_of(id));
-            volumes.map(|volume| volume.name.clone()).collect()
+    let mut names = BTreeSet::new();
+    let Scope::Only(units) = scope else {
+        names.extend(state.volumes().map(|volume| volume.name.clone()));
+        names.extend(
+            state
+                .operations()
+                .flat_map(|operation| operation.volumes.clone()),
+        );
+        return names;
+    };
+    for unit in units {
+        match unit {
+            Unit::Service(id) => {
+                names.extend(state.volumes_of(id).map(|volume| volume.name.clone()))
+            }
+            Unit::Volume(name) => names.extend([name.clone()]),
+            Unit::Container(_) | Unit::FloatingIps => {}
         }
     }
+    names
 }
 
 /// Changes a volume's record, and stores it if it differs.

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::operations::{self, retry_delay};
-use super::{change, find, unreadable};
-use crate::alarm::Alarm;
+use super::{Need, Waits, change, find, unreadable};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::node::Availability;
 use crate::objects::operation::Work;
@@ -22,7 +21,7 @@ use crate::volume_binding::Group;
 const MOVES_PER_NODE: usize = 2;
 
 /// Moves a volume with its group if its tasks must leave its node, and another one can run them.
-pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
+pub(super) fn consider(tx: &mut Tx<'_>, name: &String, waits: &mut Waits) {
     // During a backup or a restore, the move waits for its turn, and the tasks keep running.
     let is_moving = |volume: &Volume| {
         let mut operation = volume.operation.iter().filter_map(|id| tx.operation(id));
@@ -44,9 +43,10 @@ pub(super) fn consider(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
     let retry = group.volumes().find_map(|volume| volume.retry.clone());
     match retry.as_ref().map(|retry| retry.at) {
         Some(None) => return,
-        Some(Some(at)) if at > tx.now() => return alarm.set(at),
+        Some(Some(at)) if at > tx.now() => return waits.alarm.set(at),
         Some(Some(_)) | None => {}
     }
+    waits.needs.push(Need::Target);
     let mut targets = targets(tx, &group);
     targets.retain(|(node, obstacle)| *node != owner.id && obstacle.is_none());
     let failed = Vec::from_iter(retry.iter().flat_map(Retry::targets));
@@ -128,12 +128,14 @@ fn moves(state: &State) -> impl Iterator<Item = &Arc<Operation>> {
 }
 
 fn moves_of(state: &State, node: &NodeId) -> usize {
-    let involves = |operation: &&Arc<Operation>| operation.nodes().any(|of| of == node);
-    moves(state).filter(involves).count()
+    let operations = state.operations_on(node);
+    operations
+        .filter(|operation| operation.kind() == OperationKind::Move)
+        .count()
 }
 
 fn restores_on(state: &State, node: &NodeId) -> usize {
-    let operations = state.operations();
+    let operations = state.operations_on(node);
     let restores = operations.filter(|operation| operation.kind() == OperationKind::Restore);
     restores.filter(|restore| restore.worker == *node).count()
 }

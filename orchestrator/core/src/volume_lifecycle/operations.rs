@@ -98,8 +98,10 @@ pub(crate) fn other_user(state: &State, node: &NodeId, names: &BTreeSet<String>)
 }
 
 /// Ends the phases that wait for tasks, and aborts the operations that cannot succeed.
-pub(super) fn advance(tx: &mut Tx<'_>) {
-    for operation in Vec::from_iter(tx.operations().cloned()) {
+pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
+    let operations = names.iter().flat_map(|name| tx.operations_of(name));
+    let by_id = operations.map(|operation| (operation.id.clone(), Arc::clone(operation)));
+    for operation in BTreeMap::from_iter(by_id).into_values() {
         let group = Group::of(tx, &operation.volumes);
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
         let is_free = !volume_binding::awaits_lease(tx, &operation);

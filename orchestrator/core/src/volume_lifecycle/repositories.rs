@@ -29,9 +29,10 @@ pub(super) fn is_known(state: &State, secret: &FileId) -> bool {
         let secret = state.file_by_name(FileKind::Secret, &last.repository)?;
         location(secret).filter(|_| secret.meta.created_at <= last.taken_at)
     };
-    state.volumes().any(|volume| {
-        volume.backups.locations.contains(&wanted) || of_last_backup(volume) == Some(wanted)
-    })
+    state.has_used_repository(wanted)
+        || state
+            .volumes()
+            .any(|volume| of_last_backup(volume) == Some(wanted))
 }
 
 /// The first backup initializes a repository, and two nodes that do so at once would corrupt it.
@@ -45,6 +46,9 @@ pub(super) fn is_being_created(state: &State, secret_name: &str) -> bool {
         }
         Work::Move { .. } | Work::Restore(_) => false,
     };
+    if location(secret).is_some_and(|location| state.has_used_repository(location)) {
+        return false;
+    }
     state.operations().any(|operation| may_create(operation)) && !is_known(state, &secret.id)
 }
 

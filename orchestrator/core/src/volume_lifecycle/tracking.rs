@@ -1,6 +1,5 @@
 //! Keeps a record for each volume of a service with the policy `wait` or `move`.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +22,8 @@ use crate::time::Timestamp;
 use crate::volume_binding::{self, Group, Sighting};
 
 const OUTCOME_LIFETIME: Duration = Duration::from_secs(60);
-
-/// The nodes on which tasks use each volume.
-type InUse = BTreeMap<String, BTreeSet<NodeId>>;
+/// For more volumes than this, reading all reports once is faster than asking each node for each.
+const FEW_VOLUMES: usize = 32;
 
 /// Brings the records in line with the services and their tasks.
 pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
@@ -41,10 +39,12 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
         return;
     }
     let state = State::clone(tx);
-    let in_use = LazyCell::new(|| in_use(&state));
-    let all_seen = volume_binding::all_sightings(&state);
+    let mut all_seen = (names.len() > FEW_VOLUMES).then(|| volume_binding::all_sightings(&state));
     for name in names {
-        let seen = all_seen.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+        let seen = &match &mut all_seen {
+            Some(all) => all.remove(name.as_str()).unwrap_or_default(),
+            None => volume_binding::sightings(&state, &name),
+        };
         change(tx, &name, remove_former_users);
         change(tx, &name, release_unused_node);
         rebuild::follow_disks(tx, &name, seen);
@@ -52,7 +52,7 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
             volume.current.is_none() && !volume.is_forgotten && !volume.is_unverified
         };
         if let Some(volume) = tx.volume(&name).filter(is_open) {
-            let places = candidates(tx, volume, &in_use);
+            let places = candidates(tx, volume);
             adopt(tx, &name, places, seen);
         }
         change(tx, &name, update_policy);
@@ -209,26 +209,19 @@ fn release_unused_node(state: &State, volume: &mut Volume) {
     }
 }
 
-fn in_use(state: &State) -> InUse {
-    let mut in_use = InUse::new();
-    let placed = state.tasks().filter(|t| t.is_wanted() && t.occupies_node());
-    // A global task uses whatever its node has, which says nothing about the replicas' data.
-    for task in placed.filter(|task| volume_binding::replica(task).is_some()) {
-        let mut names = task.local_volumes();
-        if task.desired == DesiredState::Ready {
-            // It has no files yet, and its predecessor may have just made its own into data.
-            for (name, _) in task
+/// The nodes on which tasks use a volume.
+fn in_use<'a>(state: &'a State, name: &str) -> BTreeSet<&'a NodeId> {
+    let users = state.tasks_mounting(name).filter(|task| {
+        // It has no files yet, and its predecessor may have just made its own into data.
+        let awaits_files = task.desired == DesiredState::Ready
+            && task
                 .volume_mounts()
-                .filter(|(_, mount)| mount.files().is_some())
-            {
-                names.remove(&name);
-            }
-        }
-        for name in names {
-            in_use.entry(name).or_default().extend(task.node.clone());
-        }
-    }
-    in_use
+                .any(|(own, mount)| own == name && mount.files().is_some());
+        // A global task uses whatever its node has, which says nothing about the replicas' data.
+        let is_replica = volume_binding::replica(task).is_some();
+        task.is_wanted() && task.occupies_node() && is_replica && !awaits_files
+    });
+    users.filter_map(|task| task.node.as_ref()).collect()
 }
 
 /// The nodes whose volume could be the current copy.
@@ -253,11 +246,11 @@ fn is_vacant(node: &Node, name: &str) -> bool {
 }
 
 /// The copies in use, or else those that were used last, or else all.
-fn candidates(state: &State, volume: &Volume, in_use: &InUse) -> Candidates {
+fn candidates(state: &State, volume: &Volume) -> Candidates {
     let name = &volume.name;
-    let used = in_use.get(name).into_iter().flatten();
+    let used = in_use(state, name).into_iter();
     let used = used.filter_map(|id| Some(VolumeCopy::on(state.node(id)?)));
-    let claims = state.claims().filter(|claim| claim.key.volume == *name);
+    let claims = state.claims_on(name);
     let nodes = state.nodes().filter(|node| node.has_volume(name));
     let nodes = nodes.filter(|node| !node.has_unchanged_volume(name) && !is_vacant(node, name));
     let mut places: Vec<VolumeCopy> = used.collect();
@@ -367,7 +360,7 @@ pub(crate) fn ensure_record(tx: &mut Tx<'_>, name: &str) {
     if tx.volume_by_name(name).is_none() {
         let (state, mut volume) = (State::clone(tx), Volume::named(name.to_owned()));
         let seen = volume_binding::sightings(&state, name);
-        let places = candidates(tx, &volume, &in_use(tx));
+        let places = candidates(tx, &volume);
         rebuild::list_copies(&mut volume, &seen, tx.now());
         tx.put(volume);
         adopt(tx, name, places, &seen);
@@ -430,7 +423,7 @@ fn is_obsolete(state: &State, volume: &Volume) -> bool {
     let mut services = (volume.users.iter()).filter_map(|user| state.service(&user.service));
     let is_unwanted = || {
         let is_claimed = |copy: &CurrentCopy| {
-            let mut claims = state.claims().filter(|of| of.key.volume == volume.name);
+            let mut claims = state.claims_on(&volume.name);
             matches!(copy.status, CopyStatus::Present | CopyStatus::Adopted)
                 && claims.any(|claim| claim.current.node == copy.place.node)
         };

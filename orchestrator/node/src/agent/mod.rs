@@ -301,6 +301,13 @@ fn encryption_config(options: &Options, keys: OwnKeys) -> EncryptionConfig {
     }
 }
 
+/// The assignment from which the first session resumes. Call this before the agent runs, which
+/// writes the files, and reports it if they cannot be read.
+pub fn saved_assignment(options: &Options, node: &NodeId, seal: &Seal) -> Option<Assignment> {
+    let mut saved = SavedAssignment::new(&folder(options), node.clone(), seal.clone());
+    saved.load().ok().flatten()
+}
+
 /// The last assignment before this start of orchd, if it can be read.
 fn last_assignment(kept: &mut SavedAssignment) -> Option<Assignment> {
     kept.load().unwrap_or_else(|error| {

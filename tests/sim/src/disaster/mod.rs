@@ -13,13 +13,13 @@ pub mod lease;
 pub mod sleep;
 mod user;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use orch_core::agent::Action;
 use orch_core::control::{self, ControlError};
-use orch_core::dispatch::{self, Finding};
+use orch_core::dispatch::{self, Finding, Publication, SessionSender};
 use orch_core::ids::{CopyId, NodeId};
 use orch_core::level::Level;
 use orch_core::objects::node::{Availability, Role};
@@ -55,6 +55,9 @@ struct Cluster {
     hosts: Vec<Host>,
     /// The hosts that have a session with the current manager.
     connected: BTreeSet<usize>,
+    publication: Publication,
+    /// The manager's end of each host's last session.
+    senders: BTreeMap<usize, SessionSender>,
     history: History,
     /// Earlier states, as cluster backups have them.
     backups: Vec<State>,
@@ -92,6 +95,8 @@ impl Cluster {
             reconciler: Reconciler::default(),
             hosts: Vec::new(),
             connected: BTreeSet::new(),
+            publication: Publication::default(),
+            senders: BTreeMap::new(),
             history: History::default(),
             backups: Vec::new(),
             timelines: BTreeSet::new(),
@@ -180,16 +185,47 @@ impl Cluster {
         described.volumes = host.disk.0.keys().cloned().collect();
         described.copies = host.disk.inventory();
         self.connected.insert(index);
+        let summary = self.hosts[index].resume();
+        self.senders.insert(index, SessionSender::new(&summary));
         self.write(|tx| control::open_session(tx, &id, described, address))?;
         self.sync(index)
+    }
+
+    /// Sends a host its next message, and checks that it then has its whole assignment.
+    fn send_assignment(&mut self, index: usize) -> Result<Vec<Wish>, Violation> {
+        let unsent = |error: dispatch::EncodeError| Violation(error.to_string());
+        let (host, sender) = (
+            &mut self.hosts[index],
+            self.senders.entry(index).or_default(),
+        );
+        self.publication.follow(&self.state).map_err(unsent)?;
+        let next = self.publication.assignment(&host.id).unwrap_or_default();
+        let Some(message) = sender
+            .next_message(next.clone(), &self.publication)
+            .map_err(unsent)?
+        else {
+            return Ok(host.assign(next));
+        };
+        let wishes = host
+            .receive(&message)
+            .map_err(|error| Violation(error.to_string()))?;
+        let whole = dispatch::assignment(&self.state, &host.id).unwrap_or_default();
+        let is_same = host
+            .assignment()
+            .is_some_and(|known| known.same_content(&whole));
+        ensure!(
+            is_same,
+            "{} decoded another assignment than its own",
+            host.id
+        );
+        Ok(wishes)
     }
 
     /// Gives a host its assignment, and lets its engine do what follows.
     fn sync(&mut self, index: usize) -> Result<(), Violation> {
         let id = self.hosts[index].id.clone();
         self.hosts[index].forget_removed_tasks();
-        let assignment = dispatch::assignment(&self.state, &id).unwrap_or_default();
-        let (mut wishes, mut reports) = (self.hosts[index].assign(assignment), Vec::new());
+        let (mut wishes, mut reports) = (self.send_assignment(index)?, Vec::new());
         // A real node lets a task wait until the containers that it no longer has have stopped.
         wishes.sort_by_key(|wish| matches!(wish, Wish::Act(_, Action::Stop)));
         while let Some(wish) = wishes.pop() {
@@ -324,6 +360,7 @@ impl Cluster {
         applied.map_err(|error| Violation(error.to_string()))?;
         (self.state, self.reconciler) = (backup, Reconciler::default());
         self.connected.clear();
+        self.publication = Publication::default();
         let manager = self.hosts[0].id.clone();
         let address = (self.hosts[0].address, 2377).into();
         let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);

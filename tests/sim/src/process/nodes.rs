@@ -3,6 +3,7 @@
 use orch_core::dispatch::{self, SessionSender};
 use orch_core::ids::NodeId;
 use orch_core::lead::Moment;
+use orch_core::level::Level;
 use orch_core::usage::NodeSample;
 
 use super::{Process, broken};
@@ -28,10 +29,16 @@ impl Process {
 
     /// Makes [`Self::next_messages`] send assignments in a node's session, once the opening of the
     /// session is committed to the raft log. Does nothing unless this manager leads.
-    pub(crate) fn feed(&mut self, node: &NodeId, session: u64) {
+    pub(crate) fn feed(&mut self, node: &NodeId, session: u64, summary: &[u8]) {
+        // Earlier releases ignore it.
+        let summary = if self.level < Level::FIFTH {
+            &[]
+        } else {
+            summary
+        };
         let feed = Feed {
             session,
-            sender: SessionSender::default(),
+            sender: SessionSender::new(summary),
             begun: false,
         };
         if self.lead.is_some() {

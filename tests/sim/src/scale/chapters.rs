@@ -1,14 +1,14 @@
 //! The events with which the chapters (parts) of the simulation of a large cluster begin.
 
 use orch_core::control;
-use orch_core::dispatch::Publication;
+use orch_core::dispatch::{Assignment, Baseline, Publication};
 use orch_core::ids::{NodeId, ServiceId};
 use orch_core::lead::Lead;
 use orch_core::level::Level;
 use orch_core::objects::node::{Availability, Role};
 use orch_core::task_state::TaskState;
 
-use super::{Crowd, GROUP, LOST, REPLICAS, TICK, address, specs};
+use super::{Crowd, GROUP, LOST, RECEIVER_EVERY, REPLICAS, TICK, address, specs};
 use crate::Violation;
 use crate::host::Wish;
 use crate::intent::description;
@@ -81,15 +81,46 @@ impl Crowd {
         Ok(())
     }
 
+    pub(super) fn lose_one(&mut self) -> Result<(), Violation> {
+        let index = self
+            .hosts
+            .iter()
+            .rposition(|host| host.running().next().is_some());
+        let index = index.ok_or_else(|| Violation("no task runs".to_owned()))?;
+        self.hosts[index].crash();
+        self.lead
+            .broken(&self.hosts[index].id, &index.to_string(), self.moment());
+        Ok(())
+    }
+
+    /// What each host has now. To save time, those that decode no messages share a baseline with
+    /// only the common part, so they are sent a little more than real nodes.
+    pub(super) fn baselines(&self) -> Vec<Baseline> {
+        let known = |index: usize| {
+            self.publication
+                .assignment(&self.hosts[index].id)
+                .unwrap_or_default()
+        };
+        let shared = Baseline::new(Assignment {
+            network: known(0).network,
+            ..Assignment::default()
+        });
+        let baseline = |index: usize| match index.is_multiple_of(RECEIVER_EVERY) {
+            true => Baseline::new(known(index)),
+            false => shared.clone(),
+        };
+        (0..self.hosts.len()).map(baseline).collect()
+    }
+
     /// Replaces the leader by a new one, which has not sent any assignment yet. All hosts that were
     /// not lost connect to it.
-    pub(super) fn change_leader(&mut self) -> Result<(), Violation> {
+    pub(super) fn change_leader(&mut self, baselines: &[Baseline]) -> Result<(), Violation> {
         self.lead = Lead::begin(1, self.state.clone(), TICK, self.moment());
         self.publication = Publication::default();
         self.beats = Queue::default();
         for index in 0..self.hosts.len() {
             if self.hosts[index].reachable() {
-                self.open(index);
+                self.open(index, baselines.get(index).cloned());
                 let known = self.hosts[index].register();
                 self.grant(index, known.into_iter().map(Wish::Report).collect())?;
             }

@@ -45,7 +45,7 @@ impl Crowd {
     }
 
     /// Carries out a user's change. Returns its result, and the manager's time.
-    fn timed<T>(
+    pub(super) fn timed<T>(
         &mut self,
         change: impl FnOnce(&mut Tx<'_>) -> Result<T, ControlError>,
     ) -> Result<(T, Duration), Violation> {
@@ -56,7 +56,11 @@ impl Crowd {
     }
 }
 
-fn replace_spec(tx: &mut Tx<'_>, id: &ServiceId, spec: &ServiceSpec) -> Result<(), ControlError> {
+pub(super) fn replace_spec(
+    tx: &mut Tx<'_>,
+    id: &ServiceId,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
     let version = tx.service(id).map_or(0, |service| service.meta.version);
     control::update_service(tx, id, version, spec.clone())
 }

@@ -33,8 +33,7 @@ impl World<'_> {
                 self.grant(index, wishes);
                 self.follow_role(index)?;
             }
-            // Messages are missing, so the host opens a new session, which begins with the whole
-            // assignment.
+            // Messages are missing, so the host opens a new session.
             Err(SessionError::Gap { .. }) => self.register_soon(index),
             Err(error @ SessionError::Nonsense(_)) => return Err(Violation(error.to_string())),
         }

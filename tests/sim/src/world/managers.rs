@@ -385,10 +385,17 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Schedules the first message of a node's new session, which has the node's whole assignment.
-    pub(super) fn feed(&mut self, index: usize, life: u64, node: &NodeId, session: u64) {
+    /// Schedules the first message of a node's new session.
+    pub(super) fn feed(
+        &mut self,
+        index: usize,
+        life: u64,
+        node: &NodeId,
+        session: u64,
+        summary: &[u8],
+    ) {
         if let Some(process) = &mut self.managers[index].process {
-            process.feed(node, session);
+            process.feed(node, session, summary);
         }
         self.send_assignments_soon(index, life);
     }

@@ -56,7 +56,8 @@ impl World<'_> {
             return;
         }
         let (node, reports) = (host.id.clone(), host.register());
-        self.feed(leader, life, &node, session);
+        let summary = host.resume();
+        self.feed(leader, life, &node, session, &summary);
         self.send_reports(index, reports);
         self.beat_later(index, session);
     }

@@ -35,6 +35,7 @@ fn open(server: &Server, machine: &'static str, stop: &CancellationToken) -> Lin
     };
     let config = LinkConfig {
         partial_description: NodeDescription::default(),
+        saved: None,
         credentials,
         address,
         managers,

@@ -21,6 +21,7 @@ fn request(level: Level) -> SessionRequest {
         manager_address: String::new(),
         takes_differences: true,
         partial_description: Vec::new(),
+        summary: Vec::new(),
     }
 }
 

@@ -46,6 +46,7 @@ mod joining;
 mod levels;
 mod logs;
 mod replacement;
+mod resume;
 mod rotation;
 mod sessions;
 mod silence;

@@ -34,6 +34,7 @@ pub(super) fn link_with(
 ) -> LinkConfig<impl Fn() -> std::future::Ready<Result<NodeDescription, RpcError>>> {
     LinkConfig {
         partial_description: NodeDescription::default(),
+        saved: None,
         credentials,
         address: "127.0.0.2:2377".parse().unwrap(),
         managers: vec![manager.to_string()],

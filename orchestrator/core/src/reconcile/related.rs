@@ -1,0 +1,90 @@
+//! Which volumes a change concerns, and which units must be looked at together.
+
+use std::collections::BTreeSet;
+
+use crate::objects::{Operation, Volume};
+use crate::scope::Unit;
+use crate::store::State;
+
+/// The volumes whose records, operations or claims have changed. Progress and sizes do not count.
+pub(super) fn changed_volumes(before: &State, state: &State) -> Vec<Unit> {
+    let is_same_volume = |old: &Volume, new: &Volume| {
+        *new == Volume {
+            meta: new.meta,
+            size: new.size,
+            ..old.clone()
+        }
+    };
+    let is_same_operation = |old: &Operation, new: &Operation| {
+        (old.phase, old.staging_node()) == (new.phase, new.staging_node())
+    };
+    let mut names = Vec::new();
+    for change in state.changed_volumes(before) {
+        let changed = change.any().filter(|_| !change.is_alike(is_same_volume));
+        names.extend(changed.map(|volume| &volume.name));
+    }
+    for change in state.changed_operations(before) {
+        let changed = change.any().filter(|_| !change.is_alike(is_same_operation));
+        names.extend(changed.into_iter().flat_map(|operation| &operation.volumes));
+    }
+    let claims = state
+        .changed_claims(before)
+        .filter_map(|change| change.any());
+    names.extend(
+        claims
+            .map(|claim| &claim.key.volume)
+            .filter(|name| is_tracked(state, name)),
+    );
+    names.into_iter().cloned().map(Unit::Volume).collect()
+}
+
+/// These units, and all that tracked volumes, operations, placement groups and sleep groups connect
+/// to them in one of the states, however indirectly.
+pub(super) fn closure(mut open: Vec<Unit>, states: [&State; 2]) -> BTreeSet<Unit> {
+    let mut units = BTreeSet::new();
+    while let Some(unit) = open.pop() {
+        if !units.contains(&unit) {
+            for state in states {
+                add_neighbors(&mut open, state, &unit);
+            }
+            units.insert(unit);
+        }
+    }
+    units
+}
+
+/// A task can mount a volume without being one of its users: a global task, one that is stopping,
+/// or any while the record is new.
+fn add_neighbors(units: &mut Vec<Unit>, state: &State, unit: &Unit) {
+    match unit {
+        Unit::Service(id) => {
+            if let Some(service) = state.service(id) {
+                let members = state.group_of(service).chain(state.sleeping_with(service));
+                units.extend(members.map(|member| Unit::Service(member.id.clone())));
+            }
+            if state.volumes().next().is_some() {
+                let mounted = unit.tasks(state).flat_map(|task| task.local_volumes());
+                let tracked = mounted.filter(|name| is_tracked(state, name));
+                let used = state.volumes_of(id).map(|volume| volume.name.clone());
+                units.extend(tracked.chain(used).map(Unit::Volume));
+            }
+        }
+        Unit::Volume(name) => {
+            let users = state
+                .volume(name)
+                .into_iter()
+                .flat_map(|volume| &volume.users);
+            units.extend(users.map(|user| Unit::Service(user.service.clone())));
+            units.extend(state.tasks_mounting(name).map(|task| Unit::of(task)));
+            let together = state
+                .operations_of(name)
+                .flat_map(|operation| &operation.volumes);
+            units.extend(together.cloned().map(Unit::Volume));
+        }
+        Unit::Container(_) | Unit::FloatingIps => {}
+    }
+}
+
+fn is_tracked(state: &State, name: &str) -> bool {
+    state.volume_by_name(name).is_some()
+}
