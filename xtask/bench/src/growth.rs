@@ -28,13 +28,13 @@ type Points = Vec<(u32, Samples)>;
 
 pub fn run(run: &mut Run, largest: u32) -> Result<Results> {
     let simulated = in_process::tables("growth")?;
+    let bulk = in_new_lab(run, bulk::measure)?;
     let services = in_new_lab(run, |swarms, small| {
         services::measure(swarms, small, largest)
     })?;
     let waiting = in_new_lab(run, |swarms, small| {
         waiting::measure(swarms, small, largest)
     })?;
-    let bulk = in_new_lab(run, bulk::measure)?;
     let (size, last) = services.last().context("no size was measured")?;
     let [create, list] = [CREATE, services::LIST].map(|metric| {
         let [orchd, docker] = [ORCHD, DOCKER].map(|side| last.median(metric, side));
