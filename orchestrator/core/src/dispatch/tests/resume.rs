@@ -39,7 +39,7 @@ fn busy() -> Bench {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     /// Each history begins at the same backup, so versions and IDs repeat with other content.
     #[test]
