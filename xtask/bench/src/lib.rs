@@ -111,7 +111,8 @@ pub struct Options {
     #[arg(long, value_name = "COMMIT")]
     pub against: Option<String>,
     /// Largest number of services for `growth`; results of fewer than 10,000 are not saved
-    #[arg(long, default_value_t = growth::LARGEST, value_parser = clap::value_parser!(u32).range(10..))]
+    #[arg(long, default_value_t = growth::LARGEST)]
+    #[arg(value_parser = clap::value_parser!(u32).range(10..))]
     pub services: u32,
 }
 
