@@ -5,16 +5,16 @@ use std::net::Ipv4Addr;
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::unistd::Pid;
 use orch_ebpf_common::{
-    Address, Be16, Delivery, Endpoint, EndpointKey, Flow, FlowKey, Origin, Phase,
+    Address, Be16, Delivery, Endpoint, EndpointKey, Flow, FlowKey, Origin, Phase, Tag,
 };
 
 use crate::frames::{
-    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, segment, syn, udp, udp_without_checksum,
+    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, reset, segment, syn, udp, udp_without_checksum,
     unreachable, wrapped,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, Fate, GATEWAY_MAC, LOCAL, LOCAL_MAC, LOCAL_V6, NODE, OTHER_NODE, OUTSIDE,
-    PASS, REDIRECT, REMOTE, REMOTE_V6, VIP, VNI, World, vip,
+    PASS, REDIRECT, REMOTE, REMOTE_V6, VIP, VNI, World, published, vip,
 };
 
 const TO_CLIENT: Link = Link(CLIENT_MAC, GATEWAY_MAC);
@@ -109,6 +109,36 @@ fn outside_clients_packets_bypass_the_tunnel_device_once_their_flow_exists() {
     let [forward, _] = conversation(NODE);
     world.set("FLOWS", forward.0, forward.1);
     assert_eq!(receive(&mut world, &named), (PASS, named));
+}
+
+#[test]
+fn only_ordinary_replies_to_an_outside_client_bypass_the_tunnel_device() {
+    let mut world = world();
+    let (client, task) = ((OUTSIDE, 50_000), (REMOTE, 80));
+    world.serve(published(8080), 1, &[(REMOTE, Some(80))]);
+    world.run("uplink_ingress", &syn(FROM_OTHER_NODE, client, (NODE, 8080)));
+    let reply = wrapped(&segment(TUNNEL, task, client, b"hello"));
+    assert_eq!(receive(&mut world, &reply).0, PASS, "not established");
+    for (key, mut flow) in world.flows() {
+        flow.phase = Phase::Established as u8;
+        world.set("FLOWS", key, flow);
+    }
+    let expected = segment(FROM_OTHER_NODE, (NODE, 8080), client, b"hello");
+    assert_eq!(receive(&mut world, &reply), (REDIRECT, expected));
+
+    assert_eq!(world.run_segmented("uplink_ingress", &reply, 2).0, PASS);
+    let tagged = Link(GATEWAY_MAC, Tag::new(1, Be16::new(8080)).mac().0);
+    for (why, frame) in [
+        ("its MSS must be clamped", syn(TUNNEL, task, client)),
+        (
+            "it may answer a guess",
+            reset(TUNNEL, task, client, 1, None),
+        ),
+        ("it must be learned", segment(tagged, task, client, b"hi")),
+    ] {
+        let frame = wrapped(&frame);
+        assert_eq!(receive(&mut world, &frame), (PASS, frame), "{why}");
+    }
 }
 
 /// Both flows of an outside client's connection with the task [`LOCAL`], through the host `node`.

@@ -1,31 +1,42 @@
 //! Removes the tunnel headers from packets as soon as they arrive by the uplink, and delivers the
-//! inner packets to their tasks.
+//! inner packets to their tasks, or replies to their outside clients.
 //!
 //! Without this, each packet would first go through the host's network stack to the VXLAN device.
 //! That device still handles the packets that cannot be delivered here, for example packets of new
 //! clients from outside, ICMP errors, packets that must be refused, and UDP packets that the kernel
-//! has merged. A packet is changed here only when it is certain that it can be delivered to a task.
+//! has merged. A packet is changed here only when it is certain that it can be delivered.
 
 use aya_ebpf::bindings::__sk_buff;
 use orch_ebpf_common::headers::{
     ETHERTYPE_IPV4, ETHERTYPE_IPV6, EthernetHeader, Ipv4Header, Part, TunnelHeaders, UdpHeader,
     VxlanHeader,
 };
-use orch_ebpf_common::{Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Vni};
+use orch_ebpf_common::{Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Flow, Vni};
 
 use crate::conntrack::recent::Way;
-use crate::conntrack::{flow, follow, fragment, recent};
+use crate::conntrack::{floating, flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
 use crate::parse::packet::{Headers, Kind, L3, Packet};
 use crate::policy;
 use crate::rewrite::{family, nat};
 use crate::route::decision::{Outcome, PASS, verdict};
-use crate::route::deliver;
+use crate::route::{deliver, mtu};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, scratch};
 use crate::tunnel::{congestion, encrypted, tunnel_port, wrap};
 
 const ENDPOINT: u8 = Delivery::Endpoint as u8;
+
+/// Where a packet from the tunnel goes.
+#[derive(Clone, Copy)]
+enum Receiver {
+    /// A task of this node, which gets it unchanged.
+    Task(&'static Endpoint),
+    /// A task of this node, by the flow `scratch.forward`.
+    TaskByFlow(&'static Endpoint),
+    /// An outside client that enters the cluster at this node, by that flow.
+    Client,
+}
 
 /// Handles a UDP packet to the tunnel's port: removes the tunnel headers and delivers the inner
 /// packet to its task, if that is possible here. Otherwise returns [`PASS`], so that the kernel
@@ -138,7 +149,7 @@ extern "C" fn deliver_carried(
 
 #[inline(always)]
 fn try_deliver(mut packet: Packet, scratch: &mut Scratch) -> Outcome {
-    let Some((endpoint, has_flow)) = find_task(&packet, scratch) else {
+    let Some(receiver) = find_receiver(&packet, scratch) else {
         return Ok(PASS);
     };
     if !packet
@@ -155,10 +166,14 @@ fn try_deliver(mut packet: Packet, scratch: &mut Scratch) -> Outcome {
     if packet.is_marked() && !congestion::mark(&mut packet) {
         return Err(DropReason::RewriteFailed);
     }
+    let has_flow = !matches!(receiver, Receiver::Task(_));
     if has_flow && !nat::rewrite(&packet, &scratch.forward) {
         return Err(DropReason::RewriteFailed);
     }
-    deliver::to_task(&packet, endpoint)
+    match receiver {
+        Receiver::Task(task) | Receiver::TaskByFlow(task) => deliver::to_task(&packet, task),
+        Receiver::Client => Ok(packet.skb.to_next_hop(scratch.forward.ifindex)),
+    }
 }
 
 /// The network of the packet inside a tunnel packet, and whether the inner packet is IPv4. `None`
@@ -198,25 +213,27 @@ fn is_plain(packet: &Packet) -> bool {
         && (!packet.is_marked() || congestion::may_be_marked(packet.ip.class))
 }
 
-/// Finds the task of this host to which a packet from the tunnel must be delivered. Also returns
-/// how: `true` if the packet has a flow, `scratch.forward`, by which it must be rewritten, and
-/// `false` if it is delivered unchanged. `None` if the packet must go on to the VXLAN device or the
-/// splitter.
+/// `None` if the packet must go on to the VXLAN device or the splitter.
 #[inline(always)]
-fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoint, bool)> {
+fn find_receiver(packet: &Packet, scratch: &mut Scratch) -> Option<Receiver> {
     let vni = scratch.key.vni;
     let way = recent::way(packet, vni);
     if let Some(task) = way.and_then(Way::straight) {
-        return Some((task, false));
+        return Some(Receiver::Task(task));
     }
     let Some((entry, proven)) = flow::look_up(scratch) else {
         endpoint(vni, &packet.ip.source)?;
         let task = attached(vni, &packet.ip.destination)?;
         policy::tasks::note_arrival(packet, scratch);
         recent::remember(packet, vni, task);
-        return Some((task, false));
+        return Some(Receiver::Task(task));
     };
     let flow = &scratch.forward;
+    if flow.origin == flow::REPLY && flow.enters_here() {
+        let is_ordinary = proven && is_ordinary_reply(packet, flow);
+        return (is_ordinary && follow::goes_on(packet, scratch, entry, true, None))
+            .then_some(Receiver::Client);
+    }
     let is_of_node = flow::came_through(flow, &scratch.reply_path.node);
     if flow.delivery != ENDPOINT || !is_of_node || family::changes(packet, flow) {
         return None;
@@ -231,7 +248,21 @@ fn find_task(packet: &Packet, scratch: &mut Scratch) -> Option<(&'static Endpoin
     if way.is_none() {
         recent::remember_flow(packet, vni, task);
     }
-    Some((task, true))
+    Some(Receiver::TaskByFlow(task))
+}
+
+/// Whether a reply to an outside client only has to be translated and sent. A GSO packet would
+/// leave with the mark of a tunnel packet, see [`attached`].
+#[inline(always)]
+fn is_ordinary_reply(packet: &Packet, flow: &Flow) -> bool {
+    let is_mid_stream = !packet.synchronizes() && !packet.closes();
+    let is_whole = packet.skb.gso_size() == 0 && packet.ip.part == Part::Whole;
+    if !is_mid_stream || !is_whole || family::changes(packet, flow) {
+        return false;
+    }
+    let tag = packet.skb.tag(TunnelHeaders::LEN);
+    // The size still includes the tunnel headers, which errs on the safe side.
+    mtu::exceeded(packet, flow) == 0 && !(tag.is_some() && floating::must_learn(packet, flow, tag))
 }
 
 #[inline(never)]
