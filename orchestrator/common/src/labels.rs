@@ -36,6 +36,8 @@ pub mod balancing {
     pub const BALANCE: &str = "orch.endpoint.balance";
     /// Which tasks the clients of a virtual IP prefer: see `Locality`.
     pub const PREFER: &str = "orch.endpoint.prefer";
+    /// Whether published ports prefer the tasks of the node at which a connection enters.
+    pub const LOCAL_INGRESS: &str = "orch.endpoint.local-ingress";
 }
 
 /// Labels of a service's updates.

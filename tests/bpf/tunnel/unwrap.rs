@@ -9,8 +9,8 @@ use orch_ebpf_common::{
 };
 
 use crate::frames::{
-    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, reset, segment, syn, udp, udp_without_checksum,
-    unreachable, wrapped,
+    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, reset, segment, syn, udp,
+    udp_without_checksum, unreachable, wrapped,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, Fate, GATEWAY_MAC, LOCAL, LOCAL_MAC, LOCAL_V6, NODE, OTHER_NODE, OUTSIDE,
@@ -116,7 +116,10 @@ fn only_ordinary_replies_to_an_outside_client_bypass_the_tunnel_device() {
     let mut world = world();
     let (client, task) = ((OUTSIDE, 50_000), (REMOTE, 80));
     world.serve(published(8080), 1, &[(REMOTE, Some(80))]);
-    world.run("uplink_ingress", &syn(FROM_OTHER_NODE, client, (NODE, 8080)));
+    world.run(
+        "uplink_ingress",
+        &syn(FROM_OTHER_NODE, client, (NODE, 8080)),
+    );
     let reply = wrapped(&segment(TUNNEL, task, client, b"hello"));
     assert_eq!(receive(&mut world, &reply).0, PASS, "not established");
     for (key, mut flow) in world.flows() {

@@ -10,7 +10,7 @@ use super::network::encrypts_by_default;
 use super::token::TokenCommand;
 use super::{AddressCommand, Command, ControlError, VolumeCommand, encryption};
 use crate::level::{Level, below};
-use crate::objects::options::balancing::{BALANCE, PREFER};
+use crate::objects::options::balancing::{BALANCE, LOCAL_INGRESS, PREFER};
 use crate::objects::options::cluster::{CRON_ZONE, HOST_LOSS_DELAY};
 use crate::objects::options::container::{
     API_ROLE, ATTACHED, ENGINE_SOCKET, EXPOSE, GPUS, HEALTH, NO_NETWORK, OWN_NAMES, REPLICA_NAME,
@@ -178,6 +178,9 @@ const FEATURES: &[Feature] = &[
         concerns_all_nodes: true,
         ..fifth(PRIMARY, |_, command| has_label(command, PRIMARY))
     },
+    fifth(LOCAL_INGRESS, |_, command| {
+        has_label(command, LOCAL_INGRESS)
+    }),
     fifth("updating a token", |_, command| {
         matches!(command, Command::Token(TokenCommand::Update(_)))
     }),

@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::ControlError;
+use super::balancing::has_local_ingress_at;
 use crate::floating::{hand_over, hindrance, successor};
 use crate::ids::NodeId;
 use crate::objects::floating::{AddressReports, Announce};
 use crate::objects::options::Parsed;
+use crate::objects::options::balancing::LOCAL_INGRESS;
 use crate::objects::options::constraint::Constraints;
 use crate::objects::service::PublishMode;
 use crate::objects::{FloatingIp, Meta, ServiceSpec};
@@ -73,6 +75,9 @@ fn create(
             "{address} cannot be a floating IP: {conflict}"
         )));
     }
+    if announce == Announce::Route {
+        check_routed(tx, address)?;
+    }
     let taken: BTreeSet<u8> = tx.floating_ips().map(|ip| ip.number).collect();
     let number = (1..=u8::MAX).find(|number| !taken.contains(number));
     let full = || {
@@ -93,6 +98,26 @@ fn create(
     };
     hand_over(tx, &mut ip, BTreeSet::new());
     tx.put(ip);
+    Ok(())
+}
+
+/// A router moves connections between nodes, so all of them must choose the same task.
+fn check_routed(state: &State, address: IpAddr) -> Result<(), ControlError> {
+    for service in state.services() {
+        // An update in progress may roll back by itself.
+        let previous = service
+            .previous_spec
+            .as_deref()
+            .filter(|_| service.is_updating());
+        let mut specs = previous.into_iter().chain([&service.spec]);
+        if specs.any(|spec| has_local_ingress_at(spec, address)) {
+            return Err(ControlError::invalid(format!(
+                "{address} cannot be routed: service {} would lose connections whenever the route \
+                 changes. Remove its label {LOCAL_INGRESS} first",
+                service.spec.name
+            )));
+        }
+    }
     Ok(())
 }
 

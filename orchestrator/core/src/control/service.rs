@@ -3,6 +3,7 @@
 use super::ControlError;
 use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
+use super::balancing::check_local_ingress;
 use super::floating::check_floating_ports;
 use super::image::keep_digest;
 use super::volume_lifecycle::{check_volume_options, volume_warnings};
@@ -46,6 +47,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     check_volume_options(tx, None, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
     check_floating_ports(tx, &spec)?;
+    check_local_ingress(tx, &spec)?;
     routes::check(tx, &spec)?;
     if tx.service_by_name(&spec.name).is_some() {
         return Err(ControlError::AlreadyExists {
@@ -105,6 +107,7 @@ pub fn update_service(
     check_volume_options(tx, Some(&service.spec), &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
     check_floating_ports(tx, &spec)?;
+    check_local_ingress(tx, &spec)?;
     routes::check(tx, &spec)?;
     keep_digest(tx, &service, &mut spec);
     let previous = service.spec.clone();
@@ -186,6 +189,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     check_files(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;
     check_floating_ports(tx, &previous)?;
+    check_local_ingress(tx, &previous)?;
     routes::check(tx, &previous)?;
     let current = service.spec.clone();
     let mut service = with_spec(tx, service, *previous);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::*;
 use crate::consensus::Group;
 use crate::control::{self, AddressCommand, Command, ControlError};
-use crate::fixture::{Bench, network_spec, service_spec, underlay};
+use crate::fixture::{Bench, network_spec, service_spec, underlay, with_labels};
 use crate::network;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
@@ -254,4 +254,47 @@ fn addresses_beyond_the_limit_are_refused() {
         create(255),
         Err(ControlError::ResourceExhausted(_))
     ));
+}
+
+#[test]
+fn local_ingress_is_refused_where_all_nodes_must_choose_the_same_task() {
+    use Announce::{Arp, Route};
+    use Protocol::{Tcp, Udp};
+    let create = |bench: &mut Bench, protocol, option: &str| {
+        let option = format!("orch.endpoint.{option}");
+        let labels = [
+            ("orch.endpoint.local-ingress", "true"),
+            option.split_once('=').unwrap(),
+        ];
+        let mut spec = with_labels(service_spec("web", 1), &labels);
+        spec.endpoint.ports.push(PortConfig {
+            name: String::new(),
+            protocol,
+            target: 80,
+            published: Some(80),
+            mode: PublishMode::Ingress,
+        });
+        bench.write(|tx| control::create_service(tx, spec))
+    };
+    for (announce, protocol, option, conflict) in [
+        (Arp, Tcp, "balance=round-robin", None),
+        (Arp, Tcp, "balance=hash", Some("balance=hash")),
+        (Arp, Tcp, "affinity=client-ip", Some("session affinity")),
+        (Arp, Tcp, "dsr=true", Some("direct server return")),
+        (Arp, Udp, "dsr=false", Some("port 80/udp")),
+        (Route, Tcp, "dsr=false", Some("routed floating IP")),
+        (Route, Tcp, "publish.80/tcp.address=203.0.113.9", None),
+    ] {
+        let created = create(&mut with_address(announce, None), protocol, option);
+        match (created, conflict) {
+            (Ok(_), None) => {}
+            (Err(error), Some(conflict)) if error.to_string().contains(conflict) => {}
+            unexpected => panic!("{option}: {unexpected:?}"),
+        }
+    }
+    let mut bench = Bench::with_nodes(1).upgraded();
+    create(&mut bench, Tcp, "dsr=false").unwrap();
+    let refused = ask(&mut bench, creation(ADDRESS, Route, &[])).unwrap_err();
+    assert!(refused.to_string().contains("service web"), "{refused}");
+    ask(&mut bench, creation(ADDRESS, Arp, &[])).unwrap();
 }

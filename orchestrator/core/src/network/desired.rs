@@ -25,6 +25,7 @@ use super::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Sources, Vni,
 };
 use crate::ids::{NetworkId, NodeId, ServiceId};
+use crate::objects::options::balancing::Locality;
 use crate::objects::options::policy::LABELS;
 use crate::objects::service::{EndpointMode, PublishMode};
 use crate::objects::task::{RemovedService, TaskOwner};
@@ -270,7 +271,9 @@ impl<'a> View<'a> {
                     port: Some(port.target),
                 })
             };
+            let is_local = options.local_ingress && mode == PublishMode::Ingress;
             let pool = Pool {
+                prefer: is_local.then_some(Locality::Node),
                 sources: port.sources,
                 ..pool(self.state, service, options, serving, backend)
             };

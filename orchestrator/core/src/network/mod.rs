@@ -102,7 +102,7 @@ pub struct Pool {
     /// The load balancing algorithm; `None` for the default of each address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Algorithm>,
-    /// Which backends clients prefer. Only virtual IPs have this.
+    /// Which backends clients prefer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefer: Option<Locality>,
     /// The backends that get a fixed share of new connections.

@@ -116,6 +116,7 @@ impl Stack<'_> {
                     affinity: _,
                     balance: _,
                     prefer: _,
+local_ingress: _,
                     // Goes only to the task itself, or runs in it as its user.
                     primary: _,
                     direct_return: _,

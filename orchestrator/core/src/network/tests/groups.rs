@@ -45,6 +45,20 @@ fn local_task_gets_at_most_twice_its_even_share_and_published_ports_have_no_pref
 }
 
 #[test]
+fn local_ingress_prefers_the_entry_nodes_task_only_at_published_ports() {
+    let mut bench = Bench::with_nodes(2);
+    let (network, label) = (bench.network("net", None), "orch.endpoint.local-ingress");
+    let spec = with_labels(service_spec("web", 2), &[(label, "true")]);
+    let id = bench.create(on_network(spec, &network));
+    let port = publish(&mut bench, &id, PublishMode::Ingress);
+    bench.simulate_nodes();
+    let frontends = at(&bench, 0).frontends;
+    let expected = [(Near, 10_000, 1), (Other, 0, 1)];
+    assert_eq!(groups(&bench, &frontends[&port], 0), expected);
+    assert_eq!(frontends[&vip(&bench, &id, &network)].prefer, None);
+}
+
+#[test]
 fn zone_with_half_of_the_tasks_keeps_its_connections_and_unlabelled_nodes_are_in_no_zone() {
     let (mut bench, _, pool) = preferring("node.labels.zone");
     set_zone(&mut bench, 0, "a");

@@ -1,6 +1,6 @@
 //! Load balancing options of a service.
 
-pub use orch_common::labels::balancing::{BALANCE, PREFER};
+pub use orch_common::labels::balancing::{BALANCE, LOCAL_INGRESS, PREFER};
 use serde::{Deserialize, Serialize};
 
 /// How a node chooses the backend of a new connection.

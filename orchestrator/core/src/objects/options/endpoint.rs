@@ -36,6 +36,8 @@ pub struct EndpointOptions {
     pub balance: Option<Algorithm>,
     /// Which tasks the clients of a virtual IP prefer.
     pub prefer: Option<Locality>,
+    /// Whether published ports prefer the tasks of the node at which a connection enters.
+    pub local_ingress: bool,
     /// The check that finds the only task that gets clients.
     pub primary: Option<PrimaryCheck>,
     /// Whether answers go from a task's host directly to the client (direct server return).
@@ -63,6 +65,7 @@ impl Default for EndpointOptions {
             affinity: None,
             balance: None,
             prefer: None,
+            local_ingress: false,
             primary: None,
             direct_return: false,
             drain: DEFAULT_DRAIN,
@@ -148,6 +151,7 @@ impl EndpointOptions {
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refuse = |expected| OptionError::value(label, value, expected);
+        let boolean = || value.parse().map_err(|_| refuse("\"true\" or \"false\""));
         let unknown = || OptionError::Unknown {
             label: label.to_owned(),
         };
@@ -156,9 +160,8 @@ impl EndpointOptions {
             "balance" => self.balance = Some(Algorithm::parse(value).map_err(refuse)?),
             "prefer" => self.prefer = Some(Locality::parse(value).map_err(refuse)?),
             "primary" => self.primary = Some(PrimaryCheck::parse(value).map_err(refuse)?),
-            "dsr" => {
-                self.direct_return = value.parse().map_err(|_| refuse("\"true\" or \"false\""))?;
-            }
+            "local-ingress" => self.local_ingress = boolean()?,
+            "dsr" => self.direct_return = boolean()?,
             "drain" => self.drain = parse_option_time(value).map_err(refuse)?,
             "retired" => self.retired = Some(parse_option_time(value).map_err(refuse)?),
             key => {

@@ -42,7 +42,7 @@ use parsed::{Errors, Parse};
 
 /// Labels below this belong to orchd.
 pub(crate) const RESERVED: &str = "orch.";
-const KNOWN: &str = "affinity, balance, dsr, drain, prefer, primary, retired, \
+const KNOWN: &str = "affinity, balance, dsr, drain, local-ingress, prefer, primary, retired, \
                      publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
                      publish.PORT/PROTOCOL.deny, publish.PORT/PROTOCOL.rate";
 
