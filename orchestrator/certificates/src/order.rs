@@ -11,7 +11,6 @@ use orch_core::http::renewal::{Progress, Setback};
 use orch_core::objects::Content;
 use orch_core::objects::http::certificate::{self, Issuer, Leaf};
 use orchd_trust::pki::web;
-use tokio::process::Command;
 
 use crate::worker::{Failure, Worker};
 use crate::{account, client, probe};
@@ -200,9 +199,8 @@ impl TxtRecord<'_> {
         let Some(value) = &self.value else {
             return Ok(());
         };
-        let mut command = Command::new(self.hook);
-        command.args([verb, &self.name, value]);
-        let result = orchd_node::hook::run(command, HOOK_TIMEOUT).await;
+        let arguments = [verb, &self.name, value];
+        let result = orchd_node::hook::run(self.hook, &arguments, HOOK_TIMEOUT).await;
         result.map_err(|error| Failure::interrupted(format!("the DNS hook has failed: {error}")))
     }
 }

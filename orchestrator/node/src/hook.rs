@@ -1,6 +1,6 @@
 //! Runs the programs that operators give to orchd.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -9,13 +9,20 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
+use crate::priority::demotion;
+
 /// Bytes of standard error that go into the report.
 const MESSAGE_BYTES: usize = 200;
 
 /// Runs a hook with all its processes for at most `timeout`. An error has its last line of
 /// standard error.
-pub async fn run(mut command: Command, timeout: Duration) -> Result<(), String> {
-    let program = PathBuf::from(command.as_std().get_program());
+pub async fn run(program: &Path, arguments: &[&str], timeout: Duration) -> Result<(), String> {
+    let mut command = Command::new("/bin/sh");
+    let script = format!(r#"{}; exec "$@""#, demotion());
+    command
+        .args(["-c", &script, "orchd"])
+        .arg(program)
+        .args(arguments);
     command.process_group(0);
     command
         .stdin(Stdio::null())
@@ -75,6 +82,7 @@ mod tests {
         let long = Duration::from_secs(60);
         for (script, timeout, error) in [
             ("tail -f /dev/null &", long, None),
+            ("test $(cat /proc/self/oom_score_adj) = 500", long, None),
             (
                 "seq 99999 >&2; echo cannot $0 $1 >&2; exit 3",
                 long,
@@ -86,9 +94,8 @@ mod tests {
                 Some("timed out after 10ms"),
             ),
         ] {
-            let mut command = Command::new("sh");
-            command.args(["-c", script, "acquire", "192.0.2.1"]);
-            let result = run(command, timeout).await;
+            let arguments = ["-c", script, "acquire", "192.0.2.1"];
+            let result = run(Path::new("sh"), &arguments, timeout).await;
             assert_eq!(result.err().as_deref(), error);
         }
     }

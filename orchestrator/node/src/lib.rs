@@ -37,6 +37,7 @@ pub mod netplane;
 pub mod options;
 pub mod panics;
 pub mod plugin;
+mod priority;
 pub mod sockets;
 pub mod templates;
 mod usage;

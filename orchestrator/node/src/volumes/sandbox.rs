@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 
 use super::layout::{DATA, MARKER};
 use crate::options::Options;
+use crate::priority::{HELPERS_CGROUP, demotion};
 
 /// Where an isolated program finds the copy.
 pub(super) const VOLUME: &str = "/volume";
@@ -41,11 +42,6 @@ const SYSTEM: [&str; 7] = [
     "etc/ld.so.cache",
     "dev/null",
 ];
-/// Gives up orchd's priority and its protection from the OOM killer: when memory is short, a copy
-/// or a backup should end before a task does.
-const DEMOTE: &str = r#"{
-    echo 500 >/proc/self/oom_score_adj; [ "$(nice)" -ge 0 ] || renice 0 $$
-} >/dev/null 2>&1"#;
 /// Opens the read ends of the program's own output, so that SIGPIPE cannot cut its cleanup short.
 const HOLD_PIPES: &str = "3</proc/self/fd/1 4</proc/self/fd/2";
 /// Bytes of a program's messages that are kept.
@@ -126,11 +122,12 @@ impl Sandbox {
         if self.is_isolated {
             command.args(["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]);
         }
+        let demote = demotion();
         let script = match self.grace_period.map(|period| period.as_secs()) {
             Some(seconds) => format!(
-                r#"{DEMOTE}; exec timeout --foreground --kill-after={seconds} 0 "$@" {HOLD_PIPES}"#
+                r#"{demote}; exec timeout --foreground --kill-after={seconds} 0 "$@" {HOLD_PIPES}"#
             ),
-            None => format!(r#"{DEMOTE}; exec "$@""#),
+            None => format!(r#"{demote}; exec "$@""#),
         };
         command.args(["sh", "-c", &script, "sh", program]);
         command.env_clear().env("PATH", PATH);
@@ -217,6 +214,9 @@ impl Sandbox {
         nix::unistd::chdir(&volume)?;
         if self.is_isolated {
             SYSTEM.iter().try_for_each(|path| share(path, root))?;
+            // It lists and takes only the processes of the writer's PID namespace.
+            let cgroup = root.join(HELPERS_CGROUP.trim_start_matches('/'));
+            bind(Path::new(HELPERS_CGROUP), &cgroup, MsFlags::empty()).unwrap_or_default();
             fs::create_dir(root.join("proc"))?;
             nix::unistd::chroot(root)?;
         }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use orch_core::objects::floating::{Claim, Obstacle};
 use orchd_link::ManagerClient;
-use tokio::process::Command;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -59,9 +58,8 @@ impl Hook {
         let mut attempts = Attempts::default();
         loop {
             self.client.connected_at_last().await;
-            let mut command = Command::new(&self.path);
-            command.args(["acquire", &address.to_string()]);
-            let result = crate::hook::run(command, self.timeout).await;
+            let arguments = ["acquire", &address.to_string()];
+            let result = crate::hook::run(&self.path, &arguments, self.timeout).await;
             if let Err(error) = &result {
                 tracing::warn!(%address, error, "the address hook has failed");
             }
