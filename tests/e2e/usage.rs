@@ -90,6 +90,9 @@ fn figures_are_right(operator: &Operator<'_>) -> Result<()> {
     reaches(manager, ["Nodes", "n3", "Memory"], 620 * MIB, 1024 * MIB)?;
     reaches(manager, ["Nodes", "n1", "Memory"], 20 * MIB, 500 * MIB)?;
     reaches(manager, ["Tasks", "busy.1", "Cpu"], 30_000_000, 70_000_000)?;
+    let large = entry(manager, "Tasks", "large.1")?;
+    let has_details = large["Pids"].as_u64() >= Some(3) && large["NetworkSent"].is_u64();
+    ensure!(has_details, "the node was not asked for details: {large}");
     reaches(manager, ["Nodes", "n2", "OomKills"], 1, 1)?;
     reaches(manager, ["Services", "greedy", "OomKills"], 1, 1)?;
     operator.says("orchctl node usage", &["MEM USAGE", "/ 1GiB", "large (60"])?;

@@ -41,6 +41,7 @@ use orchd_node::loops::Statuses;
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::{Driver, Port};
+use orchd_node::usage::Details;
 use orchd_node::volumes::Volumes;
 use orchd_trust::pki::PkiError;
 use orchd_trust::pki::credentials::Credentials;
@@ -295,6 +296,7 @@ pub struct Daemon {
     networks: watch::Receiver<Arc<Vec<Arc<Network>>>>,
     plane: watch::Receiver<Option<NetPlane>>,
     volumes: watch::Receiver<Option<Volumes>>,
+    details: watch::Receiver<Option<Details>>,
     loops: watch::Receiver<Statuses>,
     driver: Driver,
     call_backs: broadcast::Sender<CallBack>,
@@ -311,6 +313,7 @@ impl Daemon {
             networks: watch::channel(Arc::default()).1,
             plane: watch::channel(None).1,
             volumes: watch::channel(None).1,
+            details: watch::channel(None).1,
             loops: watch::channel(Statuses::new()).1,
             driver: Driver::default(),
             call_backs: broadcast::Sender::new(1),
@@ -333,6 +336,7 @@ impl Daemon {
         let (networks_tx, networks) = watch::channel(Arc::default());
         let (plane_tx, plane) = watch::channel(None);
         let (volumes_tx, volumes) = watch::channel(None);
+        let (details_tx, details) = watch::channel(None);
         let (loops_tx, loops) = watch::channel(Statuses::new());
         let (failures, failed) = mpsc::channel(8);
         let call_backs = broadcast::Sender::new(CALL_BACKS);
@@ -346,6 +350,7 @@ impl Daemon {
             driver: driver.clone(),
             plane: plane_tx,
             volumes: volumes_tx,
+            details: details_tx,
             loops: loops_tx,
             call_backs: call_backs.clone(),
             failures,
@@ -360,6 +365,7 @@ impl Daemon {
                 networks,
                 plane,
                 volumes,
+                details,
                 loops,
                 driver,
                 call_backs,
@@ -397,6 +403,11 @@ impl Daemon {
     /// This host's tracked volumes, while it is a member whose agent runs.
     pub fn volumes(&self) -> Option<Volumes> {
         self.volumes.borrow().clone()
+    }
+
+    /// Reads the details of this node's tasks, while its agent runs.
+    pub fn task_details(&self) -> Option<Details> {
+        self.details.borrow().clone()
     }
 
     /// The statuses of the agent's loops; none while no agent runs.

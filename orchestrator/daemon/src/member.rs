@@ -274,6 +274,7 @@ impl Running {
             driver: self.context.driver.clone(),
             plane: self.context.plane.clone(),
             volumes: self.context.volumes.clone(),
+            details: self.context.details.clone(),
             loops: self.context.loops.clone(),
             call_backs: self.context.call_backs.clone(),
             seal: seal.clone(),

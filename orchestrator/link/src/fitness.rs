@@ -21,11 +21,14 @@ impl ManagerClient {
         send(client.report_fitness(ReportFitnessRequest { report })).await
     }
 
-    /// Reports the use of CPU and memory.
-    pub async fn report_usage(&self, sample: &NodeSample) -> Result<(), RpcError> {
+    /// Reports the use of CPU and memory. Returns whether samples must include the tasks' details,
+    /// for managers that do not ask for them.
+    pub async fn report_usage(&self, sample: &NodeSample) -> Result<bool, RpcError> {
         let sample = wire::encode(sample)?;
         let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
-        send(client.report_usage(ReportUsageRequest { sample })).await
+        let call = client.report_usage(ReportUsageRequest { sample });
+        let response = in_time(async { Ok(call.await?) }).await?;
+        Ok(!response.into_inner().details_on_demand)
     }
 
     /// Reports the clients of sleep groups.

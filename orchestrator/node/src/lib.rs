@@ -8,7 +8,7 @@
 //! | [`volumes`] | tracked volumes: their checks, moves, backups and restores |
 //! | [`restic`] | runs restic, for backups of volumes and of the cluster |
 //! | [`failed_logs`] | the last lines of failed tasks |
-//! | `usage` | measures CPU and memory of the node and its tasks |
+//! | [`usage`] | measures CPU and memory of the node and its tasks |
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
 //! | [`netplane`] | the owner of the data plane |
@@ -40,7 +40,7 @@ pub mod plugin;
 mod priority;
 pub mod sockets;
 pub mod templates;
-mod usage;
+pub mod usage;
 pub mod volumes;
 
 pub use volumes::restic;

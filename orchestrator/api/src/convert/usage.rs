@@ -7,7 +7,7 @@ use orch_core::agent::container_name;
 use orch_core::control::task_name;
 use orch_core::objects::{Level, Node, Service, Task};
 use orch_core::task_state::TaskState;
-use orch_core::usage::{Demand, Fit, Usage};
+use orch_core::usage::{Demand, Fit, TaskDetails, Usage};
 
 use orch_core::objects::token::Scope;
 
@@ -101,11 +101,12 @@ fn service(usage: &Usage, service: &Service) -> orch::ServiceUsage {
 }
 
 /// A task that [`is_running`].
-pub fn task(usage: &Usage, task: &Task) -> orch::TaskUsage {
-    let (state, sample) = (
-        usage.state(),
-        usage.of_task(task).copied().unwrap_or_default(),
-    );
+pub fn task(usage: &Usage, task: &Task, details: Option<&TaskDetails>) -> orch::TaskUsage {
+    let state = usage.state();
+    let mut sample = usage.of_task(task).copied().unwrap_or_default();
+    if let Some(details) = details {
+        sample.add_details(details);
+    }
     let node = task.node.as_ref().and_then(|id| state.node(id));
     let service = task.service().and_then(|id| state.service(id));
     let of_node = node.and_then(|node| given(unsigned(usage.memory(node).total)));

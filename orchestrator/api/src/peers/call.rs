@@ -1,5 +1,6 @@
 //! A manager's requests to the routes that nodes serve for managers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,6 +109,25 @@ pub async fn all<T: DeserializeOwned>(
         }
     });
     responses.buffered(PARALLEL_REQUESTS).collect().await
+}
+
+/// The responses to `GET path` that arrive within `timeout`, which is for all nodes together.
+pub async fn gather<T: DeserializeOwned>(
+    manager: &Control,
+    nodes: Vec<NodeId>,
+    path: &'static str,
+    timeout: Duration,
+) -> BTreeMap<NodeId, T> {
+    let requests = stream::iter(nodes).map(|node| {
+        let manager = manager.clone();
+        async move {
+            let response = json(&manager, &node, Method::GET, path).await.ok()?;
+            Some((node, response))
+        }
+    });
+    let responses = requests.buffer_unordered(PARALLEL_REQUESTS);
+    let responses = responses.take_until(tokio::time::sleep(timeout));
+    responses.filter_map(std::future::ready).collect().await
 }
 
 async fn decode<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {

@@ -15,6 +15,7 @@ use orch_core::dispatch::{Acknowledged, Acknowledgement, Claimant, TaskReport};
 use orch_core::elements::{Elements, Unreadable};
 use orch_core::fitness;
 use orch_core::ids::NetworkId;
+use orch_core::level::Level;
 use orch_core::network::Family;
 use orch_core::objects::HostRanges;
 use orch_core::objects::node::{HostIdentity, NodeDescription, TakenPort, TlsInfo};
@@ -144,7 +145,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let sample = wire::decode_request("usage sample", &request.into_inner().sample)?;
         let measured = SessionEvent::Measured { node, sample };
         self.manager.session(measured).await;
-        Ok(Response::new(ReportUsageResponse {}))
+        let details_on_demand = self.manager.state().level() >= Level::FIFTH;
+        Ok(Response::new(ReportUsageResponse { details_on_demand }))
     }
 
     async fn report_activity(

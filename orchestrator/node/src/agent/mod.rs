@@ -97,6 +97,8 @@ pub struct AgentContext {
     pub plane: watch::Sender<Option<NetPlane>>,
     /// Gets the tracked volumes while the agent runs.
     pub volumes: watch::Sender<Option<Volumes>>,
+    /// Gets the reader of the tasks' details while the agent runs.
+    pub details: watch::Sender<Option<usage::Details>>,
     /// Gets the managers' requests for connections to this node.
     pub call_backs: broadcast::Sender<CallBack>,
     /// Gets the statuses of the loops while the agent runs.
@@ -133,6 +135,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let desired = Desired::new(plane.clone(), last_network, ledger.published());
     let (assignment, assigned) = watch::channel(last.map(Arc::new));
     context.plane.send_replace(Some(plane.clone()));
+    let details = usage::Details(assigned.clone());
+    context.details.send_replace(Some(details));
     let engine = Engine::new(&options.engine_socket);
     let node = Arc::new(plugin::Node::new(
         assigned.clone(),
@@ -180,6 +184,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     context.driver.unplug();
     context.plane.send_replace(None);
     context.volumes.send_replace(None);
+    context.details.send_replace(None);
     loops.shutdown().await;
     swarm::part(&plane, &ledger).await;
     plane.close().await;

@@ -1,6 +1,9 @@
 //! Reads the files of cgroups, version 1 and 2. A file that is missing gives `None`.
 
-use std::fs;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use orch_core::usage::Transferred;
@@ -59,6 +62,7 @@ impl Hierarchies {
             blkio: v1("blkio"),
             pids: v1("pids"),
             unified: directory(None),
+            open: RefCell::default(),
         }
     }
 }
@@ -78,7 +82,7 @@ pub(super) fn path_in(cgroups: &str) -> Option<&Path> {
 }
 
 /// The directories of a cgroup: one for each controller of version 1, and that of version 2.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Cgroup {
     memory: Option<PathBuf>,
     cpu: Option<PathBuf>,
@@ -86,6 +90,8 @@ pub(super) struct Cgroup {
     blkio: Option<PathBuf>,
     pids: Option<PathBuf>,
     unified: Option<PathBuf>,
+    /// The files that were read, by name. Opening one costs more than reading it.
+    open: RefCell<BTreeMap<String, File>>,
 }
 
 impl Cgroup {
@@ -95,23 +101,23 @@ impl Cgroup {
             Some(_) => (&self.memory, "memory.usage_in_bytes", "total_inactive_file"),
             None => (&self.unified, "memory.current", "inactive_file"),
         };
-        let used = number(&read(directory, usage)?)?;
-        Some(used.saturating_sub(field(&read(directory, "memory.stat")?, cache)?))
+        let used = number(&self.read(directory, usage)?)?;
+        Some(used.saturating_sub(field(&self.read(directory, "memory.stat")?, cache)?))
     }
 
     /// Its own limit in bytes. Version 1 has a huge number for "none".
     pub(super) fn memory_limit(&self) -> Option<u64> {
         number(&match &self.memory {
-            Some(_) => read(&self.memory, "memory.limit_in_bytes")?,
-            None => read(&self.unified, "memory.max")?,
+            Some(_) => self.read(&self.memory, "memory.limit_in_bytes")?,
+            None => self.read(&self.unified, "memory.max")?,
         })
     }
 
     /// Processes that the OOM killer has ended.
     pub(super) fn oom_kills(&self) -> Option<u64> {
         let text = match &self.memory {
-            Some(_) => read(&self.memory, "memory.oom_control")?,
-            None => read(&self.unified, "memory.events")?,
+            Some(_) => self.read(&self.memory, "memory.oom_control")?,
+            None => self.read(&self.unified, "memory.events")?,
         };
         field(&text, "oom_kill")
     }
@@ -124,8 +130,8 @@ impl Cgroup {
     /// Nanoseconds of CPU time.
     pub(super) fn cpu_time(&self) -> Option<u64> {
         match &self.cpuacct {
-            Some(_) => number(&read(&self.cpuacct, "cpuacct.usage")?),
-            None => field(&read(&self.unified, "cpu.stat")?, "usage_usec")?.checked_mul(1000),
+            Some(_) => number(&self.read(&self.cpuacct, "cpuacct.usage")?),
+            None => field(&self.read(&self.unified, "cpu.stat")?, "usage_usec")?.checked_mul(1000),
         }
     }
 
@@ -133,11 +139,11 @@ impl Cgroup {
     pub(super) fn cpu_limit(&self) -> Option<u64> {
         let (quota, period) = match &self.cpu {
             Some(_) => (
-                number(&read(&self.cpu, "cpu.cfs_quota_us")?)?,
-                number(&read(&self.cpu, "cpu.cfs_period_us")?)?,
+                number(&self.read(&self.cpu, "cpu.cfs_quota_us")?)?,
+                number(&self.read(&self.cpu, "cpu.cfs_period_us")?)?,
             ),
             None => {
-                let text = read(&self.unified, "cpu.max")?;
+                let text = self.read(&self.unified, "cpu.max")?;
                 let (quota, period) = text.split_once(' ')?;
                 (number(quota)?, number(period)?)
             }
@@ -149,10 +155,13 @@ impl Cgroup {
     pub(super) fn disk(&self) -> Option<Transferred> {
         let (text, [read_key, write_key]) = match &self.blkio {
             Some(_) => (
-                read(&self.blkio, "blkio.throttle.io_service_bytes_recursive")?,
+                self.read(&self.blkio, "blkio.throttle.io_service_bytes_recursive")?,
                 [" Read ", " Write "],
             ),
-            None => (read(&self.unified, "io.stat")?, [" rbytes=", " wbytes="]),
+            None => (
+                self.read(&self.unified, "io.stat")?,
+                [" rbytes=", " wbytes="],
+            ),
         };
         let sum = |key: &str| {
             let values = text.split(key).skip(1);
@@ -167,7 +176,7 @@ impl Cgroup {
 
     /// Processes and threads.
     pub(super) fn pids(&self) -> Option<u64> {
-        number(&read(
+        number(&self.read(
             &self.pids.clone().or_else(|| self.unified.clone()),
             "pids.current",
         )?)
@@ -175,12 +184,29 @@ impl Cgroup {
 
     /// The pressure on `cpu`, `memory` or `io`. Only version 2 has it.
     pub(super) fn pressure(&self, resource: &str) -> Option<u32> {
-        pressure(&read(&self.unified, &format!("{resource}.pressure"))?)
+        pressure(&self.read(&self.unified, &format!("{resource}.pressure"))?)
+    }
+
+    fn read(&self, directory: &Option<PathBuf>, name: &str) -> Option<String> {
+        let mut open = self.open.borrow_mut();
+        if !open.contains_key(name) {
+            let file = File::open(directory.as_ref()?.join(name)).ok()?;
+            open.insert(name.to_owned(), file);
+        }
+        read_from_start(open.get(name)?)
     }
 }
 
-fn read(directory: &Option<PathBuf>, file: &str) -> Option<String> {
-    fs::read_to_string(directory.as_ref()?.join(file)).ok()
+/// The kernel writes the content anew for each read at offset 0, and fails once the cgroup is gone.
+fn read_from_start(file: &File) -> Option<String> {
+    let (mut content, mut buffer) = (Vec::new(), [0; 4096]);
+    loop {
+        let count = file.read_at(&mut buffer, content.len() as u64).ok()?;
+        content.extend(&buffer[..count]);
+        if count < buffer.len() {
+            return String::from_utf8(content).ok();
+        }
+    }
 }
 
 /// `None` also for `max` and `-1`, which mean "no limit".

@@ -4,17 +4,21 @@
 //! container, and would stop when the engine hangs.
 
 mod cgroup;
+mod details;
 mod host;
 mod sampler;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orch_core::dispatch::Assignment;
+use orch_core::ids::TaskId;
 use orch_core::objects::node::NodeDescription;
+use orch_core::usage::TaskDetails;
 use orchd_link::ManagerClient;
 use tokio::sync::watch;
 
@@ -32,7 +36,8 @@ pub(crate) async fn report(
     client: ManagerClient,
 ) {
     let (mut sampler, mut sample) = (Sampler::new(Path::new(PROC)), None);
-    let mut connections = client.connections();
+    let (mut connections, mut needs_details) = (client.connections(), true);
+    let details = Details(assigned.clone());
     loop {
         // A new leader needs samples at once: it may have to replace the old one's tasks.
         let is_new_session = tokio::select! {
@@ -54,11 +59,32 @@ pub(crate) async fn report(
         } else if !is_new_session {
             continue;
         }
-        if let Some(sample) = &sample
-            && let Err(error) = client.report_usage(sample).await
-        {
-            tracing::debug!(%error, "cannot report this node's usage");
+        let Some(sample) = &mut sample else { continue };
+        if needs_details {
+            for (id, details) in details.read().await {
+                sample
+                    .tasks
+                    .entry(id)
+                    .and_modify(|task| task.add_details(&details));
+            }
         }
+        match client.report_usage(sample).await {
+            Ok(needed) => needs_details = needed,
+            Err(error) => tracing::debug!(%error, "cannot report this node's usage"),
+        }
+    }
+}
+
+/// Reads the disk, network and process figures of this node's tasks.
+#[derive(Debug, Clone)]
+pub struct Details(pub(crate) watch::Receiver<Option<Arc<Assignment>>>);
+
+impl Details {
+    /// Their current values.
+    pub async fn read(&self) -> BTreeMap<TaskId, TaskDetails> {
+        let assignment = self.0.borrow().clone().unwrap_or_default();
+        let read = move || details::read(Path::new(PROC), &assignment.tasks);
+        tokio::task::spawn_blocking(read).await.unwrap_or_default()
     }
 }
 

@@ -128,7 +128,7 @@ impl Sampler {
                 sample: TaskSample::default(),
             });
             if is_complete || running.is_young(now) {
-                running.read(&self.host, task, now);
+                running.read(now);
             }
             self.running.insert(task.id.clone(), running);
         }
@@ -158,27 +158,22 @@ impl Running {
         now - self.first_seen < WARM_UP
     }
 
-    fn read(&mut self, host: &Host, task: &Task, now: Instant) {
+    fn read(&mut self, now: Instant) {
         let Some(cgroup) = &self.cgroup else {
             return;
         };
-        let cpu_time = cgroup.cpu_time();
-        // Without a cgroup, the process ID may be another program's by now.
-        let has_network = cpu_time.is_some() && !task.spec.is_on_host();
         self.sample = TaskSample {
-            cpu: self.cpu.next(cpu_time, now),
+            cpu: self.cpu.next(cgroup.cpu_time(), now),
             memory: cgroup.working_set(),
             memory_pressure: cgroup.pressure("memory"),
             oom_kills: cgroup.oom_kills(),
-            disk: cgroup.disk(),
-            network: has_network.then(|| host.network(self.pid)).flatten(),
-            pids: cgroup.pids(),
+            ..TaskSample::default()
         };
     }
 }
 
 /// The ID and the process of a task's container, while it runs.
-fn process_of(task: &Task) -> Option<(&str, i64)> {
+pub(super) fn process_of(task: &Task) -> Option<(&str, i64)> {
     let container = task.status.container.as_ref()?;
     (task.occupies_node() && container.pid > 0).then_some((&container.id, container.pid))
 }

@@ -107,10 +107,13 @@ fn cgroup_v2_gives_all_figures_and_the_limit_of_orchd_is_not_the_nodes() {
         ),
         (&file("pids.current"), "3\n"),
     ]);
-    let (node, task) = machine.sample(&[
+    let tasks = [task()];
+    let (node, mut task) = machine.sample(&[
         (&file("cpu.stat"), "usage_usec 2000000\n"),
         ("stat", "cpu  210 0 110 5000 500 0 0 0\ncpu0 1\ncpu1 1\n"),
     ]);
+    assert_eq!((task.disk, task.network, task.pids), (None, None, None));
+    task.add_details(&super::details::read(machine.0.path(), &tasks)[&tasks[0].id]);
     let transferred = |input, output| Some(Transferred { input, output });
     let expected = TaskSample {
         cpu: Some(500_000_000),

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use futures_util::{StreamExt as _, stream};
-use http::Method;
 use orch_api_types::orch::{EjectedTask, Ejections};
 use orch_api_types::text::short_list;
 use orch_core::control::{failing_canary_ports, task_name};
@@ -32,7 +30,6 @@ pub const PATH: &str = "/orch/ejections";
 const MAX_EJECTIONS: usize = 500;
 /// For all nodes together. `why` is needed most when some of them hang.
 const TIMEOUT: Duration = Duration::from_secs(2);
-const PARALLEL_REQUESTS: usize = 64;
 
 /// A task's TCP port that one node avoids.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -134,21 +131,11 @@ pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Repor
         .map(|node| node.id.clone())
         .collect();
     let asked = nodes.len();
-    let responses = stream::iter(nodes)
-        .map(|node| fetch(manager.clone(), node))
-        .buffer_unordered(PARALLEL_REQUESTS)
-        .take_until(tokio::time::sleep(TIMEOUT));
-    let responses: Vec<_> = responses.collect().await;
-    let by_node: BTreeMap<_, _> = responses.into_iter().flatten().collect();
+    let by_node = call::gather(manager, nodes, PATH, TIMEOUT).await;
     Reports {
         missing_nodes: asked - by_node.len(),
         by_node,
     }
-}
-
-async fn fetch(manager: Control, node: NodeId) -> Result<(NodeId, Vec<Ejection>), ApiError> {
-    let report = call::json(&manager, &node, Method::GET, PATH).await?;
-    Ok((node, report))
 }
 
 /// Those of `tasks` that are serving and appear in the nodes' reports, by slot.

@@ -15,7 +15,9 @@ use imbl::OrdMap;
 pub use demand::Demand;
 pub(crate) use demand::is_warm;
 pub use memory::{Fit, NodeMemory};
-pub use sample::{Fill, NodeSample, PERIOD, Pressure, Report, TaskSample, Transferred, WARM_UP};
+pub use sample::{
+    Fill, NodeSample, PERIOD, Pressure, Report, TaskDetails, TaskSample, Transferred, WARM_UP,
+};
 
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::{Node, ServiceStats, SlotId, Task};

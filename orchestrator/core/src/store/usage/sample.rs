@@ -74,6 +74,25 @@ pub struct TaskSample {
     pub memory_pressure: Option<u32>,
     /// Its processes that the OOM killer has ended.
     pub oom_kills: Option<u64>,
+    /// As in [`TaskDetails`]. From feature level 5, samples lack this and the next two.
+    pub disk: Option<Transferred>,
+    /// As in [`TaskDetails`].
+    pub network: Option<Transferred>,
+    /// As in [`TaskDetails`].
+    pub pids: Option<u64>,
+}
+
+impl TaskSample {
+    /// Adds figures that were read separately.
+    pub fn add_details(&mut self, details: &TaskDetails) {
+        (self.disk, self.network, self.pids) = (details.disk, details.network, details.pids);
+    }
+}
+
+/// The figures of a task that no decision depends on. Nodes read them on demand.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskDetails {
     /// Disk I/O.
     pub disk: Option<Transferred>,
     /// Network I/O.
