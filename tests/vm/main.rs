@@ -11,6 +11,7 @@
 mod capture;
 mod encryption;
 mod first_cluster;
+mod full_node;
 mod moving;
 #[path = "../e2e/guide/page.rs"]
 mod page;
