@@ -15,7 +15,7 @@
 //! | [`dns`] | DNS questions that the data plane does not answer |
 //! | `challenge` | ACME challenges that the HTTP proxy passes on |
 //! | [`doctor`] | whether tasks reach what they need |
-//! | [`loops`], [`panics`] | the driver of the background loops, and what a panic fails |
+//! | [`loops`], [`tick`], [`panics`] | background loops, their timing, and what a panic fails |
 //! | [`options`] | the daemon's command line |
 
 pub mod agent;
@@ -40,6 +40,7 @@ pub mod plugin;
 mod priority;
 pub mod sockets;
 pub mod templates;
+pub mod tick;
 pub mod usage;
 pub mod volumes;
 

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::panics;
+use crate::{panics, tick};
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A loop has recovered when it has not panicked for this long.
@@ -95,7 +95,7 @@ struct Timed<P>(P);
 impl<P: Periodic> Loop for Timed<P> {
     async fn run(&mut self) {
         loop {
-            drop(tokio::time::timeout(P::PERIOD, self.0.woken()).await);
+            drop(tokio::time::timeout_at(tick::next(P::PERIOD), self.0.woken()).await);
             self.0.round().await;
         }
     }
@@ -158,7 +158,7 @@ impl Loops {
         self.start(name, Stateless(handles, run));
     }
 
-    /// Starts a periodic loop. Its first round is after one period, or when it is woken.
+    /// Starts a periodic loop. Its first round is within one period, or when it is woken.
     pub fn repeat<P: Periodic>(&mut self, name: &'static str, state: P) {
         self.start(name, Timed(state));
         self.statuses

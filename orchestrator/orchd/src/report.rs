@@ -50,7 +50,7 @@ async fn measure(folder: PathBuf, shortage: watch::Sender<Option<String>>) {
         if *shortage.borrow() != found {
             shortage.send_replace(found);
         }
-        tokio::time::sleep(DISK_PAUSE).await;
+        orchd_node::tick::wait(DISK_PAUSE).await;
     }
 }
 

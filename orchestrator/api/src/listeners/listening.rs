@@ -181,7 +181,7 @@ impl Endpoint {
             tracing::info!(option = self.option, address = self.address, "listening");
             let reserved = async {
                 while self.reserved_in().await.is_none() {
-                    tokio::time::sleep(PAUSE).await;
+                    orchd_node::tick::wait(PAUSE).await;
                 }
             };
             tokio::select! {

@@ -92,7 +92,7 @@ impl Loop for Keeper {
                     Ok(()) => in_step = self.reconcile().await,
                     Err(_) => return,
                 },
-                () = tokio::time::sleep(pause) => in_step = self.reconcile().await,
+                () = crate::tick::wait(pause) => in_step = self.reconcile().await,
             }
         }
     }

@@ -56,7 +56,7 @@ impl Periodic for Ports {
                 Err(error) => tracing::debug!(%error, "taken ports are not reported yet"),
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        crate::tick::wait(PAUSE).await;
     }
 
     async fn woken(&mut self) {

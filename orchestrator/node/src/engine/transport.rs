@@ -40,6 +40,11 @@ pub(super) async fn send(
     let known = answer.headers().get("api-version");
     let known = known.and_then(|version| version.to_str().ok());
     *request.uri_mut() = in_version(request.uri(), known)?;
+    // A ping, `/VERSION/_ping`, has its response already.
+    let path = request.uri().path();
+    if path.split('/').skip(2).eq(["_ping"]) {
+        return Ok(answer);
+    }
     request.headers_mut().insert(HOST, host);
     engine.ready().await?;
     let route = route(request.uri().path());

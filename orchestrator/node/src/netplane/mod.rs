@@ -350,9 +350,9 @@ struct Owner {
     ask_at: Option<Instant>,
 }
 
-/// Ticks for the first time after a period.
+/// Ticks with the daemon's other periodic work.
 fn every(period: Duration) -> Interval {
-    let mut interval = tokio::time::interval_at(Instant::now() + period, period);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut interval = tokio::time::interval_at(crate::tick::next(period), period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }

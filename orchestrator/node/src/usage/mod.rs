@@ -41,7 +41,7 @@ pub(crate) async fn report(
     loop {
         // A new leader needs samples at once: it may have to replace the old one's tasks.
         let is_new_session = tokio::select! {
-            () = tokio::time::sleep(TICK) => false,
+            () = crate::tick::wait(TICK) => false,
             Ok(()) = connections.changed() => true,
         };
         let (assignment, now) = (

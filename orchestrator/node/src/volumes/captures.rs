@@ -163,7 +163,7 @@ impl Volumes {
             (assignment.volumes.values()).any(|volume| volume.backups.plan.is_some())
         };
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            crate::tick::wait(CHECK_INTERVAL).await;
             let assignment = self.assignment();
             let is_idle = !has_schedule(&assignment);
             self.release_captures(move |name, capture| {

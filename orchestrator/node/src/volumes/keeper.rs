@@ -55,7 +55,9 @@ impl Volumes {
     /// Returns whether a record has changed within `limit`.
     pub(super) async fn next_change(&self, known: &Assignment, limit: Duration) -> bool {
         let changed = self.until(|next| next.volumes != known.volumes);
-        tokio::time::timeout(limit, changed).await.is_ok()
+        tokio::time::timeout_at(crate::tick::next(limit), changed)
+            .await
+            .is_ok()
     }
 
     /// Returns the time until the next check.

@@ -100,7 +100,10 @@ impl Check {
 
     /// Waits until the next probe is due.
     pub(super) async fn pause(&self) {
-        tokio::time::sleep(if self.age.is_zero() { PERIOD } else { STEP }).await;
+        match self.age.is_zero() {
+            true => crate::tick::wait(PERIOD).await,
+            false => tokio::time::sleep(STEP).await,
+        }
     }
 
     fn suspect(&self, cause: String, timeout: Duration) {

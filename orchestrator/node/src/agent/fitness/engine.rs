@@ -37,7 +37,7 @@ pub(super) async fn watch(
         {
             due = Instant::now();
         } else if due <= Instant::now() && describe.run(CAUSE, describing).await {
-            due = Instant::now() + INFO_PERIOD;
+            due = crate::tick::next(INFO_PERIOD);
         }
         ping.pause().await;
     }

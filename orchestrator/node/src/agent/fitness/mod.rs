@@ -155,6 +155,14 @@ impl Periodic for Report {
             .send("this node's fitness", report, send)
             .await;
     }
+
+    /// [`Summary`] has the same tick, so its result could otherwise wait for a whole step.
+    async fn woken(&mut self) {
+        let [host, ..] = &mut self.statuses;
+        if host.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
 }
 
 /// Tells the leader that [`Report`] keeps panicking, which that cannot do itself.
