@@ -279,7 +279,8 @@ impl SessionReceiver {
         }
         let message = std::mem::take(&mut self.coming);
         let nonsense = |e: rmp_serde::decode::Error| SessionError::Nonsense(e.to_string());
-        let mut content = rmp_serde::Deserializer::from_read_ref(&message);
+        // A slice, as everywhere else: another type of input would compile all decoders again.
+        let mut content = rmp_serde::Deserializer::from_read_ref(message.as_slice());
         let head = Head::deserialize(&mut content).map_err(nonsense)?;
         if head.builds_on == 0 {
             let baseline = std::mem::take(&mut self.baseline);
