@@ -3,20 +3,22 @@
 #[path = "../../ebpf/sources.rs"]
 mod sources;
 
-use std::env;
 use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 /// Names a prebuilt object instead of the ones that `cargo xtask build-ebpf` makes.
 const OVERRIDE: &str = "ORCH_BPF_OBJECT";
 const TARGET: &str = "CARGO_TARGET_DIR";
 
-fn main() {
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed={OVERRIDE}");
     println!("cargo::rerun-if-env-changed={TARGET}");
     let object = env::var_os(OVERRIDE).map_or_else(find, PathBuf::from);
     if object.is_file() {
         watch(&object);
-        println!("cargo::rustc-env={OVERRIDE}={}", object.display());
+        let embedded = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("orch-bpf.o");
+        fs::write(&embedded, without_line_info(fs::read(&object)?))?;
+        println!("cargo::rustc-env={OVERRIDE}={}", embedded.display());
     } else {
         println!(
             "cargo::error=there are no BPF programs at {}: run `cargo xtask build-ebpf`, or set \
@@ -24,6 +26,21 @@ fn main() {
             object.display()
         );
     }
+    Ok(())
+}
+
+/// aya copies all line information for each function, which takes tens of megabytes. It only adds
+/// source lines to the verifier's log, and `cargo xtask test bpf` loads the original object.
+fn without_line_info(mut object: Vec<u8>) -> Vec<u8> {
+    // Magic, version, flags and length of `btf_ext_header`, and the place of its `line_info_len`.
+    // See Documentation/bpf/btf.rst of Linux.
+    const HEADER: [u8; 8] = [0x9f, 0xeb, 1, 0, 32, 0, 0, 0];
+    const LINE_INFO_LEN: std::ops::Range<usize> = 20..24;
+    let mut windows = object.windows(HEADER.len());
+    if let Some(start) = windows.position(|bytes| bytes == HEADER) {
+        object[start..][LINE_INFO_LEN].fill(0);
+    }
+    object
 }
 
 /// The object that was built here, or the prebuilt one: the one that matches the current sources.

@@ -161,6 +161,8 @@ impl Programs {
             loader.map_max_entries(name, map.max_entries());
         }
         let mut ebpf = loader.default_map_pin_directory(pins.maps()).load(OBJECT)?;
+        // It holds the kernel's types, which the allocator can return while the verifier works.
+        drop(loader);
         load_all(&mut ebpf, |name| !DeviceProgram::is_rare(name))
             .into_values()
             .collect::<Result<(), _>>()?;
@@ -282,6 +284,7 @@ pub(crate) type Verdict = Result<(), Error>;
 pub(crate) fn verify(dir: &Path) -> Result<BTreeMap<String, Verdict>, Error> {
     let mut loader = EbpfLoader::new();
     let mut ebpf = loader.default_map_pin_directory(dir).load(OBJECT)?;
+    drop(loader);
     Ok(load_all(&mut ebpf, |_| true))
 }
 
@@ -379,6 +382,14 @@ fn wrong_type(name: &'static str) -> impl Fn(ProgramError) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn embedded_object_has_function_types_but_no_line_information() {
+        for function in parse().unwrap().functions.values() {
+            assert_eq!(function.func_info.func_info.len(), 1, "{}", function.name);
+            assert!(function.line_info.line_info.is_empty(), "{}", function.name);
+        }
+    }
 
     const OF_DEVICES: [DeviceProgram; 11] = [
         DeviceProgram::Task,
