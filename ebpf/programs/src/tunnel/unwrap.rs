@@ -11,7 +11,9 @@ use orch_ebpf_common::headers::{
     ETHERTYPE_IPV4, ETHERTYPE_IPV6, EthernetHeader, Ipv4Header, Part, TunnelHeaders, UdpHeader,
     VxlanHeader,
 };
-use orch_ebpf_common::{Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Flow, Vni};
+use orch_ebpf_common::{
+    Address, Be16, Config, Delivery, DropReason, Endpoint, EndpointKey, Flow, Vni,
+};
 
 use crate::conntrack::recent::Way;
 use crate::conntrack::{floating, flow, follow, fragment, recent};

@@ -24,9 +24,9 @@ pub struct SharedFlags {
     #[arg(long, value_name = "MODE")]
     pub endpoint_mode: Option<String>,
     /// Endpoint option, stored as service label orch.endpoint.KEY: affinity=client-ip[:SECONDS],
-    /// balance=least-connections|round-robin|hash, prefer=node|node.labels.NAME, local-ingress=true,
-    /// dsr=true, drain=DURATION, retired=DURATION, publish.TARGET/PROTOCOL.address=IP,
-    /// publish.TARGET/PROTOCOL.allow=CIDR,... or .deny=CIDR,...
+    /// balance=least-connections|round-robin|hash, prefer=node|node.labels.NAME,
+    /// local-ingress=true, dsr=true, drain=DURATION, retired=DURATION,
+    /// publish.TARGET/PROTOCOL.address=IP, publish.TARGET/PROTOCOL.allow=CIDR,... or .deny=CIDR,...
     #[arg(long, value_name = "KEY=VALUE")]
     pub endpoint_opt: Vec<LabelEntry>,
     /// Logging driver for service
