@@ -231,21 +231,22 @@ fn find_receiver(packet: &Packet, scratch: &mut Scratch) -> Option<Receiver> {
         return Some(Receiver::Task(task));
     };
     let flow = &scratch.forward;
-    if flow.origin == flow::REPLY && flow.enters_here() {
-        let is_ordinary = proven && is_ordinary_reply(packet, flow);
-        return (is_ordinary && follow::goes_on(packet, scratch, entry, true, None))
-            .then_some(Receiver::Client);
-    }
     let is_of_node = flow::came_through(flow, &scratch.reply_path.node);
-    if flow.delivery != ENDPOINT || !is_of_node || family::changes(packet, flow) {
+    if !is_of_node || family::changes(packet, flow) {
         return None;
     }
     let task = match way {
+        _ if flow.delivery != ENDPOINT => {
+            (proven && is_ordinary_reply(packet, flow)).then_some(&Endpoint::NONE)?
+        }
         Some(way) => &way.endpoint,
         None => attached(flow.vni, &flow.destination)?,
     };
     if !follow::goes_on(packet, scratch, entry, proven, way) {
         return None;
+    }
+    if scratch.forward.delivery != ENDPOINT {
+        return Some(Receiver::Client);
     }
     if way.is_none() {
         recent::remember_flow(packet, vni, task);
@@ -253,13 +254,13 @@ fn find_receiver(packet: &Packet, scratch: &mut Scratch) -> Option<Receiver> {
     Some(Receiver::TaskByFlow(task))
 }
 
-/// Whether a reply to an outside client only has to be translated and sent. A GSO packet would
-/// leave with the mark of a tunnel packet, see [`attached`].
-#[inline(always)]
+/// Whether a packet is a reply to an outside client that only has to be translated and sent. A GSO
+/// packet would leave marked as a tunnel packet, see [`attached`]. Not inlined, to save stack.
+#[inline(never)]
 fn is_ordinary_reply(packet: &Packet, flow: &Flow) -> bool {
     let is_mid_stream = !packet.synchronizes() && !packet.closes();
     let is_whole = packet.skb.gso_size() == 0 && packet.ip.part == Part::Whole;
-    if !is_mid_stream || !is_whole || family::changes(packet, flow) {
+    if flow.origin != flow::REPLY || !flow.enters_here() || !is_mid_stream || !is_whole {
         return false;
     }
     let tag = packet.skb.tag(TunnelHeaders::LEN);
