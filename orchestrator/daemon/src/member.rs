@@ -230,7 +230,7 @@ impl Running {
             local: self.local.subscribe(),
             tick: self.context.options.tick,
             partial_description: agent::describe_orchd(&self.context.options, data_path),
-            saved: agent::saved_assignment(&self.context.options, &membership.node_id, &seal),
+            saved: agent::saved_assignment(&self.context.options, &membership.node_id, seal),
             describe: move || {
                 let (host, trusting) = (Arc::clone(&host), trusting.clone());
                 async move {
