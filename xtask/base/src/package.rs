@@ -26,6 +26,8 @@ use crate::{ebpf, setup, workspace};
 
 /// The version of the workspace.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The daemon's systemd unit, below the workspace's root.
+pub const UNIT: &str = "packaging/systemd/orchd.service";
 
 /// Options of `cargo xtask package`.
 #[derive(Debug, Args)]

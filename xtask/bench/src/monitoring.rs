@@ -87,10 +87,7 @@ fn restart(swarm: &Swarm, serves: bool) -> Result<Process> {
         format!("--metrics-addr={METRICS}"),
         format!("--ui-addr={PAGE}"),
     ];
-    // Without this variable, orchd's allocator keeps up to 20 MB that were freed during the start,
-    // for a time that varies.
-    let frees_at_once = ["MIMALLOC_PURGE_DELAY=0".to_owned()];
-    lab::start_with_variables(host, &frees_at_once, if serves { &options } else { &[] })?;
+    lab::start_with(host, if serves { &options } else { &[] })?;
     swarm.running(host, "running", TASKS, None)?;
     if serves {
         scrape(host)?;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use xtask_base::arch::Arch;
 use xtask_base::cmd::Cmd;
+use xtask_base::package::UNIT;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
@@ -208,6 +209,7 @@ impl Optimised {
             )?;
             let (built, installed) = (source.join("target/release"), source.join("installed"));
             fs::create_dir_all(&installed)?;
+            fs::copy(source.join(UNIT), installed.join("unit"))?;
             for program in Self::PROGRAMS {
                 fs::copy(built.join(program), installed.join(program))?;
             }
@@ -220,8 +222,10 @@ impl Optimised {
         Path::new(CACHE).join(format!("{}.optimised", self.commit))
     }
 
-    /// Mounts the programs over today's on one thin host, for all later starts of its orchd.
+    /// Mounts programs and unit over today's on one thin host, for all later starts of its orchd.
     pub fn install(&self, host: Host) -> Result<()> {
+        let unit = [self.files().join("unit"), workspace::root().join(UNIT)];
+        host.cmd("mount")?.arg("--bind").args(unit).ok()?;
         for program in Self::PROGRAMS {
             let files = [self.files().join(program), workspace::binary(program)];
             host.cmd("mount")?.arg("--bind").args(files).ok()?;

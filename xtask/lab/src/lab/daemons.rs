@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use xtask_base::package::UNIT;
 use xtask_base::wait;
 use xtask_base::workspace;
 
@@ -99,10 +100,17 @@ fn start_orchd(host: Host, variables: &[String], options: &[String]) -> Result<(
     ];
     args.extend_from_slice(options);
     verdicts::give(host)?;
-    let orchd = orchd.to_string_lossy();
-    if variables.is_empty() {
-        return host.start(Daemon::Orchd, &orchd, &args);
-    }
-    let args = [variables, &[orchd.into_owned()], &args].concat();
+    let orchd = [orchd.display().to_string()];
+    let args = [&variables_of_unit(host)?, variables, &orchd, &args].concat();
     host.start(Daemon::Orchd, "env", &args)
+}
+
+/// What systemd would set. A host that runs another commit has that commit's unit at this path.
+fn variables_of_unit(host: Host) -> Result<Vec<String>> {
+    let path = workspace::root().join(UNIT);
+    let unit = std::fs::read_to_string(host.path(&path.to_string_lossy())?)?;
+    let variables = unit
+        .lines()
+        .filter_map(|line| line.strip_prefix("Environment="));
+    Ok(variables.map(str::to_owned).collect())
 }
