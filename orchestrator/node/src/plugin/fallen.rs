@@ -125,7 +125,8 @@ impl Retries {
         known.retain(|id, _| fallen.iter().any(|container| container.id == *id));
         fallen.retain(|container| {
             let retry = known.get(&container.id);
-            retry.is_none_or(|retry| retry.due <= now)
+            // The next round would be too late.
+            retry.is_none_or(|retry| retry.due < now + PAUSE)
         });
         fallen
     }
@@ -177,8 +178,9 @@ mod tests {
             assert!(is_due(now), "attempt {attempt}");
             let is_first = retries.note_failure(&container.id, now);
             assert_eq!(is_first, attempt == 0);
-            assert!(!is_due(now + Duration::from_secs(seconds - 1)));
-            now += Duration::from_secs(seconds);
+            assert!(!is_due(now + Duration::from_secs(seconds) - PAUSE));
+            // The attempt has failed a second after its round's tick.
+            now += Duration::from_secs(seconds - 1);
         }
         assert!(retries.due(Vec::new(), now).is_empty());
         assert!(retries.note_failure(&container.id, now), "it ran since");

@@ -174,7 +174,8 @@ impl Volumes {
                 }
             }
             if began >= due {
-                due = began + MEASURE_INTERVAL.max(began.elapsed() * MEASURE_DUTY);
+                due =
+                    crate::tick::next(MEASURE_INTERVAL).max(began + began.elapsed() * MEASURE_DUTY);
             }
             self.next_change(&assignment, MEASURE_INTERVAL).await;
         }
