@@ -65,20 +65,22 @@ impl Hierarchies {
             open: RefCell::default(),
         }
     }
-}
 
-/// The path of a process's cgroup, from `/proc/PID/cgroup`: that of the memory controller.
-pub(super) fn path_in(cgroups: &str) -> Option<&Path> {
-    let of = |controller: &str| {
-        cgroups.lines().find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            let mut names = controllers.split(',');
-            names
-                .any(|name| name == controller)
-                .then_some(Path::new(path))
-        })
-    };
-    of("memory").or_else(|| of(""))
+    /// The path of a process's cgroup, from `/proc/PID/cgroup`: that of the memory controller. A
+    /// node in a container may see one of version 1 there that it has not mounted.
+    pub(super) fn path_in<'a>(&self, cgroups: &'a str) -> Option<&'a Path> {
+        let of = |controller: &str| {
+            cgroups.lines().find_map(|line| {
+                let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+                let mut names = controllers.split(',');
+                names
+                    .any(|name| name == controller)
+                    .then_some(Path::new(path))
+            })
+        };
+        let is_mounted = |path: &&Path| self.cgroup(path).memory.is_some();
+        of("memory").filter(is_mounted).or_else(|| of(""))
+    }
 }
 
 /// The directories of a cgroup: one for each controller of version 1, and that of version 2.

@@ -25,10 +25,14 @@ impl Host {
     pub(super) fn new(proc: &Path) -> Self {
         let read = |file| fs::read_to_string(proc.join(file)).unwrap_or_default();
         let own = read("self/cgroup");
+        let hierarchies = Hierarchies::parse(&read("self/mountinfo"));
         Self {
             proc: proc.to_owned(),
-            hierarchies: Hierarchies::parse(&read("self/mountinfo")),
-            inner: cgroup::path_in(&own).unwrap_or(Path::new("/")).to_owned(),
+            inner: hierarchies
+                .path_in(&own)
+                .unwrap_or(Path::new("/"))
+                .to_owned(),
+            hierarchies,
         }
     }
 
@@ -43,7 +47,9 @@ impl Host {
             path.file_name()
                 .is_some_and(|name| name.to_string_lossy().contains(id))
         };
-        let path = cgroup::path_in(&cgroups)?
+        let path = self
+            .hierarchies
+            .path_in(&cgroups)?
             .ancestors()
             .filter(has_id)
             .last()?;

@@ -88,7 +88,8 @@ fn fill(used: u64, total: u64) -> Option<Fill> {
 #[test]
 fn cgroup_v2_gives_all_figures_and_the_limit_of_orchd_is_not_the_nodes() {
     let own = "0::/system.slice/orchd.service\n";
-    let of_task = "0::/system.slice/docker-c0ffee.scope/init.scope\n";
+    // The hierarchy of version 1 is not mounted.
+    let of_task = "4:memory:/\n0::/system.slice/docker-c0ffee.scope/init.scope\n";
     let machine = Machine::new(&[("cgroup2", "v2", "nsdelegate")], own, of_task);
     let file = |name: &str| format!("v2/system.slice/docker-c0ffee.scope/{name}");
     machine.write(&[
