@@ -42,17 +42,35 @@ fn busy_and_thrashing_tasks_cause_no_election_and_helpers_get_no_priority() -> R
         "docker ps | grep -cE 'busy\\.1|thrash\\.1' | grep -x 2",
     )?;
     // Each of the two now competes like ten containers, which would take minutes to start.
-    let overload = format!(
-        "echo 1000 | tee {SLICE}/docker-*.scope/cpu.weight; \
-         docker logs -f $(docker ps -qf name=thrash) | head -n 4"
-    );
-    let passes = run(machines, "n1", &overload)?;
-    ensure!(passes.matches("pass").count() == 4, "{passes}");
+    let overload = format!("echo 1000 | tee {SLICE}/docker-*.scope/cpu.weight");
+    run(machines, "n1", &overload)?;
+    // The multi-gen LRU knows no protection until kswapd has run once.
+    wait_for_passes(machines, 1)?;
+    let reclaimed = |unit| counter(machines, "n1", &format!("{unit}/memory.stat"), "pgsteal");
+    let (of_orchd, of_engine) = (reclaimed("orchd.service")?, reclaimed("docker.service")?);
+    wait_for_passes(machines, 3)?;
     let after = run(machines, "n2", history)?;
     ensure!(after == before, "before: {before}after: {after}");
-    let reclaimed = |unit| counter(machines, "n1", &format!("{unit}/memory.stat"), "pgsteal");
-    ensure!(reclaimed("docker.service")? > 0, "memory was not short");
-    ensure!(reclaimed("orchd.service")? == 0, "orchd has lost pages");
+    let of_orchd = reclaimed("orchd.service")? - of_orchd;
+    let of_engine = reclaimed("docker.service")? - of_engine;
+    let bytes = run(
+        machines,
+        "n1",
+        &format!("cat {SLICE}/orchd.service/memory.current"),
+    )?;
+    println!(
+        "  orchd has {} bytes; it lost {of_orchd} pages, the engine {of_engine}",
+        bytes.trim()
+    );
+    ensure!(of_engine > 0, "memory was not short");
+    ensure!(of_orchd == 0, "orchd has lost pages");
+    Ok(())
+}
+
+fn wait_for_passes(machines: &Machines, count: usize) -> Result<()> {
+    let line = format!("docker logs -f $(docker ps -qf name=thrash) | head -n {count}");
+    let passes = run(machines, "n1", &line)?;
+    ensure!(passes.matches("pass").count() == count, "{passes}");
     Ok(())
 }
 
