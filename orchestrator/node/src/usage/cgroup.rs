@@ -199,7 +199,7 @@ impl Cgroup {
     }
 }
 
-/// The kernel writes the content anew for each read at offset 0, and fails once the cgroup is gone.
+/// The kernel regenerates the content for each read at offset 0, and fails once the cgroup is gone.
 fn read_from_start(file: &File) -> Option<String> {
     let (mut content, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
