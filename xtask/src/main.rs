@@ -7,6 +7,7 @@
 )]
 
 mod demo;
+mod journal;
 mod lint;
 mod privileges;
 mod release;

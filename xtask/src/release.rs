@@ -1,11 +1,10 @@
 //! `cargo xtask release`: runs every test suite, then builds the packages of both architectures
 //! and their checksums.
 //!
-//! That takes hours, so each step that passes is recorded with its commit, and the next run skips
-//! it. Nothing is tagged or published.
+//! The next run skips what the [`Journal`] has as passed. Nothing is tagged or published.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
@@ -15,6 +14,7 @@ use xtask_base::package::{self, VERSION};
 use xtask_base::wait::secs;
 use xtask_base::{phase, workspace};
 
+use crate::journal::{Journal, clean_commit};
 use crate::privileges;
 
 /// Arguments of `cargo xtask`. The suites that CI does not run are the likeliest to fail, so they
@@ -34,7 +34,7 @@ const SUITES: [&str; 9] = [
 /// Options of `cargo xtask release`.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Also skip suites that passed at another commit of this version, to continue after a fix
+    /// Also skip tests that passed at another commit of this version, to continue after a fix
     #[arg(long)]
     keep_passed: bool,
 }
@@ -43,16 +43,12 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     privileges::require("release")?;
     let directory = workspace::target().join("package");
-    let journal = Journal {
-        file: directory.join(format!("orchd_{VERSION}.passed")),
-        commit: clean_commit()?,
-        keep_passed: options.keep_passed,
-    };
+    let journal = Journal::open(options.keep_passed)?;
     fs::create_dir_all(&directory)?;
     // Each step is a process of its own, because `test vm` switches the lab to release builds.
     let xtask = |step: &str| {
         println!("release: cargo xtask {step}");
-        let cargo = workspace::cargo().arg("xtask").words(step);
+        let cargo = journal.share_with(workspace::cargo().arg("xtask").words(step));
         phase::timed(step, || cargo.limit(secs(6 * 3600)).through_ok())
             .with_context(|| format!("`{step}` failed; `cargo xtask release` continues there"))?;
         ensure!(
@@ -61,7 +57,12 @@ pub fn run(options: &Options) -> Result<()> {
         );
         Ok(())
     };
-    journal.run_remaining(&SUITES, xtask)?;
+    for suite in SUITES {
+        if !journal.skips(suite) {
+            xtask(suite)?;
+            journal.record(suite)?;
+        }
+    }
     // Packages are never skipped: `package --debug` may have replaced them since.
     let mut files = Vec::new();
     for arch in Arch::value_variants() {
@@ -81,79 +82,14 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn clean_commit() -> Result<String> {
-    let git = |words| Cmd::new("git").words(words).dir(workspace::root()).ok();
-    let changes = git("status --porcelain")?;
-    ensure!(
-        changes.trim().is_empty(),
-        "a release is built from a commit: commit or stash these files\n{changes}"
-    );
-    Ok(git("rev-parse HEAD")?.trim().to_owned())
-}
-
 fn write_checksums(directory: &Path, files: &[String]) -> Result<()> {
     let sums = Cmd::new("sha256sum").args(files).dir(directory).ok()?;
     Ok(fs::write(directory.join("SHA256SUMS"), sums)?)
 }
 
-/// The suites that have passed, as lines of the form `COMMIT SUITE`.
-struct Journal {
-    file: PathBuf,
-    commit: String,
-    keep_passed: bool,
-}
-
-impl Journal {
-    /// Runs the suites that have not passed yet, up to the first failure.
-    fn run_remaining(
-        &self,
-        suites: &[&str],
-        mut run: impl FnMut(&str) -> Result<()>,
-    ) -> Result<()> {
-        let mut text = fs::read_to_string(&self.file).unwrap_or_default();
-        for &suite in suites {
-            let mut passes = text.lines().rev().filter_map(|line| line.split_once(' '));
-            let counts = |commit| self.keep_passed || commit == self.commit;
-            match passes.find(|&(commit, name)| name == suite && counts(commit)) {
-                Some((commit, _)) => println!("release: `{suite}` passed at {commit}"),
-                None => {
-                    run(suite)?;
-                    text += &format!("{} {suite}\n", self.commit);
-                    fs::write(&self.file, &text)?;
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn release_continues_at_the_failed_suite_and_starts_over_for_another_commit() {
-        let directory = tempfile::tempdir().unwrap();
-        let attempt = |commit: &str, keep_passed, failing| {
-            let journal = Journal {
-                file: directory.path().join("passed"),
-                commit: commit.to_owned(),
-                keep_passed,
-            };
-            let mut ran = String::new();
-            let result = journal.run_remaining(&["a", "b", "c"], |suite| {
-                ran += suite;
-                ensure!(Some(suite) != failing);
-                Ok(())
-            });
-            assert_eq!(result.is_err(), failing.is_some());
-            ran
-        };
-        assert_eq!(attempt("first", false, Some("b")), "ab");
-        assert_eq!(attempt("first", false, Some("c")), "bc");
-        assert_eq!(attempt("fix", true, None), "c");
-        assert_eq!(attempt("fix", false, None), "ab");
-    }
 
     #[test]
     fn checksums_reveal_a_changed_package() {

@@ -19,6 +19,7 @@ use xtask_base::wait::secs;
 
 use super::programs::Program;
 use super::tiers::Tier;
+use crate::journal::Journal;
 
 /// Number of scenarios that run at the same time, each with its own lab. Three keep two processors
 /// busy. More would only slow each other down, until Docker's own time limits are exceeded.
@@ -73,6 +74,7 @@ const IN_TURN: Duration = secs(3600);
 
 /// The output of a scenario that has ended, and whether the scenario passed.
 struct Played {
+    name: String,
     held: bool,
     lines: Vec<String>,
 }
@@ -140,17 +142,39 @@ pub fn play_in_turn(
     place: &str,
     mut on_line: impl FnMut(&str),
 ) -> Result<bool> {
+    let journal = Journal::inherited()?;
     let mut held = true;
-    for name in names {
+    for name in &remaining(names.to_vec(), journal.as_ref(), &mut on_line) {
         let status = isolated(program, place)?
             .args(["--exact", name, "--nocapture"])
             .limit(IN_TURN)
             .follow(&mut on_line);
         isolation::clean(place)?;
         interrupt::check()?;
-        held &= status? == 0;
+        if status? != 0 {
+            held = false;
+        } else if let Some(journal) = &journal {
+            journal.record(name)?;
+        }
     }
     Ok(held)
+}
+
+/// Leaves out the scenarios that have already passed in this release, and reports their number.
+fn remaining(
+    mut names: Vec<String>,
+    journal: Option<&Journal>,
+    on_line: &mut impl FnMut(&str),
+) -> Vec<String> {
+    let total = names.len();
+    if let Some(journal) = journal {
+        names.retain(|name| !journal.skips(name));
+    }
+    let skipped = total - names.len();
+    if skipped > 0 {
+        on_line(&format!("test result: {skipped} passed earlier; 0 failed"));
+    }
+    names
 }
 
 /// Runs scenarios, up to `at_once` of them at the same time. Returns how many passed and how many
@@ -161,6 +185,8 @@ fn play_at_once(
     at_once: usize,
     on_line: &mut impl FnMut(&str),
 ) -> Result<[usize; 2]> {
+    let journal = Journal::inherited()?;
+    let names = remaining(names, journal.as_ref(), on_line);
     let waiting = Mutex::new(VecDeque::from(names));
     let next = || {
         let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -184,7 +210,10 @@ fn play_at_once(
         drop(sender);
         let mut sums = [0, 0];
         for played in ended {
-            let Played { held, lines } = played?;
+            let Played { name, held, lines } = played?;
+            if held && let Some(journal) = &journal {
+                journal.record(&name)?;
+            }
             // If the scenario passed, only its name, its time and its report are shown.
             let says = |line: &&String| {
                 let is_summary = line.starts_with("test ") || line.starts_with(REPORT);
@@ -228,7 +257,8 @@ fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
         lines.insert(0, format!("---- {name} stdout ----"));
         lines.push("failures:".to_owned());
     }
-    Ok(Played { held, lines })
+    let name = name.to_owned();
+    Ok(Played { name, held, lines })
 }
 
 /// Moves the logs of a failed scenario's hosts to a folder with the scenario's name, so that the
