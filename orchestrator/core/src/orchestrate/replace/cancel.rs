@@ -22,7 +22,7 @@ pub(super) fn needless(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
 }
 
 /// The failovers of a task whose node has recovered.
-fn after_recovery(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
+pub(super) fn after_recovery(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
     let is_idle = |task: &Task| {
         task.reason() == Some(Reason::Failover)
             && task.desired != DesiredState::Running

@@ -45,6 +45,20 @@ pub(super) fn decide(
         carry_out(tx, pass.service, id, slot, request);
     }
     handover::stop_replaced(tx, pass, slot);
+    let created = take_turn(tx, pass, id, slot, turn);
+    // Again, for a failover that was about to start, and has only just been stopped.
+    cancel::after_recovery(tx, pass, slot);
+    created
+}
+
+/// Carries out the wish of a module that paces itself, unless another one outranks it.
+fn take_turn(
+    tx: &mut Tx<'_>,
+    pass: &mut Pass<'_>,
+    id: &SlotId,
+    slot: &mut Slot,
+    turn: Wish,
+) -> Option<Arc<Task>> {
     let Wish::Replace(paced) = turn else {
         return None;
     };
