@@ -29,6 +29,12 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The daemon's systemd unit, below the workspace's root.
 pub const UNIT: &str = "packaging/systemd/orchd.service";
 
+/// The variables that the text of a unit sets, as `NAME=VALUE`.
+pub fn environment(unit: &str) -> impl Iterator<Item = &str> {
+    unit.lines()
+        .filter_map(|line| line.strip_prefix("Environment="))
+}
+
 /// Options of `cargo xtask package`.
 #[derive(Debug, Args)]
 pub struct Options {

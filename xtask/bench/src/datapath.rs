@@ -95,7 +95,11 @@ fn report(measured: &[(&Pair, Vec<Round>)], note: &str) -> Results {
                     .samples("ratio", &ratios, aim.map(|aim| metric.limit(aim))),
             );
             let (label, span) = (
-                format!("{}: {metric}", pair.measured.title()),
+                format!(
+                    "{} / {}: {metric}",
+                    pair.measured.title(),
+                    pair.baseline.title()
+                ),
                 Summary::of(ratios),
             );
             lines.push(Line { label, span, aim });

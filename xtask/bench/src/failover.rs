@@ -70,9 +70,13 @@ pub fn run(run: &mut Run) -> Result<Results> {
             (
                 "broken connections to surviving tasks",
                 census.broken.len(),
-                true,
+                side == ORCHD,
             ),
-            ("hanging connections to lost tasks", census.hanging, true),
+            (
+                "hanging connections to lost tasks",
+                census.hanging,
+                matches!(case, Case::LostFollower | Case::LostLeader),
+            ),
             (
                 "retransmitted segments",
                 disruption.retransmissions.try_into()?,

@@ -65,7 +65,7 @@ pub struct Many {
 pub fn create() -> Result<Many> {
     workspace::cargo()
         .words("build --quiet --workspace --example fill")
-        .limit(secs(1200))
+        .limit(secs(3600))
         .through_ok()?;
     let mut planes = vec![create_orchd(Translator::Restricted, RESTRICTED)?];
     for count in COUNTS {

@@ -17,7 +17,9 @@ pub struct Line {
     pub aim: Option<f64>,
 }
 
+/// The least width of the labels, and the approximate width of a character.
 const LABELS: f64 = 380.0;
+const CHARACTER: f64 = 6.5;
 const CHART: f64 = 480.0;
 const ROW: f64 = 22.0;
 const TOP: f64 = 34.0;
@@ -31,10 +33,12 @@ pub fn svg(unit: &str, lines: &[Line]) -> String {
         .iter()
         .flat_map(|line| [line.span.max, line.aim.unwrap_or_default()]);
     let largest = largest.fold(f64::MIN_POSITIVE, f64::max);
-    let x = |value: f64| LABELS + value / largest * CHART;
+    let widths = lines.iter().map(|line| line.label.len() as f64 * CHARACTER);
+    let labels = widths.fold(LABELS, f64::max);
+    let x = |value: f64| labels + value / largest * CHART;
     let height = TOP + ROW * lines.len() as f64 + 10.0;
     let mut svg = String::new();
-    let width = LABELS + CHART + 30.0;
+    let width = labels + CHART + 30.0;
     // Writing to a string cannot fail.
     let mut add = |text: String| writeln!(svg, "{text}").unwrap_or_default();
     add(format!(

@@ -11,8 +11,8 @@ use xtask_base::wait::{self, secs};
 
 /// A little longer than orchd samples new tasks more often (`orch_core::usage::WARM_UP`).
 const WARM_UP: Duration = secs(35);
-/// A multiple of the sampler's period.
-const IDLE: Duration = secs(20);
+/// A multiple of the periods of the sampler and of the check of the BPF maps.
+const IDLE: Duration = secs(30);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Process(Pid);
@@ -38,6 +38,19 @@ impl Process {
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         Ok(kib.context("the daemon has ended")? * 1024.0 / 1e6)
+    }
+
+    /// Waits for one `interval` in which the process is mostly idle, but at most for two seconds.
+    pub fn await_lull(self, interval: Duration) -> Result<()> {
+        let began = Instant::now();
+        while began.elapsed() < secs(2) {
+            let before = self.cpu_seconds()?;
+            thread::sleep(interval);
+            if self.cpu_seconds()? - before < interval.as_secs_f64() / 4.0 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Waits for a second in which the process is nearly idle.

@@ -34,7 +34,7 @@ pub fn run() -> Result<Results> {
     println!("bench: running the programs");
     let printed = workspace::cargo()
         .words("bench --quiet --workspace --bench programs --profile dev")
-        .limit(secs(900))
+        .limit(secs(3600))
         .ok()?;
     let times: Vec<Times> =
         serde_json::from_str(&printed).with_context(|| format!("it printed {printed:?}"))?;

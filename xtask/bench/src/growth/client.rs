@@ -43,7 +43,7 @@ pub fn take_turns<'a>(
     for client in (1..=turns).flat_map(|turn| in_turn(turn, &clients)) {
         measure(client).with_context(|| client.swarm.name.clone())?;
         // Lets the hosts apply the last changes, so that they do not slow the next cluster.
-        thread::sleep(2 * APART);
+        client.swarm.process(client.leader)?.await_lull(2 * APART)?;
     }
     Ok(())
 }

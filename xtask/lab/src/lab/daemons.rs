@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use xtask_base::package::UNIT;
+use xtask_base::package::{UNIT, environment};
 use xtask_base::wait;
 use xtask_base::workspace;
 
@@ -109,8 +109,5 @@ fn start_orchd(host: Host, variables: &[String], options: &[String]) -> Result<(
 fn variables_of_unit(host: Host) -> Result<Vec<String>> {
     let path = workspace::root().join(UNIT);
     let unit = std::fs::read_to_string(host.path(&path.to_string_lossy())?)?;
-    let variables = unit
-        .lines()
-        .filter_map(|line| line.strip_prefix("Environment="));
-    Ok(variables.map(str::to_owned).collect())
+    Ok(environment(&unit).map(str::to_owned).collect())
 }
