@@ -1,7 +1,7 @@
 //! `cargo xtask release`: runs every test suite, then builds the packages of both architectures
 //! and their checksums.
 //!
-//! The next run skips what the [`Journal`] has as passed. Nothing is tagged or published.
+//! The next run skips what has passed, see [`Journal`]. Nothing is tagged or published.
 
 use std::fs;
 use std::path::Path;

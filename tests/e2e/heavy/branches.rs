@@ -19,7 +19,7 @@ use crate::waking::{VISIT, shop};
 
 /// MiB of each node, and of each web server. A third one on a node would be killed.
 /// Two must fit anywhere, because the first ones are placed before their size is known. The node
-/// itself needs 600 to 1,000 MiB: its disk is in memory, and fills with the branches' databases.
+/// itself needs the rest: its disk is in memory, and fills with the branches' databases.
 const NODE: u64 = 2304;
 const WEB: u64 = 600;
 const BRANCHES: usize = 30;

@@ -14,7 +14,7 @@ pub fn dispatch() -> Result<Results> {
     let resumed = |column| tables[1].median("resumed sessions", column);
     let headline = format!(
         "with 10,000 nodes and 30,000 tasks, a task's exit costs {:.1} MB of messages to all nodes \
-         in total, and a leader election {:.0} MB in both directions",
+         in total, and a leader election {:.0} MB, sent and received together",
         tables[0].median("a task exits", "total MB"),
         resumed("MB to nodes") + resumed("MB from nodes")
     );
