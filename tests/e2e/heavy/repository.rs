@@ -211,6 +211,9 @@ impl Share<'_> {
         operator.says("! orchctl volume snapshots", &["secret offsite"])?;
         operator.run(&format!("test ! -e {mounted}/config"))?;
         self.mount("rw")?;
+        // Only a prune notices the missing data, and a daemon prunes once a day.
+        self.worker.kill(Daemon::Orchd)?;
+        lab::start(self.worker, Daemon::Orchd)?;
         operator.run(&format!(
             "rm {}/data/*/*; orchctl volume backup db; orchctl volume backup db",
             self.real

@@ -30,9 +30,9 @@ fn mmap_writer(tree: &Path) -> Result<()> {
 
 /// The path of MinIO, which is fetched from conda-forge once.
 pub fn minio() -> Result<PathBuf> {
-    let prefix = workspace::target().join("lab/minio");
+    // Not in `target/lab`, because each scenario has its own.
+    let prefix = workspace::target().join("minio");
     if !prefix.join("bin/minio").exists() {
-        fs::create_dir_all(workspace::target().join("lab"))?;
         setup::from_conda_forge("minio-server", &prefix)?;
     }
     Ok(prefix.join("bin/minio"))
