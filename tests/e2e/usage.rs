@@ -12,6 +12,9 @@ use crate::volumes::Operator;
 
 pub const MIB: u64 = 1 << 20;
 const CREATE: &str = "orchctl service create -d --init --update-monitor 1s";
+/// Allocates 64 MiB once `/go` exists. Older containerd watches for OOM kills only after starting a
+/// container, so the engine can miss an immediate one.
+const GREEDY: &str = "until [ -e /go ]; do sleep 0.1; done; dd if=/dev/zero of=/dev/null bs=64M";
 
 /// The entry with this name in the list `Nodes`, `Services` or `Tasks` of `/orch/usage`.
 pub fn entry(manager: Host, list: &str, name: &str) -> Result<Value> {
@@ -54,13 +57,15 @@ fn nodes_report_their_limits_and_tasks_avoid_the_full_one() -> Result<()> {
              {CREATE} --name busy --constraint node.hostname==n2 {shop} --limit-cpu 0.05 \
                  busybox:1.35 sh -c 'echo busy starts; while :; do :; done'
              {CREATE} --name greedy --constraint node.hostname==n2 --limit-memory 16m \
-                 --restart-condition none busybox:1.35 dd if=/dev/zero of=/dev/null bs=64M",
+                 --restart-condition none busybox:1.35 sh -c '{GREEDY}'",
             holder(600)
         ))?;
         operator.run(&format!(
             "{CREATE} --name small --replicas 3 --constraint node.hostname==n1 busybox:1.35 sleep 1d
              {CREATE} --name wide --replicas 0 --reserve-memory 450m busybox:1.35 sleep 1d"
         ))?;
+        stage.running("greedy", 1)?;
+        operator.run("orchctl exec -d greedy.1 touch /go")?;
         figures_are_right(operator)?;
         tasks_avoid_the_full_node(operator)?;
         operator.says(
