@@ -59,6 +59,9 @@ pub fn run(run: &mut Run) -> Result<Results> {
     });
     for (&(case, event, side, aim), first_port) in turns.zip(ports) {
         let (disruption, census) = play(lab.hosts(), case, first_port)?;
+        for broken in census.broken.iter().take(10) {
+            println!("  {event}, {side}: broken: {broken}");
+        }
         let pause = metric(event, "s");
         pauses.add(
             aim.map_or(pause, |aim| pause.at_most(aim)),

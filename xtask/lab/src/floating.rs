@@ -50,6 +50,8 @@ struct Connection {
     habit: Habit,
     /// The address of its task.
     task: IpAddr,
+    /// The client's port as the task sees it. A connection cannot move if that was translated.
+    port_at_task: u16,
 }
 
 /// Connections from the machine `client`.
@@ -104,13 +106,18 @@ impl Connection {
                 stream,
                 habit,
                 task,
+                port_at_task: 0,
             },
             Instant::now() + secs(5),
         );
         connection.send("CLIENT INFO")?;
         let info = connection.read_until("laddr=", deadline)?;
-        let local = info.split(' ').find_map(|word| word.strip_prefix("laddr="));
-        connection.task = local.context("no laddr")?.parse::<SocketAddr>()?.ip();
+        let address = |key: &str| -> Result<SocketAddr> {
+            let value = info.split(' ').find_map(|word| word.strip_prefix(key));
+            Ok(value.with_context(|| format!("no {key}"))?.parse()?)
+        };
+        connection.task = address("laddr=")?.ip();
+        connection.port_at_task = address("addr=")?.port();
         if habit == Habit::Listens {
             connection.send("SUBSCRIBE news")?;
             connection.read_until(":1", deadline)?;
@@ -277,8 +284,11 @@ impl Clients {
         let deadline = Instant::now() + limit;
         for (it, asked) in alive.into_iter().zip(asked) {
             if let Err(error) = asked.and_then(|()| it.read_until(END, deadline)) {
-                let (habit, task) = (it.habit, it.task);
-                census.broken.push(format!("{habit:?} to {task}: {error}"));
+                let port = it.stream.get_ref().local_addr()?.port();
+                census.broken.push(format!(
+                    "{:?} from port {port} to {}, which sees port {}: {error}",
+                    it.habit, it.task, it.port_at_task
+                ));
             }
         }
         for connection in dead {
