@@ -162,6 +162,13 @@ fn write_forward(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReaso
             .insert(&scratch.key, &scratch.forward, any)
             .map_err(full);
     }
+    if packet.aborts() {
+        // Nothing answers a reset, so no later packet would close these flows. While they look
+        // open, the next connection from their port is translated, and then cannot move.
+        scratch.forward.phase = Phase::Closed as u8;
+        scratch.reply.phase = Phase::Closed as u8;
+        write_reply(scratch, BPF_ANY);
+    }
     OPENING
         .insert(&scratch.key, &scratch.forward, any)
         .map_err(full)?;

@@ -1,15 +1,20 @@
 //! Clients that use the same ports again and again, for several addresses.
 
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{IpAddr, Shutdown, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::sync::mpsc::Receiver;
 
 use aya::maps::{HashMap, Map, MapData};
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, socket,
+};
 use nix::unistd::Pid;
 use orch_core::network::{Algorithm, Protocol};
 use orch_ebpf_common::Floating;
+use orch_ebpf_common::headers::TcpHeader;
 
 use super::returning::age_flows;
 use super::{Pair, announce, assert_alive, listen, steer, tasks_on};
@@ -121,6 +126,22 @@ impl<'a> Scene<'a> {
             client,
             server,
             task,
+        }
+    }
+
+    /// Sends a reset from each port, as a client does for connections that it has forgotten.
+    fn send_resets(&self, address: IpAddr) {
+        let (family, flags) = (AddressFamily::Inet, SockFlag::SOCK_CLOEXEC);
+        let open = || socket(family, SockType::Raw, flags, SockProtocol::Tcp);
+        let raw = self.lab.client.run(open).unwrap();
+        let server = SockaddrStorage::from(SocketAddr::new(address, 0));
+        for port in self.ports.clone() {
+            // The header has five words. Only the task would check its numbers and checksum.
+            let mut header = [0; 20];
+            header[..2].copy_from_slice(&port.to_be_bytes());
+            header[2..4].copy_from_slice(&PUBLISHED.to_be_bytes());
+            header[12..14].copy_from_slice(&[5 << 4, TcpHeader::RST]);
+            sendto(raw.as_raw_fd(), &header, &server, MsgFlags::empty()).unwrap();
         }
     }
 
@@ -242,6 +263,20 @@ fn connections_survive_if_their_ports_were_just_used_for_a_second_floating_ip() 
 #[test]
 fn connections_survive_if_their_ports_were_just_used_for_the_address_of_a_node() {
     assert_survive_beside(|scene| scene.lab.hosts[1].address);
+}
+
+#[test]
+fn connections_survive_if_their_ports_have_just_sent_a_stray_reset() {
+    for mover in [Mover::Orchd, Mover::Keepalived] {
+        let lab = Lab::new(3);
+        let mut scene = Scene::new(&lab, mover);
+        let other = scene.second_address(1);
+        for holder in [2, 1, 0] {
+            scene.use_fresh_ports();
+            scene.send_resets(other);
+            scene.assert_survive_move_to(holder);
+        }
+    }
 }
 
 #[test]
