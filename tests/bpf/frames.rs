@@ -21,8 +21,10 @@ pub const FROM_CLIENT: Link = Link(GATEWAY_MAC, CLIENT_MAC);
 pub const TO_CLIENT: Link = Link(CLIENT_MAC, GATEWAY_MAC);
 /// Link-layer addresses of the inner frame that a program sends to another host through the tunnel.
 pub const TUNNEL: Link = Link(GATEWAY_MAC, GATEWAY_MAC);
-/// The same for TCP to a published port at another address than the node's advertised one.
-pub const MOVABLE: Link = Link(GATEWAY_MAC, [2, b'm', 0, 0, 0, 1]);
+/// The same for TCP to a published port at the node's advertised address.
+pub const ADVERTISED: Link = Link(GATEWAY_MAC, [2, b'm', 0, 0, 0, 1]);
+/// The same for port 8080 of its IPv6 address. All versions must agree on this hash.
+pub const MOVABLE: Link = Link(GATEWAY_MAC, [2, b'm', 0, 0, 0xdf, 0x6e]);
 
 /// Link-layer addresses of frames from the other host's network card to the one of this host.
 pub const FROM_OTHER_NODE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);

@@ -6,7 +6,7 @@ use orch_ebpf_common::{Be16, FrontendKey};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::datagram::Addresses;
-use crate::frames::{FROM_CLIENT, Link, MOVABLE, TUNNEL};
+use crate::frames::{ADVERTISED, FROM_CLIENT, Link, MOVABLE, TUNNEL};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, REDIRECT, VNI, World};
 
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
@@ -93,7 +93,7 @@ fn outside_clients_mss_is_lowered_towards_a_task_of_another_host() {
         ] {
             let (client, node) = ((at.outside, 50000), (at.node, NODE_PORT));
             let frame = syn(FROM_OUTSIDE, client, node, false, &options);
-            let link = if at.is_v4() { TUNNEL } else { MOVABLE };
+            let link = if at.is_v4() { ADVERTISED } else { MOVABLE };
             let expected = syn(link, client, (at.remote, 80), false, &expected);
             let met = world.run("uplink_ingress", &frame);
             assert_eq!(met, (REDIRECT, expected), "{options:?}");

@@ -9,12 +9,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use orch_ebpf_common::{Be16, FrontendKey};
+use orch_ebpf_common::{Be16, FrontendKey, Tag};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
 
 use crate::datagram::{Addresses, Carries, Datagram};
-use crate::frames::{FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL};
+use crate::frames::{ADVERTISED, FROM_CLIENT, Link, TO_CLIENT, TUNNEL};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, REDIRECT, TASK_PORTS, VNI, World};
 
 const SERVICE_PORT: u16 = 6379;
@@ -141,11 +141,16 @@ impl Conversation {
             Way::Vip | Way::Published | Way::Egress => self.addresses(),
         };
         // The node advertises its IPv4 address, so its other one may move.
-        let is_movable = self.protocol == Protocol::Tcp && server.ip() == Addresses::V6.node;
+        let hint = Tag::movable(&server.ip().into(), Be16::new(server.port()));
+        let tunnel = match (self.protocol, server.ip()) {
+            (Protocol::Tcp, ip) if ip == Addresses::V4.node => ADVERTISED,
+            (Protocol::Tcp, ip) if ip == Addresses::V6.node => Link(GATEWAY_MAC, hint.mac().0),
+            _ => TUNNEL,
+        };
         let backends = [
             (at.client, TO_CLIENT),
             (at.local, TO_LOCAL),
-            (at.remote, if is_movable { MOVABLE } else { TUNNEL }),
+            (at.remote, tunnel),
         ];
         match self.way {
             Way::Egress => vec![((side(at.node, port), server), FROM_CLIENT)],
@@ -312,7 +317,10 @@ fn ask(world: &mut World, conversation: &Conversation, carries: Carries) -> Side
         .into_iter()
         .find(|(sides, link)| {
             let seen = question.between(sides.0, sides.1);
+            // Only a connection's first segment in a clock tick is sure to have its hint.
+            let may_lack_hint = matches!(carries, Carries::Segment) && link.1[1] == b'm';
             met == conversation.frames(&seen, *link)
+                || (may_lack_hint && met == conversation.frames(&seen, TUNNEL))
         });
     let (served, _) = served.unwrap_or_else(|| panic!("no server should get {met:02x?}"));
     served

@@ -187,7 +187,7 @@ pub struct Flow {
     /// Second of `CLOCK_MONOTONIC` in which the conversation began.
     pub opened: u32,
     /// The last generation of the frontend's set in which the backend was found. Flows without a
-    /// backend have their [`Self::tag`] here.
+    /// backend have [`Self::addressed`] here.
     pub generation: u32,
     /// Packets of this direction.
     pub packets: u64,
@@ -238,6 +238,13 @@ impl Flow {
             _ if self.origin == Origin::Published as u8 => Tag(self.ifindex),
             _ => Tag(self.generation),
         }
+    }
+
+    /// For a flow without a backend: the tag or hint with which it was opened. Unlike
+    /// [`Self::tag`], it stays if the client's port is translated.
+    #[inline(always)]
+    pub const fn addressed(&self) -> Tag {
+        Tag(self.generation)
     }
 
     /// Sets [`Self::tag`], if it names a floating IP. The origin must be set before.

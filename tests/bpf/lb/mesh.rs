@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use orch_ebpf_common::{Be16, Delivery, DropReason, FlowKey, FrontendKey};
 
-use crate::frames::{FROM_CLIENT, Link, TUNNEL, ping, reset, segment, syn, udp, unreachable};
+use crate::frames::{ADVERTISED, FROM_CLIENT, Link, ping, reset, segment, syn, udp, unreachable};
 use crate::world::{
     CLIENT, CLIENT_MAC, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, NODE, OUTSIDE, PASS, REDIRECT,
     REMOTE, SHOT, VNI, World, published,
@@ -29,7 +29,10 @@ fn published_port_leads_to_a_task_which_sees_the_outside_clients_address() {
         "uplink_ingress",
         &syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE),
     );
-    assert_eq!(forward, (REDIRECT, syn(TUNNEL, OUTSIDE_SIDE, (REMOTE, 80))));
+    assert_eq!(
+        forward,
+        (REDIRECT, syn(ADVERTISED, OUTSIDE_SIDE, (REMOTE, 80)))
+    );
 
     let key = FlowKey {
         vni: VNI,

@@ -12,8 +12,8 @@ use orch_ebpf_common::{
 
 use crate::datagram::{Addresses, Carries, Datagram};
 use crate::frames::{
-    FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment, syn, udp,
-    udp_without_checksum, wrapped,
+    ADVERTISED, FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment,
+    syn, udp, udp_without_checksum, wrapped,
 };
 use crate::mss;
 use crate::tunnel::unwrap;
@@ -274,7 +274,7 @@ fn segment_size_of_an_outside_client_is_lowered_to_fit_the_tunnel_of_the_tasks_n
 
         let client = (at.outside, 50_000);
         let asked = mss::syn(FROM_OUTSIDE, client, node, false, &usual);
-        let link = if at.is_v4() { TUNNEL } else { MOVABLE };
+        let link = if at.is_v4() { ADVERTISED } else { MOVABLE };
         let expected = mss::syn(link, client, task, false, &encrypted);
         assert_encrypted(world.run("uplink_ingress", &asked), &expected);
 

@@ -30,10 +30,29 @@ pub fn note_movable() {
     }
 }
 
-/// Whether [`note_movable`] was called for the current packet.
+/// Notes which address an outside client has used, and has the tunnel carry that as a hint. Not
+/// inlined, to save stack.
+#[inline(never)]
+pub fn note_address(packet: &Packet) {
+    let address = &packet.ip.destination;
+    if let Ok(room) = room() {
+        room.tag = match address.is(&packet.config.node) {
+            true => Tag::NODE,
+            false => Tag::movable(address, packet.destination_port),
+        };
+    }
+}
+
+/// What has been noted about the current packet's address.
+#[inline(always)]
+pub fn hint() -> Tag {
+    room().map_or(Tag::NONE, |room| room.tag)
+}
+
+/// Whether the current packet's address has been noted as one that may move.
 #[inline(always)]
 pub fn is_movable() -> bool {
-    room().is_ok_and(|room| room.tag != Tag::NONE)
+    hint().is_movable()
 }
 
 /// The tag of a packet from the tunnel.

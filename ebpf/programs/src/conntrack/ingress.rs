@@ -12,7 +12,7 @@
 //! port for the task's address and for a published port of another host.
 
 use orch_ebpf_common::headers::TCP;
-use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Phase, Tag, Vni};
+use orch_ebpf_common::{Address, Be16, Delivery, EndpointKey, Flow, Origin, Phase, Vni};
 
 use crate::conntrack::floating::{self, arrived_tag};
 use crate::conntrack::flow;
@@ -40,6 +40,7 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
         node: *node,
         delivery: Delivery::Endpoint as u8,
         origin: Origin::Ingress as u8,
+        generation: arrived_tag().0,
         ..Flow::default()
     };
     // A branch is tied to its ingress host, so it cannot follow a floating IP.
@@ -66,7 +67,7 @@ pub fn enter(packet: &Packet, scratch: &mut Scratch, node: &Address) -> i32 {
 /// Whether a packet from the tunnel opens a connection to an address that may move.
 #[inline(always)]
 fn opens_movable(packet: &Packet) -> bool {
-    packet.opens() && arrived_tag() != Tag::NONE
+    packet.opens() && arrived_tag().is_movable()
 }
 
 /// For direct return: the published port that the client addressed, and the device that leads to
@@ -92,7 +93,7 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
         return NONE;
     }
     way.source = match arrived_tag() {
-        Tag::NONE | Tag::MOVABLE => *node,
+        tag if !tag.is_some() => *node,
         tag => match maps::floating(&tag.number()) {
             Some(floating) => floating.address,
             None => return NONE,
@@ -116,7 +117,8 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
 /// connection that has a flow with that branch. `held` keeps its host if that host or `node` is
 /// this one, because replies to a client of this host do not take the tunnel.
 ///
-/// If `held` has a tag, that alone says whether they are one conversation.
+/// If `held` has a tag, that alone says whether they are one conversation. Otherwise, they are two
+/// if their hints differ.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]
@@ -142,7 +144,8 @@ pub fn take_over(
         return false;
     }
     let flow = &scratch.forward;
-    let moves = is_same || (within && !flow.is_closing() && !tag.is_some());
+    let may_be_same = !tag.is_some() && flow.addressed().may_match(arrived_tag());
+    let moves = is_same || (within && !flow.is_closing() && may_be_same);
     if !(moves || flow.is_stale(scratch.key.protocol, clock::now())) {
         return true;
     }
@@ -158,12 +161,14 @@ pub fn take_over(
     true
 }
 
-/// Whether a connection that is not over has the key `scratch.key`. Overwrites `scratch.held`.
+/// Whether a connection to the current packet's address has the key `scratch.key`, and is not over.
+/// Overwrites `scratch.held`.
 #[inline(never)]
 fn has_branch(scratch: &mut Scratch) -> bool {
     flow::find(&scratch.key).is_some_and(|branch| {
         branch.copy_without_counters(&mut scratch.held);
         !scratch.held.is_over(TCP, clock::now())
+            && scratch.held.addressed().may_match(arrived_tag())
     })
 }
 

@@ -137,6 +137,10 @@ fn prepare_flows(scratch: &mut Scratch, now: u32) {
         phase: forward.phase,
         ..Flow::default()
     };
+    scratch.reply.generation = match forward.origin == Origin::Ingress as u8 {
+        true => forward.addressed().0,
+        false => floating::hint().0,
+    };
     scratch.reply.set_tag(forward.tag());
 }
 
@@ -449,5 +453,6 @@ fn has_moved(held: &Flow, reply: &Flow, is_mid_stream: bool) -> bool {
         && held.destination.is(&reply.destination)
         && held.destination_port == reply.destination_port
         && held.tag() == reply.tag()
+        && held.addressed().may_match(reply.addressed())
         && (held.tag().is_some() || (is_mid_stream && !held.is_closing()))
 }

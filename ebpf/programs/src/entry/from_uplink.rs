@@ -126,8 +126,8 @@ fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
         let key = &mut scratch.frontend;
         frontend::at_address(key, &ip.destination, local, ip.protocol, port).is_some()
     };
-    if is_published && packet.kind == Kind::Tcp && !packet.ip.destination.is(&packet.config.node) {
-        floating::note_movable();
+    if is_published && packet.kind == Kind::Tcp {
+        floating::note_address(packet);
     }
     let may_have_flow = is_published
         || scratch.floating != 0

@@ -16,11 +16,13 @@ use crate::upkeep::upgrade::layout_dir;
 
 /// Makes a host's connections older.
 pub(super) fn age_flows(host: &Host, seconds: u32) {
-    let map = MapData::from_pin(layout_dir(host).join("maps/FLOWS")).unwrap();
-    let mut flows = HashMap::<_, FlowKey, Flow>::try_from(Map::LruHashMap(map)).unwrap();
-    for (key, mut flow) in Vec::from_iter(flows.iter().flatten()) {
-        (flow.opened, flow.last_seen) = (flow.opened - seconds, flow.last_seen - seconds);
-        flows.insert(key, flow, 0).unwrap();
+    for table in ["maps/FLOWS", "maps/OPENING"] {
+        let map = MapData::from_pin(layout_dir(host).join(table)).unwrap();
+        let mut flows = HashMap::<_, FlowKey, Flow>::try_from(Map::LruHashMap(map)).unwrap();
+        for (key, mut flow) in Vec::from_iter(flows.iter().flatten()) {
+            (flow.opened, flow.last_seen) = (flow.opened - seconds, flow.last_seen - seconds);
+            flows.insert(key, flow, 0).unwrap();
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
 
 use aya::maps::{HashMap, Map, MapData};
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
@@ -277,6 +278,60 @@ fn connections_survive_if_their_ports_have_just_sent_a_stray_reset() {
             scene.assert_survive_move_to(holder);
         }
     }
+}
+
+/// The client misses the last ACK from the other address, and repeats its FIN ten seconds after it
+/// has connected again from the same port.
+fn assert_survive_repeated_fins(other: fn(&mut Scene<'_>) -> IpAddr) {
+    for mover in [Mover::Keepalived, Mover::Orchd] {
+        let lab = Lab::new(3);
+        let mut scene = Scene::new(&lab, mover);
+        let other = other(&mut scene);
+        let closed = scene.open(other);
+        let rules = format!(
+            "add table ip t; add chain ip t c {{ type filter hook input priority 0; }}; \
+             add rule ip t c ip saddr {other} tcp flags == ack drop"
+        );
+        lab.client.shell(&["nft", &rules]);
+        close(closed);
+        let rules = format!(
+            "add chain ip t o {{ type filter hook postrouting priority 0; }}; \
+             add rule ip t o ip daddr {other} drop"
+        );
+        lab.client.shell(&["nft", &rules]);
+        let pairs = scene.open(scene.address);
+        scene.pass(10);
+        lab.client.shell(&["nft", "delete table ip t"]);
+
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let closing = || lab.client.shell(&["ss", "-Htn", "state", "last-ack"]);
+        while !closing().is_empty() {
+            assert!(Instant::now() < deadline, "{mover:?}: {}", closing());
+        }
+        assert_alive(&format!("{mover:?}"), &pairs, true);
+        scene.pass(10);
+        scene.move_to(1);
+        assert_alive(&format!("{mover:?}, moved"), &pairs, false);
+    }
+}
+
+#[test]
+fn connections_survive_repeated_fins_from_their_ports_to_the_address_of_a_node() {
+    assert_survive_repeated_fins(|scene| scene.lab.hosts[1].address);
+}
+
+#[test]
+fn connections_survive_repeated_fins_from_their_ports_to_a_second_floating_ip() {
+    assert_survive_repeated_fins(|scene| scene.second_address(1));
+}
+
+#[test]
+fn connections_survive_repeated_fins_from_their_ports_to_a_second_address_of_a_node() {
+    assert_survive_repeated_fins(|scene| {
+        let address = underlay(52);
+        scene.lab.hosts[1].namespace.add_address(address, "eth0");
+        address
+    });
 }
 
 #[test]
