@@ -77,17 +77,21 @@ impl Data {
                 slot_of(after, task)
                     .all(|other| other.id == task.id || !(other.is_wanted() && other.has_started()))
             };
-            let was_wanted = task.is_wanted()
-                || before
-                    .task(&task.id)
-                    .is_some_and(|old| old.is_wanted() && task.status.state.is_terminal());
+            let wanted = before.task(&task.id).filter(|old| old.is_wanted());
             if let (Some(replica), Some(node)) = (replica_with_volume(task), &task.node)
                 && after.level() >= Level::FOURTH
-                && was_wanted
                 && task.has_started()
                 && is_alone()
             {
-                self.last_used.insert(replica, node.clone());
+                if task.is_wanted() || (wanted.is_some() && task.status.state.is_terminal()) {
+                    self.last_used.insert(replica, node.clone());
+                } else if wanted.is_some_and(|old| !old.has_started())
+                    && self.last_used.get(&replica) != Some(node)
+                {
+                    // It started and was told to stop in one entry. The order decides which copy
+                    // is current, and the states do not show it.
+                    self.last_used.remove(&replica);
+                }
             }
         }
         switches_are_shown(before, after)

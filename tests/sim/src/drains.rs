@@ -52,13 +52,31 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
                 || super::data::is_tracked(task),
             "stops before its replacement runs: {task:#?}"
         );
-        let missing = missing(after, &service.id);
+        let Some(most) = options.max_unavailable else {
+            continue;
+        };
+        // The same entry may go on to stop tasks on a node with a higher limit.
+        let mut missing = missing(after, &service.id);
+        for other in before.tasks_of(task.service()) {
+            if let Some(slot) = other.slot()
+                && other.is_serving()
+                && node_of(after, other).is_some_and(|node| drains_faster(node, most))
+            {
+                missing.remove(slot);
+            }
+        }
+        let missing = missing.len();
         ensure!(
-            options.max_unavailable.is_none_or(|most| missing <= most),
+            missing <= most,
             "{missing} tasks of its service are missing when this one stops: {task:#?}"
         );
     }
     Ok(())
+}
+
+fn drains_faster(node: &Node, than: usize) -> bool {
+    let limit = node.spec.options().max_unavailable;
+    node.spec.availability == Availability::Drain && limit.is_none_or(|limit| limit > than)
 }
 
 /// Whether a slot may have two wanted tasks because of a drain. It may if the drain order of one of
@@ -92,9 +110,9 @@ fn is_settled(state: &State, task: &Task) -> bool {
     task.is_serving() && node_of(state, task).is_some_and(stays)
 }
 
-/// The number of slots of a service that have a wanted task which does not serve clients yet. Tasks
+/// The slots of a service that have a wanted task which does not serve clients yet. Tasks
 /// on drained nodes do not count, nor does the new task of a move.
-fn missing(state: &State, service: &ServiceId) -> usize {
+fn missing<'a>(state: &'a State, service: &ServiceId) -> BTreeSet<&'a SlotId> {
     let drained =
         |t: &Task| node_of(state, t).is_some_and(|n| n.spec.availability == Availability::Drain);
     let moving = state.service(service).and_then(|s| clockwork::moving(s));
@@ -104,8 +122,5 @@ fn missing(state: &State, service: &ServiceId) -> usize {
     let of_service = of_service.filter(|t| moving.is_none_or(|moving| moving.new != t.id));
     let of_service = of_service.filter(|task| !task.is_done());
     let to_come = of_service.filter(|t| t.is_wanted() && !drained(t) && !is_settled(state, t));
-    to_come
-        .filter_map(|t| t.slot())
-        .collect::<BTreeSet<_>>()
-        .len()
+    to_come.filter_map(|t| t.slot()).collect()
 }
