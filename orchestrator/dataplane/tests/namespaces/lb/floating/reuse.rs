@@ -301,10 +301,11 @@ fn assert_survive_repeated_fins(other: fn(&mut Scene<'_>) -> IpAddr) {
         lab.client.shell(&["nft", &rules]);
         let pairs = scene.open(scene.address);
         scene.pass(10);
+        let closing = || lab.client.shell(&["ss", "-Htn", "state", "last-ack"]);
+        assert!(!closing().is_empty(), "no FIN is left to repeat");
         lab.client.shell(&["nft", "delete table ip t"]);
 
         let deadline = Instant::now() + Duration::from_secs(30);
-        let closing = || lab.client.shell(&["ss", "-Htn", "state", "last-ack"]);
         while !closing().is_empty() {
             assert!(Instant::now() < deadline, "{mover:?}: {}", closing());
         }
