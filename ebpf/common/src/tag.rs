@@ -17,8 +17,7 @@ pub struct Tag(pub u32);
 impl Tag {
     /// For all other packets.
     pub const NONE: Self = Self(0);
-    /// The hint for the ingress node's own address. It is the same on all nodes, because a cloud
-    /// may translate one public address first to one node's and then to another's.
+    /// The hint for the ingress node's own address. Connections to that address never move.
     pub const NODE: Self = Self(1);
     /// The lowest hint for any other address. Such an address may move between nodes.
     pub const MOVABLE: Self = Self(2);
@@ -53,6 +52,12 @@ impl Tag {
     #[inline(always)]
     pub fn may_match(self, other: Self) -> bool {
         self == other || self == Self::NONE || other == Self::NONE
+    }
+
+    /// Whether both may stand for one address although they come from different ingress nodes.
+    #[inline(always)]
+    pub fn may_match_across_nodes(self, other: Self) -> bool {
+        self != Self::NODE && other != Self::NODE && self.may_match(other)
     }
 
     /// Whether it names a floating IP.

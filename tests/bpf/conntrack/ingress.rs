@@ -4,10 +4,10 @@
 
 use std::net::Ipv4Addr;
 
-use orch_ebpf_common::{Be16, Delivery, Flow, FlowKey, Origin, Phase};
+use orch_ebpf_common::{Be16, Delivery, EndpointKey, Flow, FlowKey, Origin, Phase, Vni};
 
 use crate::frames::{FROM_CLIENT, TUNNEL, fin, reset, segment, syn};
-use crate::world::{CLIENT, NODE, OTHER_NODE, OUTSIDE, REDIRECT, VNI, World, published};
+use crate::world::{CLIENT, OTHER_NODE, OUTSIDE, REDIRECT, VNI, World, published};
 
 const TASK_SIDE: (Ipv4Addr, u16) = (CLIENT, 80);
 
@@ -81,13 +81,16 @@ fn direct_return_answer_has_the_host_address_and_port_that_the_client_used() {
 
 #[test]
 fn end_of_a_connection_counts_if_it_is_the_first_packet_after_a_move() {
-    let (client, port) = ((OUTSIDE, 50000), (NODE, 8080));
+    let moved = Ipv4Addr::new(192, 0, 2, 50);
+    let (client, port) = ((OUTSIDE, 50000), (moved, 8080));
     for (frame, phase) in [
         (segment(FROM_CLIENT, client, port, b"x"), Phase::Established),
         (fin(FROM_CLIENT, client, port), Phase::Closing),
         (reset(FROM_CLIENT, client, port, 0, None), Phase::Closed),
     ] {
         let mut world = World::new();
+        let (vni, address) = (Vni::HOST, moved.into());
+        world.set("LOCAL_ADDRESSES", EndpointKey { vni, address }, 1_u32);
         world.serve(published(8080), 1, &[(CLIENT, Some(80))]);
         // Another connection tells the programs' time.
         world.run("uplink_ingress", &syn(FROM_CLIENT, (OUTSIDE, 1), port));

@@ -118,7 +118,7 @@ fn direct_return(packet: &Packet, way: &mut Way, node: &Address) -> (Be16, u32) 
 /// this one, because replies to a client of this host do not take the tunnel.
 ///
 /// If `held` has a tag, that alone says whether they are one conversation. Otherwise, they are two
-/// if their hints differ.
+/// if their hints differ, or one is for a node's own address.
 ///
 /// Other CPUs may see the change half finished. At worst, their packets are lost.
 #[inline(never)]
@@ -144,7 +144,7 @@ pub fn take_over(
         return false;
     }
     let flow = &scratch.forward;
-    let may_be_same = !tag.is_some() && flow.addressed().may_match(arrived_tag());
+    let may_be_same = !tag.is_some() && flow.addressed().may_match_across_nodes(arrived_tag());
     let moves = is_same || (within && !flow.is_closing() && may_be_same);
     if !(moves || flow.is_stale(scratch.key.protocol, clock::now())) {
         return true;

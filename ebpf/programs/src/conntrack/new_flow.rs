@@ -453,6 +453,6 @@ fn has_moved(held: &Flow, reply: &Flow, is_mid_stream: bool) -> bool {
         && held.destination.is(&reply.destination)
         && held.destination_port == reply.destination_port
         && held.tag() == reply.tag()
-        && held.addressed().may_match(reply.addressed())
+        && held.addressed().may_match_across_nodes(reply.addressed())
         && (held.tag().is_some() || (is_mid_stream && !held.is_closing()))
 }

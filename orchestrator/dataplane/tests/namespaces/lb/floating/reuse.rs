@@ -130,8 +130,8 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Sends a reset from each port, as a client does for connections that it has forgotten.
-    fn send_resets(&self, address: IpAddr) {
+    /// Sends a segment from each port, as a client does for connections that are over.
+    fn send_strays(&self, address: IpAddr, tcp_flags: u8) {
         let (family, flags) = (AddressFamily::Inet, SockFlag::SOCK_CLOEXEC);
         let open = || socket(family, SockType::Raw, flags, SockProtocol::Tcp);
         let raw = self.lab.client.run(open).unwrap();
@@ -141,7 +141,7 @@ impl<'a> Scene<'a> {
             let mut header = [0; 20];
             header[..2].copy_from_slice(&port.to_be_bytes());
             header[2..4].copy_from_slice(&PUBLISHED.to_be_bytes());
-            header[12..14].copy_from_slice(&[5 << 4, TcpHeader::RST]);
+            header[12..14].copy_from_slice(&[5 << 4, tcp_flags]);
             sendto(raw.as_raw_fd(), &header, &server, MsgFlags::empty()).unwrap();
         }
     }
@@ -274,8 +274,24 @@ fn connections_survive_if_their_ports_have_just_sent_a_stray_reset() {
         let other = scene.second_address(1);
         for holder in [2, 1, 0] {
             scene.use_fresh_ports();
-            scene.send_resets(other);
+            scene.send_strays(other, TcpHeader::RST);
             scene.assert_survive_move_to(holder);
+        }
+    }
+}
+
+#[test]
+fn connections_to_one_node_survive_stray_segments_from_their_ports_to_another() {
+    let lab = Lab::new(3);
+    let mut scene = Scene::new(&lab, Mover::Orchd);
+    scene.serve(1, None);
+    for flags in [TcpHeader::ACK, TcpHeader::RST] {
+        for (ingress, other) in [(1, 2), (0, 2), (1, 0)] {
+            scene.use_fresh_ports();
+            let pairs = scene.open(lab.hosts[ingress].address);
+            scene.send_strays(lab.hosts[other].address, flags);
+            let label = format!("flags {flags:#x} to host {other}, connected to host {ingress}");
+            assert_alive(&label, &pairs, true);
         }
     }
 }
