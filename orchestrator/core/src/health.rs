@@ -1,6 +1,5 @@
 //! How a service is doing, for metrics and the page.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::objects::service::{ServiceMode, UpdateState};
@@ -181,7 +180,8 @@ fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
         }
     }
     for tasks in slots.values_mut() {
-        tasks.sort_by_key(|task| Reverse(task.meta.created_at));
+        Task::sort_oldest_first(tasks);
+        tasks.reverse();
     }
     slots
 }

@@ -46,7 +46,7 @@ impl Slots {
             slot.0.push(Arc::clone(task));
         }
         for slot in services.values_mut().flat_map(|s| s.0.values_mut()) {
-            slot.sort();
+            Task::sort_oldest_first(&mut slot.0);
         }
         services
     }
@@ -167,12 +167,7 @@ impl Slot {
     pub(super) fn adopt(&mut self, tx: &mut Tx<'_>, mut canary: Task) {
         canary.is_canary = false;
         self.push(tx, canary);
-        self.sort();
-    }
-
-    fn sort(&mut self) {
-        self.0
-            .sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
+        Task::sort_oldest_first(&mut self.0);
     }
 
     /// Stores a new task in this slot.

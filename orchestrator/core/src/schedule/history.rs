@@ -29,7 +29,7 @@ impl History {
             }
         }
         for tasks in slots.values_mut() {
-            tasks.sort_by_key(|task| task.meta.created_at);
+            Task::sort_oldest_first(tasks);
         }
         Self(slots)
     }

@@ -1,8 +1,12 @@
 //! What a task replaces, and why.
 
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ids::TaskId;
+use crate::objects::Task;
 
 /// The origin of a task that is not the first of its slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +63,28 @@ impl From<Takeover> for Reason {
             Takeover::Update => Self::Update,
             Takeover::Failover => Self::Failover,
             Takeover::Move => Self::Move,
+        }
+    }
+}
+
+impl Task {
+    /// Sorts the tasks of a slot by creation time, but puts each after the one that it replaces,
+    /// because the leader's clock may have been set back in between.
+    pub(crate) fn sort_oldest_first<T: Deref<Target = Self> + Clone>(tasks: &mut Vec<T>) {
+        if tasks.len() < 2 {
+            return;
+        }
+        let mut by_time = std::mem::take(tasks);
+        by_time.sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
+        let mut remaining = BTreeMap::from_iter(by_time.iter().map(|task| (&task.id, task)));
+        for last in &by_time {
+            let start = tasks.len();
+            let mut next = Some(&last.id);
+            while let Some(task) = next.and_then(|id| remaining.remove(id)) {
+                tasks.push(T::clone(task));
+                next = task.replaces.as_ref().and_then(|old| old.task.as_ref());
+            }
+            tasks[start..].reverse();
         }
     }
 }

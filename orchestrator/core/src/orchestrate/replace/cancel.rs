@@ -65,10 +65,13 @@ fn after_rollback(tx: &mut Tx<'_>, pass: &Pass<'_>, slot: &mut Slot) {
 
 /// That of a task which continues after an abort, or has ended by itself and must not run again.
 fn after_aborted_move(tx: &mut Tx<'_>, slot: &mut Slot) {
-    if !slot.wanted().any(|task| is_unused(task)) {
+    let Some(unused) = slot.wanted().find(|task| is_unused(task)) else {
         return;
-    }
-    let last = slot.history().rfind(|task| !is_unused(task));
+    };
+    // The task that moves need not be the newest: an update may have failed to replace it.
+    let replaced = unused.replaces.as_ref().and_then(|old| old.task.as_ref());
+    let others = slot.history().filter(|task| !is_unused(task));
+    let last = others.max_by_key(|task| (task.is_wanted(), Some(&task.id) == replaced));
     let is_over = |task: &Arc<Task>| match task.is_wanted() && task.occupies_node() {
         true => Binding::of(tx, task).operation().is_none(),
         false => task.has_exited() && !should_restart(task, slot),
