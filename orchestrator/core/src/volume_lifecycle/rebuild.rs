@@ -1,8 +1,8 @@
 //! Corrects the record of a volume by what the nodes have on their disks.
 //!
 //! A record is older than the disks after the cluster was restored, or has continued from one
-//! manager. It is then *unverified*: no task starts and no operation begins until the nodes have
-//! reported, and the lineages prove which copy is the newest. If they do not, a user chooses.
+//! manager. It is then *unverified*: no task, move or backup starts until the nodes have reported
+//! and the lineages prove which copy is the newest, or until a user chooses the data.
 
 use super::change;
 use super::operations::{self, RESTORED};

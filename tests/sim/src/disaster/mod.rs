@@ -30,7 +30,7 @@ use orch_core::orchestrate::is_up_to_date;
 use orch_core::reconcile::Reconciler;
 use orch_core::store::{Change, Entropy, State, Tx};
 use orch_core::time::Timestamp;
-use orch_core::volume_binding::Binding;
+use orch_core::volume_binding::{Binding, awaited_nodes};
 use orch_core::volume_lifecycle;
 
 use super::dice::Dice;
@@ -308,6 +308,7 @@ impl Cluster {
         if self.silenced.contains(&(index, name.clone())) {
             return Ok(());
         }
+        self.note_superseded_writer(index, name);
         let host = &mut self.hosts[index];
         let is_current = self.history.write(host, name, self.now);
         let directory = host.disk.0.get(name);
@@ -322,6 +323,30 @@ impl Cluster {
             self.state.volume(name)
         );
         Ok(())
+    }
+
+    /// Allows for the next write of a task whose host does not know yet that a user has chosen
+    /// other data, and has perhaps removed the task's copy.
+    fn note_superseded_writer(&mut self, index: usize, name: &String) {
+        let host = &self.hosts[index];
+        let Some((record, directory)) = self.state.volume(name).zip(host.disk.0.get(name)) else {
+            return;
+        };
+        let is_awaited = awaited_nodes(&self.state).any(|node| node.id == host.id);
+        if is_awaited && !record.is_unverified {
+            self.uncertain.insert(name.clone());
+        }
+        let writes = self.history.of(name);
+        for old in &record.old_copies {
+            let is_removed = old.is_removed_by_user
+                && directory.id_in_place() == Some(&old.id)
+                && writes
+                    .removed
+                    .contains(&(old.id.clone(), directory.data.head));
+            if is_removed {
+                writes.removed.insert((old.id.clone(), writes.latest() + 1));
+            }
+        }
     }
 
     fn fault(&mut self) -> Result<(), Violation> {

@@ -146,7 +146,9 @@ impl World<'_> {
     fn pause_manager(&mut self) {
         let index = self.dice.number(0..=self.managers.len() as u64 - 1) as usize;
         let until = self.now + self.dice.millis(500..=20_000);
-        self.managers[index].paused_until = Some(until);
+        // A pause never gets shorter, because the next tick is already queued for its end.
+        let manager = &mut self.managers[index];
+        manager.paused_until = manager.paused_until.max(Some(until));
     }
 
     fn slow_disk(&mut self) {
