@@ -325,8 +325,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Allows for the next write of a task whose host does not know yet that a user has chosen
-    /// other data, and has perhaps removed the task's copy.
+    /// Allows for a task whose host does not know yet that a user has chosen other data. After a
+    /// cluster restore, the volume is uncertain for the rest of the run. If the user has removed
+    /// the task's copy, its next write counts as removed too.
     fn note_superseded_writer(&mut self, index: usize, name: &String) {
         let host = &self.hosts[index];
         let Some((record, directory)) = self.state.volume(name).zip(host.disk.0.get(name)) else {

@@ -69,6 +69,7 @@ fn after_aborted_move(tx: &mut Tx<'_>, slot: &mut Slot) {
         return;
     };
     // The task that moves need not be the newest: an update may have failed to replace it.
+    // So a wanted task decides first, then the one that `unused` replaces, then the newest.
     let replaced = unused.replaces.as_ref().and_then(|old| old.task.as_ref());
     let others = slot.history().filter(|task| !is_unused(task));
     let last = others.max_by_key(|task| (task.is_wanted(), Some(&task.id) == replaced));
