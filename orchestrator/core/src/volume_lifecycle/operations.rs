@@ -176,9 +176,9 @@ fn task_fault(state: &State, operation: &Operation, group: &Group) -> Option<Str
         ));
     }
     group.tasks(state).into_iter().find_map(|task| {
-        let is_rejected = task.node.as_ref() == Some(&target.id)
-            && task.meta.created_at >= operation.meta.created_at
-            && task.has_failed();
+        // A task that has just failed is still wanted: the orchestrator runs later in the pass.
+        let is_rejected =
+            task.node.as_ref() == Some(&target.id) && task.is_wanted() && task.has_failed();
         let error = &task.status.error;
         let has_no_room = task.is_wanted() && task.status.cause == Some(Cause::RefusedByTarget);
         let has_no_address = task.is_wanted()

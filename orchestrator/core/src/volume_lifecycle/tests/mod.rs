@@ -3,6 +3,7 @@
 mod admission;
 mod automatic;
 mod backups;
+mod history;
 mod moves;
 mod pairs;
 mod rebuild;

@@ -36,7 +36,8 @@ pub(super) async fn run(
         return Ok(());
     };
     for service in &ended.restarted_services {
-        await_tasks(client, service).await?;
+        let context = || format!("{name}: {}, but {service} has not converged", ended.message);
+        await_tasks(client, service).await.with_context(context)?;
     }
     Ok(output::report(&format!("{name}: {}\n", ended.message))?)
 }
