@@ -265,20 +265,15 @@ fn attempts(policy: &RestartPolicy, task: &Task, slot: &Slot) -> u64 {
         let repeated_starts = failed_starts(task, slot).saturating_sub(1);
         return (same_spec.filter(is_earlier_exit).count() + repeated_starts) as u64;
     }
-    let all = Vec::from_iter(same_spec);
-    let first = all
-        .iter()
-        .min_by_key(|task| (task.meta.created_at, task.is_successor()));
     let is_attempt = |task: &Task| {
         task.is_successor()
             && !matches!(
                 task.reason(),
                 Some(Reason::Failover | Reason::Move | Reason::Sleep)
             )
-            && first.is_some_and(|first| first.id != task.id)
     };
-    let restarts = all
-        .iter()
+    let restarts = same_spec
+        .skip(1)
         .filter(|task| task.meta.created_at >= since && is_attempt(task));
     restarts.count() as u64
 }

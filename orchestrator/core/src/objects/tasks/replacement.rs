@@ -75,7 +75,8 @@ impl Task {
             return;
         }
         let mut by_time = std::mem::take(tasks);
-        by_time.sort_by(|a, b| (a.meta.created_at, &a.id).cmp(&(b.meta.created_at, &b.id)));
+        let age = |task: &Self| (task.meta.created_at, task.is_successor());
+        by_time.sort_by(|a, b| (age(a), &a.id).cmp(&(age(b), &b.id)));
         let mut remaining = BTreeMap::from_iter(by_time.iter().map(|task| (&task.id, task)));
         for last in &by_time {
             let start = tasks.len();

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::Pass;
 use crate::objects::{Reason, Task};
 use crate::orchestrate::failover::is_displaced;
-use crate::orchestrate::predicates::{is_newer, is_up_to_date, node_of};
+use crate::orchestrate::predicates::{is_drained, is_newer, is_up_to_date, lost_node, node_of};
 use crate::orchestrate::relocate::is_unused;
+use crate::orchestrate::restart::is_misplaced;
 use crate::orchestrate::slots::{Slot, should_restart};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
@@ -19,6 +20,7 @@ pub(super) fn needless(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
         after_rollback(tx, pass, slot);
     }
     after_aborted_move(tx, slot);
+    remove_failed_replacements(tx, pass, slot);
 }
 
 /// The failovers of a task whose node has recovered.
@@ -61,6 +63,29 @@ fn after_rollback(tx: &mut Tx<'_>, pass: &Pass<'_>, slot: &mut Slot) {
         is_outdated(task) && is_unused(task)
     });
     slot.stop(tx, DesiredState::Shutdown, is_outdated);
+}
+
+/// Makes a task that has outlived its replacements the newest one again, so that its own exit and
+/// restart policy count. That waits until it ends or must leave, because users need the errors and
+/// logs of a failed update.
+fn remove_failed_replacements(tx: &mut Tx<'_>, pass: &Pass<'_>, slot: &mut Slot) {
+    let Some(index) = slot.0.iter().rposition(|task| task.is_wanted()) else {
+        return;
+    };
+    let (survivor, later) = (&slot.0[index], &slot.0[index + 1..]);
+    let has_run = survivor.has_started() && !survivor.runs_once;
+    if later.is_empty() || !has_run || !is_up_to_date(pass.service, survivor) {
+        return;
+    }
+    let has_ended = survivor.status.state.is_terminal();
+    let must_leave =
+        is_drained(tx, survivor) || is_misplaced(tx, survivor) || lost_node(tx, survivor);
+    // While it runs, a failure with the current spec delays the next attempt.
+    let obsolete = later
+        .iter()
+        .filter(|task| has_ended || (must_leave && !is_up_to_date(pass.service, task)));
+    let obsolete = Vec::from_iter(obsolete.map(|task| task.id.clone()));
+    slot.stop(tx, DesiredState::Remove, |task| obsolete.contains(&task.id));
 }
 
 /// That of a task which continues after an abort, or has ended by itself and must not run again.

@@ -25,6 +25,7 @@ mod cron;
 mod drain;
 mod failover;
 mod global;
+mod history;
 mod jobs;
 mod pairs;
 mod parallelism;

@@ -194,25 +194,3 @@ fn task_that_ends_gets_no_second_successor_after_the_clock_was_set_back() {
     }
     assert_eq!(bench.slots(&id), [1, 2]);
 }
-
-#[test]
-fn completed_task_does_not_run_again_after_the_clock_was_set_back() {
-    let mut bench = Bench::with_nodes(1).upgraded();
-    let right_time = bench.now;
-    bench.run_for(7200);
-    let mut spec = service_spec("web", 1);
-    spec.task.restart = Some(RestartPolicy {
-        condition: RestartCondition::OnFailure,
-        delay: None,
-        max_attempts: 0,
-        window: None,
-    });
-    let id = bench.create(spec);
-    bench.settle();
-    bench.now = right_time;
-    for state in [TaskState::Failed, TaskState::Complete] {
-        bench.report(&bench.serving(&id), state);
-        bench.run_for(60);
-    }
-    assert_eq!((bench.tasks(&id).len(), bench.wanted(&id).len()), (2, 0));
-}
