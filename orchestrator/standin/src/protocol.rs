@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 pub const CONTENT_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Maximum size of a call, in bytes: a container's labels and options.
 pub const CALL_SIZE: usize = 2 << 20;
+/// The call that follows a join. Its answer is fixed, but orchd uses the moment to correct the
+/// container's `/etc/hosts`.
+pub const ENDPOINT_INFO: &str = "/NetworkDriver.EndpointOperInfo";
 
 /// The socket that the engine calls. Its name is the driver's.
 pub fn engine_socket(plugin_dir: &Path) -> PathBuf {
@@ -34,7 +37,7 @@ pub fn fixed_answer(path: &str) -> Option<&'static str> {
                 r#""GlobalDefaultAddressSpace":"orchd-global"}"#
             )
         }
-        "/NetworkDriver.EndpointOperInfo" => r#"{"Value":{}}"#,
+        ENDPOINT_INFO => r#"{"Value":{}}"#,
         "/NetworkDriver.DiscoverNew"
         | "/NetworkDriver.DiscoverDelete"
         | "/IpamDriver.ReleasePool" => "{}",

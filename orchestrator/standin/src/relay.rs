@@ -158,6 +158,13 @@ impl Relay {
         answered
     }
 
+    /// Passes on a call whose answer is not needed, unless orchd is known to be unavailable.
+    pub async fn notify(&self, path: &str, body: &Bytes) {
+        if matches!(self.known(), Known::Answers) {
+            drop(self.call(path, body).await);
+        }
+    }
+
     fn known(&self) -> Known {
         let known = self.known.lock();
         known.unwrap_or_else(PoisonError::into_inner).clone()

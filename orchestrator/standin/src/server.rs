@@ -158,14 +158,17 @@ async fn answer(stream: UnixStream, relay: &Relay) {
 async fn respond(request: Request<Incoming>, relay: &Relay) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    if let Some(answer) = protocol::fixed_answer(path) {
-        return reply(StatusCode::OK, answer.into());
-    }
     let body = match timeout(SEND_LIMIT, Limited::new(body, CALL_SIZE).collect()).await {
         Ok(Ok(body)) => body.to_bytes(),
         Ok(Err(error)) => return refuse(StatusCode::BAD_REQUEST, &error.to_string()),
         Err(_) => return refuse(StatusCode::REQUEST_TIMEOUT, "the call is not complete"),
     };
+    if path == protocol::ENDPOINT_INFO {
+        relay.notify(path, &body).await;
+    }
+    if let Some(answer) = protocol::fixed_answer(path) {
+        return reply(StatusCode::OK, answer.into());
+    }
     match relay.call(path, &body).await {
         Ok((status, answer)) => reply(status, answer),
         Err(fault) => refuse_for(&fault),
@@ -227,7 +230,11 @@ mod tests {
     #[tokio::test]
     async fn standin_answers_plugin_activation_itself_and_refuses_joins_while_orchd_is_down() {
         let (_folder, engine) = host(LIMITS).await;
-        for path in ["/Plugin.Activate", "/NetworkDriver.GetCapabilities"] {
+        for path in [
+            "/Plugin.Activate",
+            "/NetworkDriver.GetCapabilities",
+            protocol::ENDPOINT_INFO,
+        ] {
             let (status, body) = ask(&engine, path).await;
             assert_eq!(status, StatusCode::OK, "{body}");
         }
@@ -244,6 +251,8 @@ mod tests {
         let (folder, engine) = host(LIMITS).await;
         let _hangs = bind(&protocol::orchd_socket(folder.path())).unwrap();
         for _ in 0..2 {
+            let (status, _) = ask(&engine, protocol::ENDPOINT_INFO).await;
+            assert_eq!(status, StatusCode::OK);
             let (status, body) = ask(&engine, JOIN).await;
             assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
             assert!(body.contains("it hangs"), "{body}");

@@ -30,6 +30,7 @@ pub const SMOKE: &[&str] = &[
     "schedules::",
     "sdk::",
     "service_options::endpoint_options",
+    "service_options::hostname_has",
     "shells::",
     "stacks::a_stack_is_deployed",
     "stored_data::",

@@ -23,6 +23,7 @@ use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError, NewContainer, SpecError, new_container};
 use crate::failed_logs::FailedLogs;
 use crate::listeners;
+use crate::plugin::HostsFiles;
 use crate::templates::{self, Context};
 use crate::volumes::Volumes;
 
@@ -50,6 +51,8 @@ pub struct Executor {
     pub networks: Networks,
     /// Keeps the secrets and configs of the tasks.
     pub files: Files,
+    /// Corrects their `/etc/hosts`.
+    pub hosts_files: HostsFiles,
     /// Gives tasks orchd's API instead of the engine's.
     pub socket: DockerSocket,
     /// Whether containers on this host may have privileges.
@@ -239,6 +242,7 @@ impl Executor {
         self.engine
             .connect_container(id, new.further_networks)
             .await?;
+        let _registered = self.hosts_files.register(&self.engine, task, id).await?;
         let _admitted = self.volumes.admit(task, assignment).await?;
         self.artifacts.place_files(id, &task.spec.container).await?;
         // A reboot has removed the directory.

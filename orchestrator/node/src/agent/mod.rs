@@ -171,6 +171,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         networks,
         failed_logs: FailedLogs::of(&options),
         files,
+        hosts_files: node.hosts_files.clone(),
         socket: DockerSocket::of(&options),
         allows_privileges: options.allow_privileges,
         progress,

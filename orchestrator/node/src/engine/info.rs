@@ -37,6 +37,13 @@ impl Engine {
         let folders = root.chain([CONTAINERD.to_owned()]).map(PathBuf::from);
         Ok((description(info), folders.collect()))
     }
+
+    /// The engine's data directory, usually `/var/lib/docker`.
+    pub(crate) async fn data_root(&self) -> Result<PathBuf, EngineError> {
+        let info = self.docker(CALL_TIMEOUT)?.info().await;
+        let root = info.map_err(self.error())?.docker_root_dir;
+        Ok(root.unwrap_or_default().into())
+    }
 }
 
 fn description(info: SystemInfo) -> NodeDescription {

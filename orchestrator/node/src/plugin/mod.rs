@@ -9,6 +9,7 @@
 
 mod error;
 mod fallen;
+mod hosts;
 mod ipam;
 mod ledger;
 mod leftovers;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub use error::PluginError;
+pub use hosts::HostsFiles;
 pub use ledger::{Ledger, LedgerError, Records};
 pub use ports::{Port, Published};
 pub use server::serve;
@@ -72,6 +74,7 @@ pub struct Node {
     engine: Engine,
     manager: ManagerClient,
     ledger: Ledger,
+    pub(crate) hosts_files: HostsFiles,
     /// Whether the managers know which loans this node still has.
     loans_known: watch::Sender<bool>,
     /// Notified when a loan is released.
@@ -125,6 +128,20 @@ impl Driver {
         };
         let assignment = node.assignment.borrow().clone().unwrap_or_default();
         ports::of_endpoints(&node.ledger.records(), &assignment)
+    }
+
+    /// Corrects the hosts file of a starting task. Without an agent none starts, so this does not
+    /// wait for one.
+    async fn correct_hosts_file(&self, endpoint: &str) {
+        let agent = self.agent.borrow().clone();
+        let Agent::Runs(node) = agent else {
+            return;
+        };
+        let records = node.ledger.records();
+        if let Some(endpoint) = records.endpoints.get(endpoint) {
+            let (network, address) = (endpoint.network.clone(), endpoint.address.addr());
+            node.hosts_files.correct(network, address).await;
+        }
     }
 
     /// The running agent, if this host is a member. Waits for one that is starting.
@@ -191,6 +208,7 @@ impl Node {
             engine,
             manager,
             ledger,
+            hosts_files: HostsFiles::default(),
             loans_known: watch::Sender::new(false),
             loan_released: Notify::new(),
             refusing: watch::Sender::default(),

@@ -5,9 +5,9 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use orchd_standin::protocol::{CONTENT_TYPE, failure, fixed_answer};
+use orchd_standin::protocol::{CONTENT_TYPE, ENDPOINT_INFO, failure, fixed_answer};
 
-use super::protocol::{self, Call};
+use super::protocol::{self, Call, EndpointRef};
 use super::{Driver, PluginError};
 use crate::netplane::NetPlaneError;
 use crate::sockets::Socket;
@@ -31,6 +31,11 @@ pub async fn serve(driver: Driver, sockets: Vec<Socket>) {
 
 async fn call(State(driver): State<Driver>, uri: Uri, body: Bytes) -> Response {
     let path = uri.path();
+    if path == ENDPOINT_INFO
+        && let Ok(EndpointRef { endpoint }) = serde_json::from_slice(&body)
+    {
+        driver.correct_hosts_file(&endpoint).await;
+    }
     if let Some(answer) = fixed_answer(path) {
         return reply(StatusCode::OK, answer.to_owned());
     }

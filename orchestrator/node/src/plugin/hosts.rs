@@ -1,0 +1,114 @@
+//! Corrects a task's `/etc/hosts` before its process starts.
+//!
+//! Engine 28 writes the addresses of an IPAM plugin as IPv4-mapped ones (`getEtcHostsAddrs` in
+//! libnetwork), so `hostname -i` would print `::ffff:10.0.0.3`. After each join, it calls
+//! `EndpointOperInfo` and waits for the answer. Nothing else uses the file at that moment.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use orch_core::ids::NetworkId;
+use orch_core::objects::Task;
+
+use crate::engine::{Engine, EngineError};
+
+/// The hosts files of the tasks that are starting. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct HostsFiles(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The engine's data directory. Cached, because `/info` runs several programs.
+    data_root: Option<PathBuf>,
+    starting: BTreeMap<(NetworkId, IpAddr), PathBuf>,
+}
+
+/// Keeps a hosts file registered until it is dropped.
+pub(crate) struct Registration<'a>(&'a HostsFiles, PathBuf);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        let Self(files, own) = self;
+        files.state().starting.retain(|_, path| path != own);
+    }
+}
+
+impl HostsFiles {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Announces the start of a task's container. The engine's calls do not name the container, and
+    /// it cannot be inspected while it starts.
+    pub(crate) async fn register(
+        &self,
+        engine: &Engine,
+        task: &Task,
+        container: &str,
+    ) -> Result<Registration<'_>, EngineError> {
+        let directory = Path::new("containers").join(container);
+        let cached = self.state().data_root.clone();
+        let data_root = match cached {
+            Some(root) if tokio::fs::metadata(root.join(&directory)).await.is_ok() => root,
+            _ => engine.data_root().await?,
+        };
+        let path = data_root.join(directory).join("hosts");
+        let mut state = self.state();
+        state.data_root = Some(data_root);
+        for attachment in &task.attachments {
+            for address in task.addresses_of(attachment) {
+                let endpoint = (attachment.network.clone(), address);
+                state.starting.insert(endpoint, path.clone());
+            }
+        }
+        Ok(Registration(self, path))
+    }
+
+    /// Corrects the entry for this address, if its task is starting. After a failure the task still
+    /// starts: most programs accept either form.
+    pub(super) async fn correct(&self, network: NetworkId, address: IpAddr) {
+        let path = self.state().starting.get(&(network, address)).cloned();
+        let (Some(path), IpAddr::V4(address)) = (path, address) else {
+            return;
+        };
+        let correcting = tokio::task::spawn_blocking(move || {
+            if let Err(error) = unmap(&path, address) {
+                tracing::warn!(path = %path.display(), %error, "cannot correct a task's hosts file");
+            }
+        });
+        drop(correcting.await);
+    }
+}
+
+/// Writes in place, because the file is already bind-mounted in the container.
+fn unmap(path: &Path, address: Ipv4Addr) -> io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let text = io::read_to_string(&file)?;
+    let corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
+    if corrected == text {
+        return Ok(());
+    }
+    file.write_all_at(corrected.as_bytes(), 0)?;
+    file.set_len(corrected.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_own_address_is_unmapped_and_the_file_keeps_its_inode() -> io::Result<()> {
+        let others = "::1\tlocalhost\n::ffff:10.0.0.30\textra\n";
+        let mounted = tempfile::NamedTempFile::new()?;
+        std::fs::write(&mounted, format!("{others}::ffff:10.0.0.3\tweb\n"))?;
+        unmap(mounted.path(), Ipv4Addr::new(10, 0, 0, 3))?;
+        let text = io::read_to_string(mounted)?;
+        assert_eq!(text, format!("{others}10.0.0.3\tweb\n"));
+        Ok(())
+    }
+}
