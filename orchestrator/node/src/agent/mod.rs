@@ -186,10 +186,15 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     context.plane.send_replace(None);
     context.volumes.send_replace(None);
     context.details.send_replace(None);
-    loops.shutdown().await;
-    swarm::part(&plane, &ledger).await;
-    plane.close().await;
+    shut_down(loops, plane, &ledger).await;
     ended.map_or(Ok(()), |name| Err(anyhow!("its loop \"{name}\" has ended")))
+}
+
+/// Closes the data plane, after everything that uses it.
+async fn shut_down(loops: Loops, plane: NetPlane, ledger: &Ledger) {
+    loops.shutdown().await;
+    swarm::part(&plane, ledger).await;
+    plane.close().await;
 }
 
 /// Starts the DNS server, and the writer of the HTTP proxy's configuration.
