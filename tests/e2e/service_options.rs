@@ -112,17 +112,27 @@ fn endpoint_options_set_affinity_and_allowed_clients_of_a_published_port() -> Re
 fn hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts() -> Result<()> {
     in_swarm(1, |stage| {
         let manager = stage.host(1)?;
-        crate::volumes::Operator { stage, manager }.run(
+        let operator = crate::volumes::Operator { stage, manager };
+        operator.run(
             "orchctl network create -d overlay front
-             orchctl network create -d overlay --internal back
-             orchctl service create -d --init --name app --replicas 4 --network front \
-                 --network back busybox:1.35 sh -c 'grep $HOSTNAME /etc/hosts >/own; sleep 1d'",
+             orchctl network create -d overlay --internal back",
         )?;
-        for task in stage.running("app", 4)? {
-            let script = "until [ -s /own ]; do sleep 0.1; done; cut -f1 /own";
-            let addresses = stage.script(&task, script)?.stdout;
-            let is_plain = addresses.lines().count() == 2 && !addresses.contains(':');
-            ensure(is_plain, addresses)?;
+        for (name, flags) in [
+            ("plain", ""),
+            ("fqdn", "--hostname app.example.com"),
+            ("ipv4", "--sysctl net.ipv6.conf.all.disable_ipv6=1"),
+        ] {
+            operator.run(&format!(
+                "orchctl service create -d --init --name {name} {flags} --replicas 2 \
+                 --network front --network back busybox:1.35 \
+                 sh -c '(grep $HOSTNAME /etc/hosts || echo none) >/own; sleep 1d'"
+            ))?;
+            for task in stage.running(name, 2)? {
+                let script = "until [ -s /own ]; do sleep 0.1; done; cut -f1 /own";
+                let addresses = stage.script(&task, script)?.stdout;
+                let is_plain = addresses.lines().count() == 2 && !addresses.contains(':');
+                ensure(is_plain, format!("{name}: {addresses}"))?;
+            }
         }
         Ok(())
     })

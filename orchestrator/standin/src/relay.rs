@@ -160,7 +160,7 @@ impl Relay {
 
     /// Passes on a call whose answer is not needed, unless orchd is known to be unavailable.
     pub async fn notify(&self, path: &str, body: &Bytes) {
-        if matches!(self.known(), Known::Answers) {
+        if matches!(self.known(), Known::Answers | Known::StuckUntil(_)) {
             drop(self.call(path, body).await);
         }
     }

@@ -1,8 +1,9 @@
 //! Corrects a task's `/etc/hosts` before its process starts.
 //!
 //! Engine 28 writes the addresses of an IPAM plugin as IPv4-mapped ones (`getEtcHostsAddrs` in
-//! libnetwork), so `hostname -i` would print `::ffff:10.0.0.3`. After each join, it calls
-//! `EndpointOperInfo` and waits for the answer. Nothing else uses the file at that moment.
+//! libnetwork), such as `::ffff:10.0.0.3`, and omits them if the container has IPv6 disabled. After
+//! each join, it calls `EndpointOperInfo` and waits for the answer. Nothing else uses the file at
+//! that moment.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -77,7 +78,7 @@ impl HostsFiles {
             return;
         };
         let correcting = tokio::task::spawn_blocking(move || {
-            if let Err(error) = unmap(&path, address) {
+            if let Err(error) = correct_entry(&path, address) {
                 tracing::warn!(path = %path.display(), %error, "cannot correct a task's hosts file");
             }
         });
@@ -86,15 +87,30 @@ impl HostsFiles {
 }
 
 /// Writes in place, because the file is already bind-mounted in the container.
-fn unmap(path: &Path, address: Ipv4Addr) -> io::Result<()> {
+fn correct_entry(path: &Path, address: Ipv4Addr) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let text = io::read_to_string(&file)?;
-    let corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
+    let mut corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
+    // Older engines write this file later, and omit no entry.
+    if let Ok(hostname) = std::fs::read_to_string(path.with_file_name("hostname")) {
+        let entry = entry(address, hostname.trim());
+        if !corrected.lines().any(|line| line == entry) {
+            corrected = format!("{corrected}{entry}\n");
+        }
+    }
     if corrected == text {
         return Ok(());
     }
     file.write_all_at(corrected.as_bytes(), 0)?;
     file.set_len(corrected.len() as u64)
+}
+
+/// A container's own line, as the engine formats it.
+fn entry(address: Ipv4Addr, hostname: &str) -> String {
+    match hostname.split_once('.') {
+        Some((short, _)) => format!("{address}\t{hostname} {short}"),
+        None => format!("{address}\t{hostname}"),
+    }
 }
 
 #[cfg(test)]
@@ -104,9 +120,10 @@ mod tests {
     #[test]
     fn only_the_own_address_is_unmapped_and_the_file_keeps_its_inode() -> io::Result<()> {
         let others = "::1\tlocalhost\n::ffff:10.0.0.30\textra\n";
-        let mounted = tempfile::NamedTempFile::new()?;
+        let directory = tempfile::tempdir()?;
+        let mounted = tempfile::NamedTempFile::new_in(&directory)?;
         std::fs::write(&mounted, format!("{others}::ffff:10.0.0.3\tweb\n"))?;
-        unmap(mounted.path(), Ipv4Addr::new(10, 0, 0, 3))?;
+        correct_entry(mounted.path(), Ipv4Addr::new(10, 0, 0, 3))?;
         let text = io::read_to_string(mounted)?;
         assert_eq!(text, format!("{others}10.0.0.3\tweb\n"));
         Ok(())
