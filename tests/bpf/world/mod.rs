@@ -10,7 +10,6 @@ use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::maps::{HashMap, MapData, PerCpuArray, RingBuf};
 use aya::programs::{Program, ProgramError, ProgramInfo, SchedClassifier};
 use nix::sched::{CloneFlags, unshare};
-use nix::time::{ClockId, clock_gettime};
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be16, DropReason, Endpoint, EndpointKey, EntranceKey,
     Flow, FlowKey, FragmentKey, FragmentPorts, Frontend, FrontendKey, MacAddress, Maglev,
@@ -193,10 +192,8 @@ impl World {
     /// If a program has run since the last wait, waits for the next tick of the kernel's clock. The
     /// programs remember for one tick what they found in the maps, and would miss a change.
     pub fn let_forget(&mut self) {
-        let tick = || clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).unwrap();
-        let now = tick();
-        while self.has_run && tick() == now {
-            std::hint::spin_loop();
+        if self.has_run {
+            xtask_base::wait::next_jiffy().unwrap();
         }
         self.has_run = false;
     }

@@ -1,10 +1,12 @@
 //! Waits until a condition is true, with a time limit.
 
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 
 use crate::interrupt;
 
@@ -58,6 +60,29 @@ pub fn until_always<T>(
         }
         thread::sleep(began.elapsed().clamp(PAUSE.0, PAUSE.1));
     }
+}
+
+/// Waits for the kernel's next tick, at which the BPF programs' cached decisions expire. Needs root.
+///
+/// `CLOCK_MONOTONIC_COARSE` cannot tell: the kernel advances it after the jiffies
+/// (`tick_do_update_jiffies64`), so it can still change within the tick in which a program ran.
+pub fn next_jiffy() -> Result<()> {
+    let start = jiffies()?;
+    while jiffies()? == start {
+        thread::yield_now();
+    }
+    Ok(())
+}
+
+fn jiffies() -> Result<u64> {
+    const TIMER_LIST: &str = "/proc/timer_list";
+    let file = File::open(TIMER_LIST).with_context(|| format!("cannot open {TIMER_LIST}"))?;
+    for line in BufReader::new(file).lines() {
+        if let Some(value) = line?.strip_prefix("jiffies: ") {
+            return Ok(value.parse()?);
+        }
+    }
+    bail!("{TIMER_LIST} does not show the jiffies")
 }
 
 /// A duration of this number of seconds. The name is short because many calls need it.

@@ -3,7 +3,6 @@
 use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-use nix::time::{ClockId, clock_gettime};
 use orch_core::network::Protocol;
 use orch_dataplane::{DnsAnswer, DropReason};
 
@@ -132,11 +131,7 @@ fn source_port_and_old_flows_give_no_permission() {
     // Another service gets the address, and so the flow.
     cluster.identify(Some("other"), &[web.address]).apply();
     // The programs remember a decision for one clock tick.
-    let tick = || clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).unwrap();
-    let applied = tick();
-    while tick() == applied {
-        std::hint::spin_loop();
-    }
+    xtask_base::wait::next_jiffy().unwrap();
     assert_eq!(
         ask(&web, 40_000, (overlay(VIP), PORT).into()),
         Err(ErrorKind::ConnectionRefused)
