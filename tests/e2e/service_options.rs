@@ -14,6 +14,7 @@ use orch_lab::lab::{self, CLIENT, Daemon, client_address, host, probe};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::names;
 use orch_lab::story::stage::{Stage, ensure};
+use xtask_base::wait::{self, secs};
 
 use crate::harness::{in_swarm, in_watched_lab};
 
@@ -128,8 +129,11 @@ fn hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts() -
                  sh -c '(grep $HOSTNAME /etc/hosts || echo none) >/own; sleep 1d'"
             ))?;
             for task in stage.running(name, 2)? {
-                let script = "until [ -s /own ]; do sleep 0.1; done; cut -f1 /own";
-                let addresses = stage.script(&task, script)?.stdout;
+                let addresses = wait::until("the task's copy of its entries", secs(30), || {
+                    let copied = stage.script(&task, "cut -f1 /own")?.stdout;
+                    ensure(!copied.is_empty(), "it is not written yet")?;
+                    Ok(copied)
+                })?;
                 let is_plain = addresses.lines().count() == 2 && !addresses.contains(':');
                 ensure(is_plain, format!("{name}: {addresses}"))?;
             }

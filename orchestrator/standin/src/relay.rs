@@ -158,10 +158,11 @@ impl Relay {
         answered
     }
 
-    /// Passes on a call whose answer is not needed, unless orchd is known to be unavailable.
+    /// Passes on a call whose answer is not needed. It is sent once, does not wait for an orchd
+    /// that is down or known to hang, and has no effect on how other calls are treated.
     pub async fn notify(&self, path: &str, body: &Bytes) {
-        if matches!(self.known(), Known::Answers | Known::StuckUntil(_)) {
-            drop(self.call(path, body).await);
+        if !matches!(self.known(), Known::Silent) {
+            drop(timeout(self.limits.sign_of_life, self.exchange(path, body)).await);
         }
     }
 

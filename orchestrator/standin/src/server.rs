@@ -251,12 +251,31 @@ mod tests {
         let (folder, engine) = host(LIMITS).await;
         let _hangs = bind(&protocol::orchd_socket(folder.path())).unwrap();
         for _ in 0..2 {
-            let (status, _) = ask(&engine, protocol::ENDPOINT_INFO).await;
-            assert_eq!(status, StatusCode::OK);
             let (status, body) = ask(&engine, JOIN).await;
             assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
             assert!(body.contains("it hangs"), "{body}");
         }
+    }
+
+    #[tokio::test]
+    async fn endpoint_info_waits_neither_for_a_restart_nor_for_a_hanging_call() {
+        let hour = Duration::from_secs(3600);
+        let (folder, engine) = host(Limits {
+            restart: hour,
+            call: hour,
+            ..LIMITS
+        })
+        .await;
+        let status = async || {
+            let answer = timeout(
+                Duration::from_secs(30),
+                ask(&engine, protocol::ENDPOINT_INFO),
+            );
+            answer.await.unwrap().0
+        };
+        assert_eq!(status().await, StatusCode::OK, "orchd is down");
+        let _hangs = bind(&protocol::orchd_socket(folder.path())).unwrap();
+        assert_eq!(status().await, StatusCode::OK, "orchd hangs");
     }
 
     #[tokio::test]

@@ -242,7 +242,7 @@ impl Executor {
         self.engine
             .connect_container(id, new.further_networks)
             .await?;
-        let _registered = self.hosts_files.register(&self.engine, task, id).await?;
+        let _registered = self.hosts_files.register(&self.engine, task, id).await;
         let _admitted = self.volumes.admit(task, assignment).await?;
         self.artifacts.place_files(id, &task.spec.container).await?;
         // A reboot has removed the directory.

@@ -38,11 +38,11 @@ impl Engine {
         Ok((description(info), folders.collect()))
     }
 
-    /// The engine's data directory, usually `/var/lib/docker`.
-    pub(crate) async fn data_root(&self) -> Result<PathBuf, EngineError> {
+    /// The engine's data directory, usually `/var/lib/docker`, if it reports one.
+    pub(crate) async fn data_root(&self) -> Result<Option<PathBuf>, EngineError> {
         let info = self.docker(CALL_TIMEOUT)?.info().await;
         let root = info.map_err(self.error())?.docker_root_dir;
-        Ok(root.unwrap_or_default().into())
+        Ok(root.map(PathBuf::from).filter(|root| root.is_absolute()))
     }
 }
 

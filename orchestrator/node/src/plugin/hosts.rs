@@ -13,10 +13,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use anyhow::Context as _;
 use orch_core::ids::NetworkId;
 use orch_core::objects::Task;
 
-use crate::engine::{Engine, EngineError};
+use crate::engine::Engine;
 
 /// The hosts files of the tasks that are starting. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -45,29 +46,43 @@ impl HostsFiles {
     }
 
     /// Announces the start of a task's container. The engine's calls do not name the container, and
-    /// it cannot be inspected while it starts.
+    /// it cannot be inspected while it starts. `None` if its file cannot be found, which must not
+    /// keep the task from starting.
     pub(crate) async fn register(
         &self,
         engine: &Engine,
         task: &Task,
         container: &str,
-    ) -> Result<Registration<'_>, EngineError> {
-        let directory = Path::new("containers").join(container);
-        let cached = self.state().data_root.clone();
-        let data_root = match cached {
-            Some(root) if tokio::fs::metadata(root.join(&directory)).await.is_ok() => root,
-            _ => engine.data_root().await?,
+    ) -> Option<Registration<'_>> {
+        let path = match self.container_directory(engine, container).await {
+            Ok(directory) => directory.join("hosts"),
+            Err(error) => {
+                tracing::warn!(task = %task.id, %error, "cannot find a task's hosts file");
+                return None;
+            }
         };
-        let path = data_root.join(directory).join("hosts");
         let mut state = self.state();
-        state.data_root = Some(data_root);
         for attachment in &task.attachments {
             for address in task.addresses_of(attachment) {
                 let endpoint = (attachment.network.clone(), address);
                 state.starting.insert(endpoint, path.clone());
             }
         }
-        Ok(Registration(self, path))
+        Some(Registration(self, path))
+    }
+
+    /// Where the engine keeps a container's files.
+    async fn container_directory(&self, engine: &Engine, id: &str) -> anyhow::Result<PathBuf> {
+        let below = |root: &Path| root.join("containers").join(id);
+        let cached = self.state().data_root.as_deref().map(below);
+        if let Some(directory) = cached
+            && tokio::fs::metadata(&directory).await.is_ok()
+        {
+            return Ok(directory);
+        }
+        let root = engine.data_root().await?;
+        let root = root.context("the engine does not report its data directory")?;
+        Ok(below(self.state().data_root.insert(root)))
     }
 
     /// Corrects the entry for this address, if its task is starting. After a failure the task still
@@ -91,7 +106,7 @@ fn correct_entry(path: &Path, address: Ipv4Addr) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let text = io::read_to_string(&file)?;
     let mut corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
-    // Older engines write this file later, and omit no entry.
+    // Engines before 28 omit no entry, and write this file after the joins (`initializeNetworking`).
     if let Ok(hostname) = std::fs::read_to_string(path.with_file_name("hostname")) {
         let entry = entry(address, hostname.trim());
         if !corrected.lines().any(|line| line == entry) {
@@ -126,6 +141,20 @@ mod tests {
         correct_entry(mounted.path(), Ipv4Addr::new(10, 0, 0, 3))?;
         let text = io::read_to_string(mounted)?;
         assert_eq!(text, format!("{others}10.0.0.3\tweb\n"));
+        Ok(())
+    }
+
+    #[test]
+    fn missing_entry_is_added_once_with_the_full_and_the_short_name() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let hosts = directory.path().join("hosts");
+        std::fs::write(&hosts, "127.0.0.1\tlocalhost\n")?;
+        std::fs::write(directory.path().join("hostname"), "app.example.com\n")?;
+        for _ in 0..2 {
+            correct_entry(&hosts, Ipv4Addr::new(10, 0, 0, 3))?;
+            let expected = "127.0.0.1\tlocalhost\n10.0.0.3\tapp.example.com app\n";
+            assert_eq!(std::fs::read_to_string(&hosts)?, expected);
+        }
         Ok(())
     }
 }
