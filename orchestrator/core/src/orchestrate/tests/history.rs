@@ -1,5 +1,7 @@
 //! Which task of a slot's history decides about restarts.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::time::Timestamp;
 
@@ -62,19 +64,46 @@ fn completed_task_does_not_run_again_after_a_rollback() {
     }
 }
 
-#[test]
-fn drain_after_a_rollback_follows_the_restart_policy() {
+/// Checks that a task which must leave the first node after a rollback follows its restart policy.
+fn assert_eviction_follows_the_restart_policy(evict: fn(&mut Bench)) {
     for (condition, wanted) in [
         (RestartCondition::OnFailure, 1),
         (RestartCondition::None, 0),
     ] {
-        let (mut bench, id, _) = created_ahead(condition, 0);
+        let mut spec = with_restart(condition, 0);
+        spec.task.placement.constraints = vec!["node.labels.retired!=yes".to_owned()].into();
+        let mut bench = Bench::with_nodes(2).upgraded();
+        let id = bench.create(spec);
+        bench.run_for(60);
         fail_update(&mut bench, &id, UpdateOrder::StopFirst);
         assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
-        bench.update_node(0, |spec| spec.availability = Availability::Drain);
+        evict(&mut bench);
         bench.run_for(60);
-        assert_eq!(bench.wanted(&id).len(), wanted, "{condition:?}");
+        let elsewhere = |task: &Arc<Task>| task.node == Some(bench.node(1));
+        let replacements = bench.wanted(&id).into_iter().filter(elsewhere);
+        assert_eq!(replacements.count(), wanted, "{condition:?}");
     }
+}
+
+#[test]
+fn drain_after_a_rollback_follows_the_restart_policy() {
+    assert_eviction_follows_the_restart_policy(|bench| {
+        bench.update_node(0, |spec| spec.availability = Availability::Drain);
+    });
+}
+
+#[test]
+fn node_failure_after_a_rollback_follows_the_restart_policy() {
+    assert_eviction_follows_the_restart_policy(|bench| bench.set_node(0, NodeState::Down));
+}
+
+#[test]
+fn violated_constraint_after_a_rollback_follows_the_restart_policy() {
+    assert_eviction_follows_the_restart_policy(|bench| {
+        bench.update_node(0, |spec| {
+            spec.labels.insert("retired".to_owned(), "yes".to_owned());
+        });
+    });
 }
 
 #[test]
