@@ -37,6 +37,7 @@ pub fn play(with_old_rsync: &[usize]) -> Result<()> {
         everything_arrives(operator)?;
         verification::cleared_end_arrives(operator, [stage.host(2)?, stage.host(3)?])?;
         mapped_writes_survive(operator)?;
+        failure_on_the_target_is_reported(operator)?;
         symbolic_links_lead_nowhere(operator)?;
         missing_data_is_not_replaced(operator)
     })
@@ -160,6 +161,23 @@ fn mapped_writes_survive(operator: &Operator<'_>) -> Result<()> {
         "{tasks:?}"
     );
     operator.run("orchctl service rm mapped").map(drop)
+}
+
+/// The task runs only on an empty volume, and is not restarted.
+fn failure_on_the_target_is_reported(operator: &Operator<'_>) -> Result<()> {
+    operator.run(&format!(
+        "{CREATE} --name once --init --restart-condition none --mount src=once,dst=/data \
+         --health-cmd 'test -e /started' --health-interval 200ms --health-retries 300 \
+         busybox:1.35 sh -c 'mkdir /data/lock && touch /started && sleep 1d'"
+    ))?;
+    operator.owner("once")?;
+    operator.says(
+        "orchctl volume move once 2>&1 || echo failure",
+        &["its task has failed", "orchctl why once", "failure"],
+    )?;
+    // A service that was down before is not this move's fault.
+    operator.says("orchctl volume move once 2>&1", &["once is not restarted"])?;
+    operator.run("orchctl service rm once").map(drop)
 }
 
 /// The link's target exists wherever the volume is read, also in rsync's sandbox.

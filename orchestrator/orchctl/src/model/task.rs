@@ -33,6 +33,11 @@ impl Task {
         ];
         over.contains(&self.status.state.as_str())
     }
+
+    /// Whether it could not start, or has exited with an error.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.status.state.as_str(), "failed" | "rejected")
+    }
 }
 
 /// What is observed of a task.

@@ -28,18 +28,36 @@ pub(super) async fn run(
     call: Call<'_>,
     wait: &WaitFlags,
 ) -> Result<()> {
-    let id = begin(call).await?;
     if wait.detach == Some(true) {
+        begin(call).await?;
         return Ok(output::line(name)?);
     }
+    let ended_before = ended_users(client, name).await?;
+    let id = begin(call).await?;
     let Some(ended) = await_outcome(client, name, &id, wait.quiet).await? else {
         return Ok(());
     };
     for service in &ended.restarted_services {
         let context = || format!("{name}: {}, but {service} has not converged", ended.message);
-        await_tasks(client, service).await.with_context(context)?;
+        let awaited = await_tasks(client, service, &ended_before).await;
+        awaited.with_context(context)?;
     }
     Ok(output::report(&format!("{name}: {}\n", ended.message))?)
+}
+
+/// The [ended replicas](ended_replicas) of all services that use a volume.
+async fn ended_users(client: &Client, name: &str) -> Result<Vec<Task>> {
+    let services = match super::get(client, name).json::<Volume>().await {
+        Ok(volume) => volume.services,
+        // A restore can create the volume.
+        Err(error) if error.is_not_found() => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let mut ended = Vec::new();
+    for service in &services {
+        ended.extend(ended_replicas(client, service).await?);
+    }
+    Ok(ended)
 }
 
 /// An operation that has succeeded.
@@ -92,8 +110,13 @@ pub(super) async fn await_outcome(
 }
 
 /// Waits until a service runs again. Says what it waits for if that takes long, and fails if
-/// nothing changes for much longer.
-pub(super) async fn await_tasks(client: &Client, service: &str) -> Result<()> {
+/// nothing changes for much longer, or if a task fails and is not restarted. The failures in
+/// `ended_before` are older than the operation, and do not count.
+pub(super) async fn await_tasks(
+    client: &Client,
+    service: &str,
+    ended_before: &[Task],
+) -> Result<()> {
     let followed = Followed {
         id: service,
         name: None,
@@ -103,6 +126,13 @@ pub(super) async fn await_tasks(client: &Client, service: &str) -> Result<()> {
     loop {
         // A service that runs once, such as a migration, does not run again for a move.
         let ended = ended_replicas(client, service).await?;
+        let is_new = |task: &Task| ended_before.iter().all(|old| old.id != task.id);
+        if let Some(failed) = ended.iter().find(|task| task.has_failed() && is_new(task)) {
+            bail!(
+                "its task has failed ({}) and is not restarted: see \"orchctl why {service}\"",
+                failed.status.err
+            );
+        }
         if let Some(last) = ended.first() {
             let state = &last.status.state;
             output::diagnostic(&format!(

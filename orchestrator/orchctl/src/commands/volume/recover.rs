@@ -254,10 +254,9 @@ async fn await_services(
 /// A task that has failed with its disk is started again, whatever its restart policy says.
 async fn bring_back(client: &Client, service: &str) -> Result<()> {
     let ended = operation::ended_replicas(client, service).await?;
-    let has_failed = |task: &Task| matches!(task.status.state.as_str(), "failed" | "rejected");
-    if !ended.is_empty() && ended.iter().all(has_failed) {
+    if !ended.is_empty() && ended.iter().all(Task::has_failed) {
         let path = format!("/services/{}/start", segment(service));
         client.post_orch(&path).done().await?;
     }
-    operation::await_tasks(client, service).await
+    operation::await_tasks(client, service, &ended).await
 }
