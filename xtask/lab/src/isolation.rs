@@ -77,6 +77,11 @@ pub fn enter(name: &str, command: &[String]) -> Result<Infallible> {
 /// Mounts the file systems that the program must not share with other programs. Then replaces this
 /// process by the program.
 pub fn arrange(name: &str, command: &[String]) -> Result<Infallible> {
+    // Copies of the mounts of a running `lab up` would count as this program's leftovers.
+    for path in lab::mount_points()? {
+        umount2(path.as_str(), MntFlags::MNT_DETACH)
+            .with_context(|| format!("cannot detach the other lab's {path}"))?;
+    }
     for hierarchy in Hierarchy::all()? {
         hierarchy.mount()?;
     }

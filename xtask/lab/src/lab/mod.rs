@@ -57,6 +57,7 @@ pub use layout::{
 };
 use lock::Lock;
 pub use log::expect_error;
+pub(crate) use sweep::mount_points;
 pub use sweep::{leftovers, remove_cgroup, sweep};
 
 /// Smallest MTU with which IPv6 works (RFC 8200, section 5).

@@ -55,15 +55,17 @@ pub fn leftovers() -> Result<Vec<String>> {
         .into_iter()
         .filter(|folder| Path::new(folder).exists());
     found.extend(folders.map(|folder| format!("folder {folder}")));
+    found.extend(mount_points()?.iter().map(|path| format!("mount {path}")));
+    Ok(found)
+}
+
+/// Where the lab has mounted something, the latest mount first.
+pub(crate) fn mount_points() -> Result<Vec<String>> {
     let mounts = fs::read_to_string("/proc/self/mounts")?;
     let is_of_lab = |line: &&str| line.contains("orchd-lab") || line.contains(NETNS_PREFIX);
-    found.extend(
-        mounts
-            .lines()
-            .filter(is_of_lab)
-            .map(|line| format!("mount {line}")),
-    );
-    Ok(found)
+    let lines = mounts.lines().rev().filter(is_of_lab);
+    let paths = lines.filter_map(|line| line.split(' ').nth(1));
+    Ok(paths.map(str::to_owned).collect())
 }
 
 fn keep_logs() -> Result<()> {
