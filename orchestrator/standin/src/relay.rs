@@ -158,11 +158,18 @@ impl Relay {
         answered
     }
 
-    /// Passes on a call whose answer is not needed. It is sent once, does not wait for an orchd
-    /// that is down or known to hang, and has no effect on how other calls are treated.
+    /// Passes on a call whose answer is not needed. It does not wait for an orchd that is down, and
+    /// only once for one that hangs: a live restore makes such a call for each endpoint.
     pub async fn notify(&self, path: &str, body: &Bytes) {
-        if !matches!(self.known(), Known::Silent) {
-            drop(timeout(self.limits.sign_of_life, self.exchange(path, body)).await);
+        if matches!(self.known(), Known::Silent) {
+            return;
+        }
+        let fault = tokio::select! {
+            _ = self.exchange(path, body) => return,
+            fault = self.lose_patience(true) => fault,
+        };
+        if fault == Fault::Silent {
+            self.learn(Known::Silent);
         }
     }
 

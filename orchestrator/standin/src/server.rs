@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endpoint_info_waits_neither_for_a_restart_nor_for_a_hanging_call() {
+    async fn endpoint_info_does_not_wait_for_a_restart_and_only_once_for_a_hang() {
         let hour = Duration::from_secs(3600);
         let (folder, engine) = host(Limits {
             restart: hour,
@@ -274,8 +274,13 @@ mod tests {
             answer.await.unwrap().0
         };
         assert_eq!(status().await, StatusCode::OK, "orchd is down");
-        let _hangs = bind(&protocol::orchd_socket(folder.path())).unwrap();
-        assert_eq!(status().await, StatusCode::OK, "orchd hangs");
+        let (hangs, _file) = bind(&protocol::orchd_socket(folder.path())).unwrap();
+        for _ in 0..20 {
+            assert_eq!(status().await, StatusCode::OK, "orchd hangs");
+        }
+        let hangs = hangs.into_std().unwrap();
+        let connections = hangs.incoming().map_while(Result::ok).count();
+        assert_eq!(connections, 2, "one call and one probe");
     }
 
     #[tokio::test]

@@ -62,7 +62,7 @@ pub fn until_always<T>(
     }
 }
 
-/// Waits for the kernel's next tick, at which the BPF programs' cached decisions expire. Needs root.
+/// Waits for the kernel's next tick, when the BPF programs' cached decisions expire. Needs root.
 ///
 /// `CLOCK_MONOTONIC_COARSE` cannot tell: the kernel advances it after the jiffies
 /// (`tick_do_update_jiffies64`), so it can still change within the tick in which a program ran.

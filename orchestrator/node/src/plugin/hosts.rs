@@ -106,7 +106,7 @@ fn correct_entry(path: &Path, address: Ipv4Addr) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let text = io::read_to_string(&file)?;
     let mut corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
-    // Engines before 28 omit no entry, and write this file after the joins (`initializeNetworking`).
+    // Engines before 28 omit no entry, and write this file after joining (`initializeNetworking`).
     if let Ok(hostname) = std::fs::read_to_string(path.with_file_name("hostname")) {
         let entry = entry(address, hostname.trim());
         if !corrected.lines().any(|line| line == entry) {
