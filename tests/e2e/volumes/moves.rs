@@ -163,21 +163,28 @@ fn mapped_writes_survive(operator: &Operator<'_>) -> Result<()> {
     operator.run("orchctl service rm mapped").map(drop)
 }
 
-/// The task runs only on an empty volume, and is not restarted.
+/// `once` runs only on an empty volume, and is not restarted. Its first replica shares a volume with
+/// `partner`, so it moves with the partner's other volume.
 fn failure_on_the_target_is_reported(operator: &Operator<'_>) -> Result<()> {
     operator.run(&format!(
-        "{CREATE} --name once --init --restart-condition none --mount src=once,dst=/data \
+        "{CREATE} --name once --init --replicas 2 --restart-condition none \
+         --mount 'src=once-{{{{.Task.Slot}}}},dst=/data' \
          --health-cmd 'test -e /started' --health-interval 200ms --health-retries 300 \
          busybox:1.35 sh -c 'mkdir /data/lock && touch /started && sleep 1d'"
     ))?;
-    operator.owner("once")?;
+    operator.owner("once-1")?;
+    operator.run(&format!(
+        "{CREATE} --name partner --init --mount src=once-1,dst=/shared --mount src=own,dst=/own \
+         busybox:1.35 sleep 1d"
+    ))?;
+    operator.owner("own")?;
     operator.says(
-        "orchctl volume move once 2>&1 || echo failure",
+        "orchctl volume move own 2>&1 || echo failure",
         &["its task has failed", "orchctl why once", "failure"],
     )?;
-    // A service that was down before is not this move's fault.
-    operator.says("orchctl volume move once 2>&1", &["once is not restarted"])?;
-    operator.run("orchctl service rm once").map(drop)
+    // A replica that was down before is not this move's fault.
+    operator.says("orchctl volume move own 2>&1", &["once is not restarted"])?;
+    operator.run("orchctl service rm once partner").map(drop)
 }
 
 /// The link's target exists wherever the volume is read, also in rsync's sandbox.

@@ -2,6 +2,7 @@
 
 mod operation;
 mod recover;
+mod restarts;
 mod restore;
 mod snapshots;
 

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use orch_api_types::orch::{LostVolume, Volume, VolumeRecovery, Volumes};
 use tokio::time::{Instant, sleep};
 
+use super::restarts::{self, Replicas};
 use super::restore::{confirm, describe_snapshot, node_of};
 use super::{act, get, operation};
 use crate::client::{Client, segment, with_causes};
@@ -253,10 +254,10 @@ async fn await_services(
 
 /// A task that has failed with its disk is started again, whatever its restart policy says.
 async fn bring_back(client: &Client, service: &str) -> Result<()> {
-    let ended = operation::ended_replicas(client, service).await?;
+    let ended = Replicas::fetch(client, service).await?.ended;
     if !ended.is_empty() && ended.iter().all(Task::has_failed) {
         let path = format!("/services/{}/start", segment(service));
         client.post_orch(&path).done().await?;
     }
-    operation::await_tasks(client, service, &ended).await
+    restarts::await_tasks(client, service, &ended).await
 }
