@@ -163,8 +163,8 @@ fn mapped_writes_survive(operator: &Operator<'_>) -> Result<()> {
     operator.run("orchctl service rm mapped").map(drop)
 }
 
-/// `once` runs only on an empty volume, and is not restarted. Its first replica shares a volume with
-/// `partner`, so it moves with the partner's other volume.
+/// `once` runs only on an empty volume, and is not restarted. Its first replica shares a volume
+/// with `partner`, so it moves with the partner's other volume.
 fn failure_on_the_target_is_reported(operator: &Operator<'_>) -> Result<()> {
     operator.run(&format!(
         "{CREATE} --name once --init --replicas 2 --restart-condition none \
