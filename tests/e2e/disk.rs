@@ -127,6 +127,8 @@ fn doctor_fails_on_a_worker_whose_disk_is_full() -> Result<()> {
 fn host_that_cannot_save_its_tasks_rejects_new_ones_with_the_reason() -> Result<()> {
     in_lab(Options::swarm(1), |stage| {
         lab::expect_error("this node rejects new tasks")?;
+        // The disk is full for all other files too while a write of the assignment fails.
+        lab::expect_error("agent/attachments: No space left on device")?;
         let n1 = stage.host(1)?;
         n1.kill(Daemon::Orchd)?;
         let folder = n1.state().join("orchd/agent");

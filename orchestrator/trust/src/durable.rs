@@ -46,9 +46,15 @@ fn replace(
         .truncate(true)
         .mode(0o600)
         .open(&temporary)?;
-    file.write_all(content)?;
-    settle(&file)?;
-    fs::rename(&temporary, path)
+    let replaced = file
+        .write_all(content)
+        .and_then(|()| settle(&file))
+        .and_then(|()| fs::rename(&temporary, path));
+    if replaced.is_err() {
+        // On a nearly full disk, the partial file would hold the space that smaller writes need.
+        drop(fs::remove_file(&temporary));
+    }
+    replaced
 }
 
 /// Creates a folder that only its owner may enter, and the folders above it.
@@ -94,6 +100,17 @@ mod tests {
             fs::metadata(&path).unwrap().permissions().mode() & 0o777,
             0o600
         );
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn failed_write_keeps_the_old_file_and_leaves_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("assignment");
+        write(&path, b"old").unwrap();
+        let error = replace(&path, b"new", |_| Err(io::ErrorKind::StorageFull.into()));
+        assert_eq!(error.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(fs::read(&path).unwrap(), b"old");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
