@@ -89,12 +89,14 @@ pub(super) async fn await_tasks(
     };
     let began = Instant::now();
     let (mut reason, mut changed_at) = (String::new(), began);
+    // One listener for all rounds, so that a Ctrl-C between two of them is not lost.
+    let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     // A service with an ended replica never converges.
     while !has_settled_with_ended_replicas(client, service, ended_before).await? {
         let stop = std::pin::pin!(async {
             tokio::select! {
                 () = sleep(CHECK_INTERVAL) => Stop::Slow,
-                _ = tokio::signal::ctrl_c() => Stop::Interrupted,
+                _ = &mut interrupt => Stop::Interrupted,
             }
         });
         let progress = match progress::wait(client, followed, true, stop).await? {
