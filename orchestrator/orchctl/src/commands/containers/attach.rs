@@ -1,5 +1,6 @@
 //! `attach`: connects to the main process of a task, and ends with its exit code.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -40,6 +41,9 @@ pub async fn run(client: &Client, args: &Attach) -> Result<()> {
     let connection = attach.upgrade().await?;
     // The engine would keep a stream open for a container that has stopped meanwhile.
     running(client, &path, &args.task).await?;
+    // Caught before the first output, to which a script may react with a signal.
+    let passes_signals = args.sig_proxy && !session.tty;
+    let signals = passes_signals.then(Signals::all).transpose()?;
 
     let attached = async {
         let sizes = async {
@@ -63,9 +67,12 @@ pub async fn run(client: &Client, args: &Attach) -> Result<()> {
             )
         })?
     };
-    let code = tokio::select! {
-        code = attached => code,
-        failed = pass_signals(client, &path), if args.sig_proxy && !session.tty => failed,
+    let code = match signals {
+        Some(signals) => tokio::select! {
+            code = attached => code,
+            never = pass_signals(client, &path, signals) => match never {},
+        },
+        None => attached.await,
     };
     shell::exit_as(code?)
 }
@@ -91,9 +98,8 @@ async fn redraw_and_follow_size(client: &Client, path: &str) {
     shell::follow_size(client, path).await;
 }
 
-/// Sends the signals that orchctl gets to the container. Returns only if it cannot catch them.
-async fn pass_signals<T>(client: &Client, path: &str) -> Result<T> {
-    let mut signals = Signals::all()?;
+/// Sends the signals that orchctl gets to the container.
+async fn pass_signals(client: &Client, path: &str, mut signals: Signals) -> Infallible {
     loop {
         let (name, _) = signals.next().await;
         let kill = client.post(&format!("{path}/kill")).query("signal", name);
