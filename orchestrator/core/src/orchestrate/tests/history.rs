@@ -1,7 +1,5 @@
 //! Which task of a slot's history decides about restarts.
 
-use std::sync::Arc;
-
 use super::*;
 use crate::time::Timestamp;
 
@@ -79,9 +77,11 @@ fn assert_eviction_follows_the_restart_policy(evict: fn(&mut Bench)) {
         assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
         evict(&mut bench);
         bench.run_for(60);
-        let elsewhere = |task: &Arc<Task>| task.node == Some(bench.node(1));
-        let replacements = bench.wanted(&id).into_iter().filter(elsewhere);
-        assert_eq!(replacements.count(), wanted, "{condition:?}");
+        let mut tasks = bench.wanted(&id);
+        // A task that is not replaced stays on its lost node.
+        tasks.retain(|task| !task.is_given_up);
+        let nodes = Vec::from_iter(tasks.iter().map(|task| task.node.clone()));
+        assert_eq!(nodes, vec![Some(bench.node(1)); wanted], "{condition:?}");
     }
 }
 
