@@ -10,9 +10,10 @@ use super::Pass;
 use crate::alarm::Clockwork;
 use crate::ids::TaskId;
 use crate::objects::service::UpdateConfig;
-use crate::objects::{Cause, Move, Takeover, Task};
+use crate::objects::{Cause, Move, Service, Takeover, Task};
 use crate::orchestrate::predicates::{
-    has_failed_node, is_drained, is_expendable, is_settled, is_up_to_date, is_working, node_of,
+    has_failed_node, is_drained, is_expendable, is_settled, is_up_to_date, is_working, lost_node,
+    node_of,
 };
 use crate::orchestrate::relocate;
 use crate::orchestrate::slots::Slot;
@@ -68,21 +69,33 @@ fn rebalanced(tx: &Tx<'_>, pass: &mut Pass<'_>, slot: &Slot) -> Option<TaskId> {
 }
 
 /// If a task serves and may stay, the others of its slot: those of an old spec, those on drained
-/// nodes, and replacements of a drain that was canceled. If its own spec is old, only those on
-/// drained nodes, and the update continues.
+/// nodes, and replacements of a drain that was canceled. If its own spec is old, only those that
+/// [`is_useless_to_update`] selects: the update may be paused, and never reach the slot.
 fn surplus(state: &State, pass: &Pass<'_>, slot: &Slot) -> Vec<TaskId> {
     let settled = || slot.wanted().filter(|task| is_settled(state, task));
     let current = settled().find(|task| is_up_to_date(pass.service, task));
-    let Some(staying) = current.or_else(|| settled().next()) else {
+    let Some(staying) = current.or_else(|| settled().last()) else {
         return Vec::new();
     };
     let others = slot.wanted().filter(|task| {
         task.id != staying.id
             && moving(pass).is_none_or(|moving| moving.new != task.id)
-            && (current.is_some() || is_drained(state, task))
+            && (current.is_some() || is_useless_to_update(state, pass.service, task))
             && !relocate::is_unused(task)
     });
     others.map(|task| task.id.clone()).collect()
+}
+
+/// Whether a task can neither update its slot nor stand in for the task that serves. Tasks that are
+/// still starting are left to the update and to failover.
+fn is_useless_to_update(state: &State, service: &Service, task: &Task) -> bool {
+    if is_drained(state, task) {
+        true
+    } else if is_up_to_date(service, task) {
+        task.is_serving() && lost_node(state, task)
+    } else {
+        task.is_serving() || lost_node(state, task)
+    }
 }
 
 /// The tasks whose replacements are prepared, or cannot be while they run.

@@ -3,7 +3,8 @@
 use super::*;
 use crate::fixture::{on_network, with_labels};
 use crate::objects::mount::{Mount, MountSource};
-use crate::objects::{Balance, Move};
+use crate::objects::service::UpdateStatus;
+use crate::objects::{Balance, Move, Service};
 use crate::orchestrate::rebalance::CALM;
 use crate::plan::{Plan, foresee};
 
@@ -257,6 +258,37 @@ fn change_by_a_user_ends_the_rebalancing_and_a_repeated_deployment_does_not() {
     bench.update(&id, new_image).unwrap();
     let refused = bench.write(|tx| control::rebalance(tx, &[id])).unwrap_err();
     assert!(refused.to_string().ends_with("its update is not finished"));
+}
+
+#[test]
+fn interrupted_move_leaves_one_task_although_the_update_is_paused() {
+    for new_node in [NodeState::Ready, NodeState::Down] {
+        let (mut bench, [id]) = crowded(2, [service_spec("s", 2)]);
+        ask(&mut bench, &[]);
+        let (old, new) = the_move(&bench);
+        bench.report(&new, TaskState::Running);
+        let mut read = bench.service(&id);
+        new_image(&mut read.spec);
+        bench.change(|tx| {
+            control::update_service(tx, &id, read.meta.version, read.spec).unwrap();
+            let mut service = Service::clone(tx.service(&id).unwrap());
+            service.update_status = Some(UpdateStatus::begin(UpdateState::Paused, tx.now(), ""));
+            tx.put(service);
+        });
+        bench.set_node(1, new_node);
+        bench.run_for(60);
+        let mut in_slot = bench.wanted(&id);
+        in_slot.retain(|task| task.slot() == old.slot());
+        let survivor = if new_node == NodeState::Ready {
+            new
+        } else {
+            old
+        };
+        assert_eq!(
+            Vec::from_iter(in_slot.iter().map(|task| &task.id)),
+            [&survivor.id]
+        );
+    }
 }
 
 #[test]

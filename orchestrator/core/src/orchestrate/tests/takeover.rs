@@ -194,3 +194,29 @@ fn task_that_ends_gets_no_second_successor_after_the_clock_was_set_back() {
     }
     assert_eq!(bench.slots(&id), [1, 2]);
 }
+
+#[test]
+fn update_is_repeated_if_its_task_starts_on_a_failing_node() {
+    let mut spec = service_spec("s", 1);
+    spec.update = Some(UpdateConfig {
+        order: UpdateOrder::StartFirst,
+        ..UpdateConfig::default()
+    });
+    let (mut bench, id) = Bench::running(spec);
+    bench.update_node(0, |spec| spec.availability = Availability::Pause);
+    bench.update(&id, new_image).unwrap();
+    bench.step();
+    let new = bench
+        .wanted(&id)
+        .into_iter()
+        .find(|task| !task.is_serving())
+        .unwrap();
+    assert_eq!(new.node, Some(bench.node(1)));
+    bench.set_unfit(1, true);
+    bench.report(&new, TaskState::Running);
+    bench.set_node(1, NodeState::Down);
+    bench.run_for(60);
+    let serving = bench.serving(&id);
+    assert_eq!(serving.node, Some(bench.node(2)));
+    assert_eq!(serving.spec.container.image, "image:2");
+}
