@@ -83,7 +83,11 @@ impl Data {
                 && task.has_started()
                 && is_alone()
             {
-                if task.is_wanted() || (wanted.is_some() && task.status.state.is_terminal()) {
+                // In the entry that raises the level, it may have ended before claims were kept.
+                let has_just_ended = wanted.is_some()
+                    && task.status.state.is_terminal()
+                    && before.level() >= Level::FOURTH;
+                if task.is_wanted() || has_just_ended {
                     self.last_used.insert(replica, node.clone());
                 } else if wanted.is_some_and(|old| !old.has_started())
                     && self.last_used.get(&replica) != Some(node)
