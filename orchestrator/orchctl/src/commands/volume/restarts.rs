@@ -24,6 +24,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) struct Replicas {
     /// The last task of each replica that is not restarted.
     pub ended: Vec<Task>,
+    /// The IDs of the tasks that run.
+    running: Vec<String>,
     /// Whether another replica does not run yet.
     is_starting: bool,
 }
@@ -42,8 +44,10 @@ impl Replicas {
         let last = BTreeMap::from_iter(tasks.into_iter().map(|task| (task.slot, task)));
         let mut replicas = Self::default();
         for task in last.into_values() {
-            if is_desired(&task) {
-                replicas.is_starting |= task.status.state != "running";
+            if is_desired(&task) && task.status.state == "running" {
+                replicas.running.push(task.id);
+            } else if is_desired(&task) {
+                replicas.is_starting = true;
             } else if task.desired_state == "shutdown" {
                 replicas.ended.push(task);
             }
@@ -91,8 +95,9 @@ pub(super) async fn await_tasks(
     let (mut reason, mut changed_at) = (String::new(), began);
     // One listener for all rounds, so that a Ctrl-C between two of them is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+    let mut running = Vec::new();
     // A service with an ended replica never converges.
-    while !has_settled_with_ended_replicas(client, service, ended_before).await? {
+    while !has_settled_with_ended_replicas(client, service, ended_before, &mut running).await? {
         let stop = std::pin::pin!(async {
             tokio::select! {
                 () = sleep(CHECK_INTERVAL) => Stop::Slow,
@@ -122,12 +127,21 @@ pub(super) async fn await_tasks(
 }
 
 /// Whether some replicas have ended, as a migration does, and all others run. If so, says that.
+/// A task must be among `running_before`, the tasks of the previous check, because it may still
+/// fail right after its start.
 async fn has_settled_with_ended_replicas(
     client: &Client,
     service: &str,
     ended_before: &[Task],
+    running_before: &mut Vec<String>,
 ) -> Result<bool> {
-    let Replicas { ended, is_starting } = Replicas::fetch(client, service).await?;
+    let Replicas {
+        ended,
+        running,
+        is_starting,
+    } = Replicas::fetch(client, service).await?;
+    let is_stable = !is_starting && running == *running_before;
+    *running_before = running;
     let is_new = |task: &Task| ended_before.iter().all(|old| old.id != task.id);
     if let Some(failed) = ended.iter().find(|task| task.has_failed() && is_new(task)) {
         bail!(
@@ -135,7 +149,7 @@ async fn has_settled_with_ended_replicas(
             failed.status.err
         );
     }
-    let Some(last) = ended.first().filter(|_| !is_starting) else {
+    let Some(last) = ended.first().filter(|_| is_stable) else {
         return Ok(false);
     };
     let state = &last.status.state;
