@@ -213,10 +213,19 @@ pub async fn check(
 }
 
 /// `POST /orch/services/{id}/start`: starts the replicas that have ended and are not restarted.
-pub async fn start(State(api): State<Api>, caller: Caller, Path(id): Path) -> Result<(), ApiError> {
+/// `volume` limits that to the failed replicas that mount this volume.
+pub async fn start(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(id): Path,
+    params: Params,
+) -> Result<(), ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
-    caller.run(&manager, Command::StartService(id)).await?;
+    let volume = Some(params.text("volume").to_owned()).filter(|name| !name.is_empty());
+    caller
+        .run(&manager, Command::StartService { id, volume })
+        .await?;
     Ok(())
 }
 

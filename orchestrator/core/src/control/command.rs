@@ -13,8 +13,8 @@ use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
     remove_file, remove_image, remove_network, remove_node, remove_service, replace_file,
-    revert_volumes, rollback_service, run_service, start_service, switch_encryption,
-    update_cluster, update_node, update_service,
+    revert_volumes, rollback_service, run_service, start_failed_users, start_service,
+    switch_encryption, update_cluster, update_node, update_service,
 };
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
@@ -49,8 +49,11 @@ pub enum Command {
     PromoteService { id: ServiceId, version: u64 },
     /// [`run_service`]
     RunService(ServiceId),
-    /// [`start_service`]
-    StartService(ServiceId),
+    /// [`start_service`], or [`start_failed_users`] if it names a volume.
+    StartService {
+        id: ServiceId,
+        volume: Option<String>,
+    },
     /// Lets the sleep group with this name fall asleep.
     Sleep(String),
     /// Wakes it.
@@ -159,7 +162,7 @@ fn deployed_groups(state: &State, command: &Command) -> BTreeSet<String> {
     | Command::RollbackService { id, .. }
     | Command::PromoteService { id, .. }
     | Command::RunService(id)
-    | Command::StartService(id) = command
+    | Command::StartService { id, .. } = command
         && let Some(service) = state.service(id)
     {
         specs.push(&service.spec);
@@ -212,7 +215,10 @@ fn apply(
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
         Command::PromoteService { id, version } => promote_service(tx, &id, version),
         Command::RunService(id) => return run_service(tx, &id).map(|run| Some(run.to_string())),
-        Command::StartService(id) => start_service(tx, &id),
+        Command::StartService { id, volume } => match volume {
+            Some(volume) => start_failed_users(tx, &id, &volume),
+            None => start_service(tx, &id),
+        },
         Command::PutArtifact(upload) => put_artifact(tx, upload),
         Command::RemoveImage(name) => remove_image(tx, &name),
         Command::Rebalance(ids) => rebalance(tx, &ids),

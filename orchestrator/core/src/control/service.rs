@@ -162,7 +162,7 @@ pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError
         tx.put(service.clone());
     }
     if !service.runs_once() {
-        orchestrate::start_ended(tx, &service);
+        orchestrate::start_ended(tx, &service, |_| true);
     }
     let waiting = tx.tasks_of(Some(id)).filter(|task| {
         task.desired == DesiredState::Ready && task.spec.container.options().attached
@@ -172,6 +172,20 @@ pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError
             not_before: Some(tx.now()),
             ..Task::clone(&task)
         });
+    }
+    Ok(())
+}
+
+/// Gives a new task to each replica that mounts `volume`, has failed, and is not restarted.
+pub fn start_failed_users(
+    tx: &mut Tx<'_>,
+    id: &ServiceId,
+    volume: &str,
+) -> Result<(), ControlError> {
+    let service = get(tx, id)?;
+    let is_failed_user = |task: &Task| task.has_failed() && task.local_volumes().contains(volume);
+    if !service.runs_once() {
+        orchestrate::start_ended(tx, &service, is_failed_user);
     }
     Ok(())
 }

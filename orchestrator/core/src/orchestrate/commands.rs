@@ -4,7 +4,7 @@ use super::predicates::{stable, takes_tasks};
 use super::replace;
 use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor};
-use crate::objects::{Reason, Service, SlotId};
+use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
 
@@ -17,14 +17,14 @@ pub(crate) fn restart_slot(tx: &mut Tx<'_>, service: &Service, id: &SlotId) {
     }
 }
 
-/// Gives a new task to each slot whose last one has ended, and is not restarted.
-pub(crate) fn start_ended(tx: &mut Tx<'_>, service: &Service) {
+/// Gives a new task to each slot whose last one has ended, is not restarted, and `is_selected`.
+pub(crate) fn start_ended(tx: &mut Tx<'_>, service: &Service, is_selected: impl Fn(&Task) -> bool) {
     let slots = Slots::by_service(tx.tasks_of(Some(&service.id))).remove(&service.id);
     for (id, slot) in slots.unwrap_or_default().0 {
         let has_ended = slot.wanted().next().is_none()
             && slot
                 .newest()
-                .is_some_and(|last| !should_restart(last, &slot));
+                .is_some_and(|last| !should_restart(last, &slot) && is_selected(last));
         if has_ended && takes_tasks(tx, &id) {
             restart(tx, service, &id, slot);
         }

@@ -251,3 +251,26 @@ fn volume_that_was_created_with_a_driver_has_no_copies() {
     assert_eq!(bench.state.claims().count(), 0);
     assert_eq!(bench.serving(&id).warning, "");
 }
+
+#[test]
+fn recovery_starts_only_the_failed_replicas_that_mount_the_volume() {
+    use TaskState::{Complete, Failed};
+    for (template, volume, started) in [
+        ("data-{{.Task.Slot}}", "data-2", vec![2]),
+        ("data-{{.Task.Slot}}", "data-3", vec![]),
+        ("data", "data", vec![1, 2]),
+    ] {
+        let mut spec = with_volume(with_restart(RestartCondition::None, 0), template);
+        spec.mode = ServiceMode::Replicated { replicas: 3 };
+        let (mut bench, id) = Bench::running(spec);
+        let slot = |task: &Task| task.slot().and_then(SlotId::number).unwrap();
+        for task in bench.wanted(&id) {
+            bench.report(&task, if slot(&task) == 3 { Complete } else { Failed });
+        }
+        bench.change(|tx| control::start_failed_users(tx, &id, volume).unwrap());
+        bench.run_for(1);
+        let mut slots = Vec::from_iter(bench.wanted(&id).iter().map(|task| slot(task)));
+        slots.sort_unstable();
+        assert_eq!(slots, started, "{volume}");
+    }
+}

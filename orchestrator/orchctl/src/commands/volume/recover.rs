@@ -1,7 +1,7 @@
 //! `volume recover`: brings lost volumes back from their best sources, after saying how old those
 //! are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -236,28 +236,37 @@ async fn await_services(
     plan: &VolumeRecovery,
 ) -> Vec<String> {
     let is_lost = |name: &String| plan.volumes.iter().any(|lost| lost.name == *name);
-    let (mut ready, mut blocked) = (BTreeSet::new(), BTreeSet::new());
+    let mut volumes_by_service = BTreeMap::<&String, Vec<&str>>::new();
+    let mut blocked = BTreeSet::new();
     for volume in all {
         if recovered.contains(&&volume.name) {
-            ready.extend(&volume.services);
+            for service in &volume.services {
+                let volumes = volumes_by_service.entry(service).or_default();
+                volumes.push(&volume.name);
+            }
         } else if is_lost(&volume.name) {
             blocked.extend(&volume.services);
         }
     }
     let mut failures = Vec::new();
-    for service in ready.difference(&blocked) {
-        let awaited = bring_back(client, service).await;
+    volumes_by_service.retain(|service, _| !blocked.contains(service));
+    for (service, volumes) in volumes_by_service {
+        let awaited = bring_back(client, service, &volumes).await;
         failures.extend(awaited.err().map(|error| with_causes(error.as_ref())));
     }
     failures
 }
 
-/// A task that has failed with its disk is started again, whatever its restart policy says.
-async fn bring_back(client: &Client, service: &str) -> Result<()> {
+/// A failed task that mounts one of the recovered `volumes` is started again, whatever its restart
+/// policy says: it has probably failed with its disk.
+async fn bring_back(client: &Client, service: &str, volumes: &[&str]) -> Result<()> {
     let ended = Replicas::fetch(client, service).await?.ended;
-    if !ended.is_empty() && ended.iter().all(Task::has_failed) {
+    if ended.iter().any(Task::has_failed) {
         let path = format!("/services/{}/start", segment(service));
-        client.post_orch(&path).done().await?;
+        for volume in volumes {
+            let call = client.post_orch(&path).query("volume", volume);
+            call.done().await?;
+        }
     }
     restarts::await_tasks(client, service, &ended).await
 }
