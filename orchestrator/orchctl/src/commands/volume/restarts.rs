@@ -7,8 +7,8 @@ use anyhow::{Result, bail, ensure};
 use orch_api_types::orch::Volume;
 use tokio::time::{Instant, sleep};
 
-use crate::client::Client;
-use crate::model::Task;
+use crate::client::{Client, segment};
+use crate::model::{Service, Task};
 use crate::output;
 use crate::progress::{self, Followed, Outcome, Progress, Wish};
 
@@ -18,6 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SILENT_WAIT: Duration = Duration::from_secs(10);
 /// How long that reason may stay the same. A database may replay its log for minutes.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long tasks may take to start before a paused update is reported as the reason.
+const PAUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of a service's replicas.
 #[derive(Debug, Default)]
@@ -86,77 +88,101 @@ pub(super) async fn await_tasks(
     service: &str,
     ended_before: &[Task],
 ) -> Result<()> {
-    let followed = Followed {
-        id: service,
-        name: None,
-        wish: Wish::Rollback,
+    let mut watch = Watch {
+        client,
+        service,
+        ended_before,
+        running: Vec::new(),
     };
-    let began = Instant::now();
-    let (mut reason, mut changed_at) = (String::new(), began);
-    // One listener for all rounds, so that a Ctrl-C between two of them is not lost.
-    let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
-    let mut running = Vec::new();
-    // A service with an ended replica never converges.
-    while !has_settled_with_ended_replicas(client, service, ended_before, &mut running).await? {
-        let stop = std::pin::pin!(async {
-            tokio::select! {
-                () = sleep(CHECK_INTERVAL) => Stop::Slow,
-                _ = &mut interrupt => Stop::Interrupted,
-            }
-        });
-        let progress = match progress::wait(client, followed, true, stop).await? {
-            Outcome::Converged => break,
-            Outcome::Stopped(Stop::Interrupted, _) => {
-                output::diagnostic(&format!("Use `orchctl why {service}` to check progress."));
-                break;
-            }
-            Outcome::Stopped(Stop::Slow, progress) => progress,
-        };
-        let now = what_is_awaited(&progress);
-        if now != reason && began.elapsed() >= SILENT_WAIT {
-            output::diagnostic(&format!("Waiting for {service}: {now}"));
-            (reason, changed_at) = (now, Instant::now());
+    tokio::select! {
+        outcome = watch.until_running() => outcome,
+        _ = tokio::signal::ctrl_c() => {
+            output::diagnostic(&format!("Use `orchctl why {service}` to check progress."));
+            Ok(())
         }
-        ensure!(
-            changed_at.elapsed() < STALL_TIMEOUT,
-            "the data is in place, but {service} does not run ({reason}): see \"orchctl why \
-             {service}\""
-        );
     }
-    Ok(())
 }
 
-/// Whether some replicas have ended, as a migration does, and all others run. If so, says that.
-/// A task must be among `running_before`, the tasks of the previous check, because it may still
-/// fail right after its start.
-async fn has_settled_with_ended_replicas(
-    client: &Client,
-    service: &str,
-    ended_before: &[Task],
-    running_before: &mut Vec<String>,
-) -> Result<bool> {
-    let Replicas {
-        ended,
-        running,
-        is_starting,
-    } = Replicas::fetch(client, service).await?;
-    let is_stable = !is_starting && running == *running_before;
-    *running_before = running;
-    let is_new = |task: &Task| ended_before.iter().all(|old| old.id != task.id);
-    if let Some(failed) = ended.iter().find(|task| task.has_failed() && is_new(task)) {
-        bail!(
-            "its task has failed ({}) and is not restarted: see \"orchctl why {service}\"",
-            failed.status.err
-        );
+/// The state of [`await_tasks`].
+struct Watch<'a> {
+    client: &'a Client,
+    service: &'a str,
+    ended_before: &'a [Task],
+    /// The IDs of the tasks that ran at the previous check.
+    running: Vec<String>,
+}
+
+impl Watch<'_> {
+    async fn until_running(&mut self) -> Result<()> {
+        let (client, service) = (self.client, self.service);
+        let followed = Followed {
+            id: service,
+            name: None,
+            wish: Wish::Rollback,
+        };
+        let began = Instant::now();
+        let (mut reason, mut changed_at) = (String::new(), began);
+        let is_paused = self.is_update_paused().await?;
+        while !self.has_settled_without_converging(is_paused).await? {
+            let next_check = std::pin::pin!(sleep(CHECK_INTERVAL));
+            // `progress::wait` would fail because of the pause.
+            if is_paused && began.elapsed() < PAUSED_TIMEOUT {
+                next_check.await;
+                continue;
+            }
+            let outcome = progress::wait(client, followed, true, next_check).await?;
+            let Outcome::Stopped((), progress) = outcome else {
+                break;
+            };
+            let now = what_is_awaited(&progress);
+            if now != reason && began.elapsed() >= SILENT_WAIT {
+                output::diagnostic(&format!("Waiting for {service}: {now}"));
+                (reason, changed_at) = (now, Instant::now());
+            }
+            ensure!(
+                changed_at.elapsed() < STALL_TIMEOUT,
+                "the data is in place, but {service} does not run ({reason}): see \"orchctl why \
+                 {service}\""
+            );
+        }
+        Ok(())
     }
-    let Some(last) = ended.first().filter(|_| is_stable) else {
-        return Ok(false);
-    };
-    let state = &last.status.state;
-    output::diagnostic(&format!(
-        "a replica of {service} is not restarted: its last task is {state}"
-    ));
-    Ok(true)
+
+    async fn is_update_paused(&self) -> Result<bool> {
+        let path = format!("/services/{}", segment(self.service));
+        let service: Service = self.client.get(&path).json().await?;
+        let state = service.update_status.map(|status| status.state);
+        Ok(matches!(
+            state.as_deref(),
+            Some("paused" | "rollback_paused")
+        ))
+    }
+
+    /// A service never converges if its update is paused, or if a replica has ended, as a migration
+    /// does. Returns whether that is so and all other replicas run. They must run at two checks,
+    /// because a task may fail right after its start.
+    async fn has_settled_without_converging(&mut self, is_paused: bool) -> Result<bool> {
+        let service = self.service;
+        let replicas = Replicas::fetch(self.client, service).await?;
+        let is_new = |task: &Task| self.ended_before.iter().all(|old| old.id != task.id);
+        let mut ended = replicas.ended.iter();
+        if let Some(failed) = ended.find(|task| task.has_failed() && is_new(task)) {
+            bail!(
+                "its task has failed ({}) and is not restarted: see \"orchctl why {service}\"",
+                failed.status.err
+            );
+        }
+        let is_stable = !replicas.is_starting && replicas.running == self.running;
+        self.running = replicas.running;
+        let Some(last) = replicas.ended.first().filter(|_| is_stable) else {
+            return Ok(is_stable && is_paused);
+        };
+        let state = &last.status.state;
+        output::diagnostic(&format!(
+            "a replica of {service} is not restarted: its last task is {state}"
+        ));
+        Ok(true)
+    }
 }
 
 /// The error or the state of the task that is furthest behind.
@@ -167,12 +193,6 @@ fn what_is_awaited(progress: &Progress) -> String {
         "" => format!("no task is starting ({})", progress.overall),
         text => text.to_owned(),
     }
-}
-
-/// Why the wait for a service was stopped.
-enum Stop {
-    Slow,
-    Interrupted,
 }
 
 #[cfg(test)]
