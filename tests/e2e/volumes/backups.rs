@@ -55,6 +55,7 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         same(&inside(operator.owner("trial")?, "trial", LISTING)?, &saved)?;
 
         recover_a_lost_disk(operator)?;
+        recover_a_failed_replica(operator)?;
         recover(operator, owner, &saved)?;
         new_cluster(
             &Operator {
@@ -137,6 +138,42 @@ fn recover_a_lost_disk(operator: &Operator<'_>) -> Result<()> {
     let files = "orchctl exec kv.1 cat /keys/file /log/file";
     operator.says(files, &["first", "second"])?;
     operator.run("orchctl service rm kv").map(drop)
+}
+
+/// The second and third replica fail, but only the second loses its volume. An update has
+/// paused in the first slot before.
+fn recover_a_failed_replica(operator: &Operator<'_>) -> Result<()> {
+    operator.run(
+        "orchctl service create -q --name shard --init --replicas 3 --restart-condition none \
+           --constraint node.role==manager --mount 'src=shard-{{.Task.Slot}},dst=/data' \
+           --label orch.volumes=move --label orch.volumes.backup.to=offsite \
+           --update-delay 1m \
+           busybox:1.35 sh -c 'until test -e /fail -o x$BAD_SLOT = x1; do sleep 1; done; exit 1'
+         orchctl exec shard.2 sh -c 'echo saved >/data/file'",
+    )?;
+    let engine = operator.owner("shard-2")?.socket(lab::Daemon::Engine);
+    let docker = format!("docker -H unix://{}", engine.display());
+    operator.run(
+        "orchctl volume backup shard-2
+         ! orchctl service update -q --env-add 'BAD_SLOT={{.Task.Slot}}' shard
+         orchctl exec shard.2 touch /fail
+         orchctl exec shard.3 touch /fail",
+    )?;
+    let running = "echo $(orchctl service ps -q -f desired-state=running shard | wc -l) running";
+    operator.will_say(running, &["0 running"])?;
+    operator.run(&format!(
+        "{docker} container prune --force
+         {docker} volume rm shard-2"
+    ))?;
+    operator.will_say("orchctl volume inspect shard-2", &["missing"])?;
+    operator.says("! orchctl volume rm shard-3 2>&1", &["in use by shard"])?;
+    operator.says(
+        "orchctl volume recover --all --yes",
+        &["shard-2: restored on"],
+    )?;
+    operator.says("orchctl exec shard.2 cat /data/file", &["saved"])?;
+    operator.says(running, &["1 running"])?;
+    operator.run("orchctl service rm shard").map(drop)
 }
 
 fn recover(operator: &Operator<'_>, lost: Host, saved: &str) -> Result<()> {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::moves;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
-use crate::objects::{Node, Volume};
+use crate::objects::{Node, Service, Volume};
 use crate::store::{Entropy, State, Tx};
+use crate::task_state::DesiredState;
 use crate::time::Timestamp;
 use crate::volume_binding::{self, Group};
 
@@ -25,9 +26,7 @@ pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
     for service in state.services() {
         let mounts = service.spec.task.container.mounts.iter();
         let in_spec = mounts.flat_map(|mount| {
-            // A sleeping replica has no task that would show its volume.
-            let replicas = service.spec.replicas().filter(|_| state.is_asleep(service));
-            let slots = 1..=replicas.unwrap_or(1);
+            let slots = idle_slots(state, service).into_iter();
             slots.filter_map(move |slot| service.volume_name(mount, slot))
         });
         let tasks = state
@@ -42,6 +41,24 @@ pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
         }
     }
     users
+}
+
+/// The slots that may have no wanted task to show their volumes: the first one, and those of
+/// replicas that sleep or have ended.
+fn idle_slots(state: &State, service: &Service) -> BTreeSet<u64> {
+    let Some(replicas) = service.spec.replicas() else {
+        return BTreeSet::from([1]);
+    };
+    let sleeping = if state.is_asleep(service) {
+        replicas
+    } else {
+        1
+    };
+    let ended = state
+        .tasks_of(Some(&service.id))
+        .filter(|task| task.desired == DesiredState::Shutdown)
+        .filter_map(|task| task.slot()?.number());
+    (1..=sleeping).chain(ended).collect()
 }
 
 /// One warning for each volume whose current data would stay on the node.

@@ -6,6 +6,7 @@ use crate::fixture::faults::{with_mount, with_volume};
 use crate::objects::mount::MountSource;
 use crate::objects::{HostVolumes, VolumeMark};
 use crate::volume_binding;
+use crate::volume_lifecycle::users_by_volume;
 
 fn db(replicas: u64) -> ServiceSpec {
     with_volume(service_spec("db", replicas), "data")
@@ -273,4 +274,26 @@ fn recovery_starts_only_the_failed_replicas_that_mount_the_volume() {
         slots.sort_unstable();
         assert_eq!(slots, started, "{volume}");
     }
+}
+
+#[test]
+fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
+    let mut spec = with_volume(
+        with_restart(RestartCondition::None, 0),
+        "data-{{.Task.Slot}}",
+    );
+    spec.mode = ServiceMode::Replicated { replicas: 2 };
+    let (mut bench, id) = Bench::running(spec);
+    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    let mut tasks = bench.wanted(&id).into_iter();
+    let second = tasks.find(|task| task.slot() == Some(&SlotId::Number(2)));
+    bench.report(&second.unwrap(), TaskState::Failed);
+    bench.run_for(10);
+    assert_eq!(bench.wanted(&id).len(), 1);
+    assert_eq!(used(&bench), ["data-1", "data-2"]);
+
+    let scale_down = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 1 };
+    bench.update(&id, scale_down).unwrap();
+    bench.run_for(10);
+    assert_eq!(used(&bench), ["data-1"]);
 }
