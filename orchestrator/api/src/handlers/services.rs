@@ -222,7 +222,7 @@ pub async fn start(
 ) -> Result<(), ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
-    let volume = Some(params.text("volume").to_owned()).filter(|name| !name.is_empty());
+    let volume = params.get("volume").map(str::to_owned);
     caller
         .run(&manager, Command::StartService { id, volume })
         .await?;

@@ -24,23 +24,31 @@ pub enum Departure {
 pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
     let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
     for service in state.services() {
-        let mounts = service.spec.task.container.mounts.iter();
-        let in_spec = mounts.flat_map(|mount| {
-            let slots = idle_slots(state, service).into_iter();
-            slots.filter_map(move |slot| service.volume_name(mount, slot))
-        });
-        let tasks = state
-            .tasks_of(Some(&service.id))
-            .filter(|task| task.is_wanted());
-        // A stopped service will start with all of its replicas again.
-        let recorded = state.volumes_of(&service.id);
-        let stopped = recorded.filter(|_| service.spec.replicas() == Some(0));
-        let in_spec = in_spec.chain(stopped.map(|volume| volume.name.clone()));
-        for name in in_spec.chain(tasks.flat_map(|task| task.local_volumes())) {
+        for name in volumes_used_by(state, service) {
             users.entry(name).or_default().insert(&service.spec.name);
         }
     }
     users
+}
+
+/// The local volumes that a service mounts, or will when it gets a task.
+pub(crate) fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
+    let slots = idle_slots(state, service);
+    let mut names = BTreeSet::new();
+    for mount in &service.spec.task.container.mounts {
+        let slots = slots.iter();
+        names.extend(slots.filter_map(|slot| service.volume_name(mount, *slot)));
+    }
+    let tasks = state.tasks_of(Some(&service.id));
+    for task in tasks.filter(|task| task.is_wanted()) {
+        names.extend(task.local_volumes());
+    }
+    // A stopped service will start with all of its replicas again.
+    if service.spec.replicas() == Some(0) {
+        let recorded = state.volumes_of(&service.id);
+        names.extend(recorded.map(|volume| volume.name.clone()));
+    }
+    names
 }
 
 /// The slots that may have no wanted task to show their volumes: the first one, and those of

@@ -268,6 +268,9 @@ fn recovery_starts_only_the_failed_replicas_that_mount_the_volume() {
         for task in bench.wanted(&id) {
             bench.report(&task, if slot(&task) == 3 { Complete } else { Failed });
         }
+        for unknown in ["", "data-4"] {
+            bench.change(|tx| assert!(control::start_failed_users(tx, &id, unknown).is_err()));
+        }
         bench.change(|tx| control::start_failed_users(tx, &id, volume).unwrap());
         bench.run_for(1);
         let mut slots = Vec::from_iter(bench.wanted(&id).iter().map(|task| slot(task)));
