@@ -99,9 +99,16 @@ impl Service<'_> {
         })
     }
 
-    /// Kills a running container.
+    /// Kills a running container. The engine can list it as running after `docker kill` has
+    /// returned, so this waits until [`Self::container`] no longer finds it.
     pub fn crash(&self) -> Result<()> {
-        self.container()?.docker("kill").ok().map(drop)
+        let killed = self.container()?;
+        killed.docker("kill").ok()?;
+        let still_runs = |listed: &Container| listed.id == killed.id && listed.is_running;
+        wait::until("the killed container to exit", TIMEOUT, || {
+            ensure!(!self.containers()?.iter().any(still_runs), "it is running");
+            Ok(())
+        })
     }
 
     /// Waits until no task is starting or stopping, and none has changed for [`QUIET`].
