@@ -37,6 +37,20 @@ pub struct Options {
     /// Also skip tests that passed at another commit of this version, to continue after a fix
     #[arg(long)]
     keep_passed: bool,
+    /// Run only this suite and build no packages, to spread a release over several runs; can be
+    /// repeated
+    #[arg(long, value_name = "SUITE", value_parser = SUITES)]
+    only: Vec<String>,
+}
+
+impl Options {
+    /// The suites to run, in order.
+    fn suites(&self) -> Vec<&str> {
+        if self.only.is_empty() {
+            return SUITES.to_vec();
+        }
+        self.only.iter().map(String::as_str).collect()
+    }
 }
 
 /// Runs the remaining steps of the release.
@@ -57,11 +71,15 @@ pub fn run(options: &Options) -> Result<()> {
         );
         Ok(())
     };
-    for suite in SUITES {
+    for suite in options.suites() {
         if !journal.skips(suite) {
             xtask(suite)?;
             journal.record(suite)?;
         }
+    }
+    if !options.only.is_empty() {
+        println!("release: run `cargo xtask release` for the other suites and the packages");
+        return Ok(());
     }
     // Packages are never skipped: `package --debug` may have replaced them since.
     let mut files = Vec::new();
@@ -89,7 +107,21 @@ fn write_checksums(directory: &Path, files: &[String]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
     use super::*;
+
+    #[test]
+    fn only_selects_known_suites_in_the_given_order() {
+        let parse = |arguments: &[&str]| {
+            let command = Options::augment_args(Command::new("release").no_binary_name(true));
+            Options::from_arg_matches(&command.try_get_matches_from(arguments)?)
+        };
+        assert_eq!(parse(&[]).unwrap().suites(), SUITES);
+        let chosen = parse(&["--only", "lint", "--only", "test vm"]).unwrap();
+        assert_eq!(chosen.suites(), ["lint", "test vm"]);
+        assert!(parse(&["--only", "test vm reboot"]).is_err());
+    }
 
     #[test]
     fn checksums_reveal_a_changed_package() {
