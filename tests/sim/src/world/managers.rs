@@ -155,7 +155,11 @@ impl World<'_> {
         }
         // Drops a user's request that arrives after the phase of random requests, for example
         // because the manager was paused.
-        if self.quiet && matches!(what, ForManager::Write(Intent::User)) {
+        let is_from_user = matches!(
+            what,
+            ForManager::Write(Intent::User | Intent::Attach { .. })
+        );
+        if self.quiet && is_from_user {
             return Ok(());
         }
         if let Some(until) = manager.paused_until {
