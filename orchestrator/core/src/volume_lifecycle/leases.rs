@@ -86,10 +86,18 @@ fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -
 }
 
 pub(super) fn confirm(tx: &mut Tx<'_>, node: &NodeId, name: &str, id: &LeaseId) {
+    let (version, now) = (tx.version(), tx.now());
     change(tx, name, |_, volume| {
         let is_owner = volume.owner() == Some(node);
-        if let Some(lease) = &mut volume.lease {
-            lease.is_enforced |= is_owner && lease.id == *id;
+        let is_confirmed = |lease: &&mut Lease| is_owner && lease.id == *id && !lease.is_enforced;
+        let Some(lease) = volume.lease.as_mut().filter(is_confirmed) else {
+            return;
+        };
+        lease.is_enforced = true;
+        // Until now, the tasks may have had a longer lease or none, so a revocation starts over.
+        if let Some(revocation) = &mut lease.revocation {
+            (revocation.version, revocation.since) = (version, now);
+            revocation.has_expired = false;
         }
     });
 }

@@ -324,3 +324,22 @@ fn finished_one_off_job_releases_its_volumes_which_stay_tracked() {
     bench.settle();
     assert!(bench.volume("scratch").users.is_empty());
 }
+
+#[test]
+fn shorter_lease_counts_from_its_confirmation_if_that_arrives_after_the_revocation() {
+    let mut scene = Scene::new();
+    scene.label(&[(RECOVER_AFTER, "10s")]);
+    let node = scene.bench.node(0);
+    let reports = scene.renewal().confirmations(&scene.volumes());
+    scene.lose();
+    scene.wait(20);
+    let confirmed_at = scene.bench.now;
+    scene.bench.change(|tx| report(tx, &node, reports));
+    scene.wait(9);
+    assert_eq!(scene.bench.state.operations().count(), 0);
+    scene.wait(5);
+    scene.bench.copy_all();
+    assert!(scene.is_recovered());
+    let loss = scene.bench.volume("data").loss.clone().unwrap();
+    assert!(loss.until > confirmed_at, "{loss:?}");
+}
