@@ -51,7 +51,7 @@ impl Change {
 /// For the commands that deployments repeat just in case, and that are the only one of their
 /// request: whether their object is the same in both states.
 pub fn is_without_effect(command: &Command, before: &State, after: &State) -> bool {
-    if let Command::StartService { id, .. } = command {
+    if let Command::StartService(id) = command {
         let tasks = |state: &State| {
             Vec::from_iter(
                 state
@@ -80,7 +80,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         | Command::RollbackService { id, .. }
         | Command::PromoteService { id, .. }
         | Command::RunService(id)
-        | Command::StartService { id, .. }
+        | Command::StartService(id)
         | Command::AcceptVolumes { id, .. }
         | Command::RevertVolumes { id, .. }
         | Command::RemoveService(id) => service(id),

@@ -213,19 +213,10 @@ pub async fn check(
 }
 
 /// `POST /orch/services/{id}/start`: starts the replicas that have ended and are not restarted.
-/// `volume` limits that to the failed replicas that mount this volume.
-pub async fn start(
-    State(api): State<Api>,
-    caller: Caller,
-    Path(id): Path,
-    params: Params,
-) -> Result<(), ApiError> {
+pub async fn start(State(api): State<Api>, caller: Caller, Path(id): Path) -> Result<(), ApiError> {
     let manager = api.manager()?;
     let id = find_service(&manager.state(), &id)?.id.clone();
-    let volume = params.get("volume").map(str::to_owned);
-    caller
-        .run(&manager, Command::StartService { id, volume })
-        .await?;
+    caller.run(&manager, Command::StartService(id)).await?;
     Ok(())
 }
 

@@ -48,12 +48,7 @@ impl Params {
 
     /// The value of a parameter; empty when it is not given.
     pub fn text(&self, name: &str) -> &str {
-        self.get(name).unwrap_or_default()
-    }
-
-    /// The value of a parameter, if it is given.
-    pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.0.get(name).map_or("", String::as_str)
     }
 
     /// Gives a parameter another value.

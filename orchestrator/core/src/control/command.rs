@@ -13,8 +13,8 @@ use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
     remove_file, remove_image, remove_network, remove_node, remove_service, replace_file,
-    revert_volumes, rollback_service, run_service, start_failed_users, start_service,
-    switch_encryption, update_cluster, update_node, update_service,
+    revert_volumes, rollback_service, run_service, start_service, switch_encryption,
+    update_cluster, update_node, update_service,
 };
 use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
@@ -49,11 +49,8 @@ pub enum Command {
     PromoteService { id: ServiceId, version: u64 },
     /// [`run_service`]
     RunService(ServiceId),
-    /// [`start_service`], or [`start_failed_users`] if it names a volume.
-    StartService {
-        id: ServiceId,
-        volume: Option<String>,
-    },
+    /// [`start_service`]
+    StartService(ServiceId),
     /// Lets the sleep group with this name fall asleep.
     Sleep(String),
     /// Wakes it.
@@ -162,7 +159,7 @@ fn deployed_groups(state: &State, command: &Command) -> BTreeSet<String> {
     | Command::RollbackService { id, .. }
     | Command::PromoteService { id, .. }
     | Command::RunService(id)
-    | Command::StartService { id, .. } = command
+    | Command::StartService(id) = command
         && let Some(service) = state.service(id)
     {
         specs.push(&service.spec);
@@ -215,10 +212,7 @@ fn apply(
         Command::RollbackService { id, version } => rollback_service(tx, &id, version),
         Command::PromoteService { id, version } => promote_service(tx, &id, version),
         Command::RunService(id) => return run_service(tx, &id).map(|run| Some(run.to_string())),
-        Command::StartService { id, volume } => match volume {
-            Some(volume) => start_failed_users(tx, &id, &volume),
-            None => start_service(tx, &id),
-        },
+        Command::StartService(id) => start_service(tx, &id),
         Command::PutArtifact(upload) => put_artifact(tx, upload),
         Command::RemoveImage(name) => remove_image(tx, &name),
         Command::Rebalance(ids) => rebalance(tx, &ids),
@@ -244,4 +238,29 @@ fn apply(
         } => update_cluster(tx, version, *spec, *secrets),
     }
     .map(|()| None)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A follower forwards commands to the leader, and either can run an older release.
+    #[test]
+    fn service_commands_keep_their_released_encoding() {
+        let id = ServiceId::from_random(1);
+        for released in [
+            json!({ "RollbackService": { "id": id, "version": 2 } }),
+            json!({ "PromoteService": { "id": id, "version": 2 } }),
+            json!({ "RunService": id }),
+            json!({ "StartService": id }),
+            json!({ "Rebalance": [id] }),
+            json!({ "AcceptVolumes": { "id": id, "slot": 1 } }),
+            json!({ "RemoveService": id }),
+        ] {
+            let command: Command = serde_json::from_value(released.clone()).unwrap();
+            assert_eq!(serde_json::to_value(command).unwrap(), released);
+        }
+    }
 }

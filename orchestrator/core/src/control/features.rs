@@ -128,7 +128,7 @@ const FEATURES: &[Feature] = &[
         matches!(command, Command::PutArtifact(_) | Command::RemoveImage(_))
     }),
     fourth("starting ended replicas", |_, command| {
-        matches!(command, Command::StartService { .. })
+        matches!(command, Command::StartService(_))
     }),
     // An older node sends the replies of a moved connection to the previous holder.
     Feature {
@@ -340,7 +340,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         Command::RollbackService { .. }
         | Command::PromoteService { .. }
         | Command::RunService(_)
-        | Command::StartService { .. }
+        | Command::StartService(_)
         | Command::PutArtifact(_)
         | Command::RemoveImage(_)
         | Command::Rebalance(_)

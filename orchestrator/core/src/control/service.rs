@@ -26,7 +26,6 @@ use crate::schedule::Preference;
 use crate::store::{ObjectKey, State, Tx};
 use crate::task_state::{DesiredState, TaskState};
 use crate::validate;
-use crate::volume_lifecycle::volumes_used_by;
 
 fn get(tx: &Tx<'_>, id: &ServiceId) -> Result<Service, ControlError> {
     tx.service(id)
@@ -173,26 +172,6 @@ pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError
             not_before: Some(tx.now()),
             ..Task::clone(&task)
         });
-    }
-    Ok(())
-}
-
-/// Gives a new task to each replica that mounts `volume`, has failed, and is not restarted.
-pub fn start_failed_users(
-    tx: &mut Tx<'_>,
-    id: &ServiceId,
-    volume: &str,
-) -> Result<(), ControlError> {
-    let service = get(tx, id)?;
-    if !volumes_used_by(tx, &service).contains(volume) {
-        return Err(ControlError::FailedPrecondition(format!(
-            "service {} does not mount a volume \"{volume}\": see \"orchctl volume ls\"",
-            service.spec.name
-        )));
-    }
-    let is_failed_user = |task: &Task| task.has_failed() && task.local_volumes().contains(volume);
-    if !service.runs_once() {
-        orchestrate::start_ended(tx, &service, is_failed_user);
     }
     Ok(())
 }

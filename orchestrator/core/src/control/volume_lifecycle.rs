@@ -14,7 +14,7 @@ use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
 use crate::orchestrate;
 use crate::store::{ObjectKey, State, Tx};
 use crate::volume_binding::{self, Group};
-use crate::volume_lifecycle::{self, RestoreRequest};
+use crate::volume_lifecycle::{self, RestoreRequest, recovery};
 
 /// The longest name that a directory can have.
 const MAX_NAME_LEN: usize = 255;
@@ -216,6 +216,7 @@ fn adopt(
     restart_tasks(tx, &volume, |on| {
         (is_owner && !is_same_copy) || on != &node.id
     });
+    recovery::start_failed_users(tx, name);
     tx.put(volume);
     Ok(())
 }
@@ -244,6 +245,7 @@ fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
     (volume.is_forgotten, volume.outcome) = (true, None);
     volume_binding::drop_claims(tx, name);
     restart_tasks(tx, &volume, |_| true);
+    recovery::start_failed_users(tx, name);
     tx.put(volume);
     Ok(())
 }

@@ -45,7 +45,6 @@ pub(crate) use queue::{begin, cancel, enqueue};
 pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
 pub(crate) use tracking::{ensure_record, obstacle, track};
-pub(crate) use warnings::volumes_used_by;
 pub use warnings::{Departure, left_behind, users_by_volume};
 
 use std::collections::BTreeSet;

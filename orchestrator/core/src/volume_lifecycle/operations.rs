@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, eligibility, leases, moves, repositories};
+use super::{change, eligibility, leases, moves, recovery, repositories};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
@@ -336,6 +336,11 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
         true => format!("moved to {host}: {result}"),
         false => format!("restored on {host}: {result}"),
     };
+    if !is_move && !operation.is_recovery() {
+        for name in &operation.volumes {
+            recovery::start_failed_users(tx, name);
+        }
+    }
     end(tx, operation, Ok(message), |volume| match &operation.work {
         Work::Restore(restore) => {
             let choice = restore.snapshots.get(&volume.name);

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::ids::{CopyId, NodeId};
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, Fate};
-use crate::objects::{Volume, VolumeCopy};
-use crate::store::State;
+use crate::objects::{Task, Volume, VolumeCopy};
+use crate::orchestrate;
+use crate::store::{State, Tx};
 use crate::time::Timestamp;
 use crate::volume_binding::{self, Group};
 
@@ -37,15 +38,33 @@ pub struct Survivor {
 
 /// The tracked volumes that tasks cannot use, and that no restore is bringing back.
 pub fn lost_volumes(state: &State) -> Vec<&Arc<Volume>> {
-    let is_lost = |volume: &&Arc<Volume>| {
+    let awaits_user = |volume: &&Arc<Volume>| {
         let operation = volume.operation.as_ref().and_then(|id| state.operation(id));
-        let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
-        is_tracked
-            && (volume_binding::unavailability(state, volume).is_some()
-                || is_missing(state, volume))
+        is_lost(state, volume)
             && operation.is_none_or(|running| super::operations::has_lost_node(state, running))
     };
-    state.volumes().filter(is_lost).collect()
+    state.volumes().filter(awaits_user).collect()
+}
+
+fn is_lost(state: &State, volume: &Volume) -> bool {
+    let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
+    is_tracked
+        && (volume_binding::unavailability(state, volume).is_some() || is_missing(state, volume))
+}
+
+/// Call this before a user replaces a volume's current copy. If that copy is lost, the failed
+/// replicas that mount it get a new task, whatever their restart policy says: they have probably
+/// failed with their disk.
+pub(crate) fn start_failed_users(tx: &mut Tx<'_>, name: &String) {
+    if !tx.volume(name).is_some_and(|volume| is_lost(tx, volume)) {
+        return;
+    }
+    let services = Group::of(tx, [name]).services(tx).into_iter();
+    let services = Vec::from_iter(services.filter(|service| !service.runs_once()).cloned());
+    let is_failed_user = |task: &Task| task.has_failed() && task.local_volumes().contains(name);
+    for service in services {
+        orchestrate::start_ended(tx, &service, is_failed_user);
+    }
 }
 
 /// Whether its node has no such volume at all, and is about to report that as a fault.

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::moves;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
+use crate::objects::service::UpdateState;
 use crate::objects::{Node, Service, Volume};
+use crate::schedule::may_run_on;
 use crate::store::{Entropy, State, Tx};
 use crate::task_state::DesiredState;
 use crate::time::Timestamp;
@@ -31,17 +33,35 @@ pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
     users
 }
 
-/// The local volumes that a service mounts, or will when it gets a task.
-pub(crate) fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
-    let slots = idle_slots(state, service);
+/// The local volumes that a service mounts, or will when it gets a task or is rolled back.
+fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
+    let status = service.update_status.as_ref().map(|status| status.state);
+    let is_updating = matches!(status, Some(UpdateState::Updating | UpdateState::Paused));
+    let previous = service.previous_spec.as_deref().filter(|_| is_updating);
+    let specs = [&service.spec].into_iter().chain(previous);
+    let mounts = Vec::from_iter(specs.flat_map(|spec| spec.task.container.mounts.clone()));
+
     let mut names = BTreeSet::new();
-    for mount in &service.spec.task.container.mounts {
-        let slots = slots.iter();
-        names.extend(slots.filter_map(|slot| service.volume_name(mount, *slot)));
+    for slot in idle_slots(state, service) {
+        let mounts = mounts.iter();
+        names.extend(mounts.filter_map(|mount| service.volume_name(mount, slot)));
     }
-    let tasks = state.tasks_of(Some(&service.id));
-    for task in tasks.filter(|task| task.is_wanted()) {
-        names.extend(task.local_volumes());
+    for task in state.tasks_of(Some(&service.id)) {
+        // An unfinished update may not have reached the slot of an ended task.
+        let keeps_own = task.is_wanted() || (is_updating && task.desired != DesiredState::Remove);
+        if keeps_own {
+            names.extend(task.local_volumes());
+        }
+        let Some(node) = task.node.as_ref().and_then(|id| state.node(id)) else {
+            continue;
+        };
+        if keeps_own {
+            names.extend(task.volumes_on(node, &task.spec.container.mounts));
+        }
+        let may_return = may_run_on(&service.spec.task.placement, node);
+        if may_return && task.desired != DesiredState::Remove {
+            names.extend(task.volumes_on(node, &mounts));
+        }
     }
     // A stopped service will start with all of its replicas again.
     if service.spec.replicas() == Some(0) {

@@ -212,7 +212,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::RollbackService { .. }
         | Command::PromoteService { .. }
         | Command::RunService(_)
-        | Command::StartService { .. }
+        | Command::StartService(_)
         | Command::Sleep(_)
         | Command::Wake(_)
         | Command::AcceptVolumes { .. }
@@ -273,7 +273,7 @@ impl Deployer<'_> {
             }
             Command::PromoteService { id, .. }
             | Command::RunService(id)
-            | Command::StartService { id, .. }
+            | Command::StartService(id)
             | Command::AcceptVolumes { id, .. }
             | Command::RevertVolumes { id, .. }
             | Command::RemoveService(id) => self.check_existing(service(state, id)?),

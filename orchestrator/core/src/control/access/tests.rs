@@ -197,10 +197,7 @@ fn spec_that_the_deployer_could_not_create_is_closed_to_it_in_every_way() {
     assert_eq!(scene.updating(&id, scene.web.clone()), "Mounts");
     for command in [
         Command::RemoveService(id.clone()),
-        Command::StartService {
-            id: id.clone(),
-            volume: None,
-        },
+        Command::StartService(id.clone()),
     ] {
         assert_eq!(scene.refused(&command), "Mounts");
     }

@@ -10,7 +10,7 @@ use crate::objects::node::NodeDescription;
 use crate::objects::options::files::FilesMode;
 use crate::objects::task::{SlotId, Task, TaskOwner, TaskSpec};
 use crate::objects::template_values::template_values;
-use crate::objects::{Labels, Service};
+use crate::objects::{Labels, Node, Service};
 
 /// Whether the option `device` of a volume names a file server, such as `server:/path` or
 /// `//server/share`, and not a device or a directory of the host.
@@ -68,6 +68,20 @@ impl Task {
     /// The names of its local volumes that its replacements have too, on whichever node.
     pub fn local_volumes(&self) -> BTreeSet<String> {
         self.volume_mounts().map(|(name, _)| name).collect()
+    }
+
+    /// The names of the local volumes that `mounts` give its replica on a node. Unlike
+    /// [`Self::local_volumes`], they may depend on that node.
+    pub fn volumes_on(&self, node: &Node, mounts: &[Mount]) -> BTreeSet<String> {
+        let Some((replica, host)) = self.replica().zip(node.description.as_ref()) else {
+            return BTreeSet::new();
+        };
+        let names = mounts.iter().filter_map(|mount| {
+            let name = mount.local_volume()?;
+            let for_task = |task: &str| replica.render(name, (node.id.as_str(), host), task);
+            for_task("a").filter(|one| Some(one) == for_task("b").as_ref())
+        });
+        names.collect()
     }
 
     /// The mounts of these volumes, with their names.
@@ -151,7 +165,15 @@ impl Replica<'_> {
             os: node.to_owned(),
             ..NodeDescription::default()
         };
-        let values = template_values(self.service, (node, &host), (task, &self.slot.to_string()));
+        self.render(text, (node, &host), task)
+    }
+
+    /// Fills in a template for a node, given by its id and description, and for a task's id.
+    fn render(&self, text: &str, node: (&str, &NodeDescription), task: &str) -> Option<String> {
+        if !text.contains("{{") {
+            return Some(text.to_owned());
+        }
+        let values = template_values(self.service, node, (task, &self.slot.to_string()));
         render_whole(&Template::parse(text).ok()?, &values).ok()
     }
 }

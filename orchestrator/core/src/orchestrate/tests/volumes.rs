@@ -254,32 +254,6 @@ fn volume_that_was_created_with_a_driver_has_no_copies() {
 }
 
 #[test]
-fn recovery_starts_only_the_failed_replicas_that_mount_the_volume() {
-    use TaskState::{Complete, Failed};
-    for (template, volume, started) in [
-        ("data-{{.Task.Slot}}", "data-2", vec![2]),
-        ("data-{{.Task.Slot}}", "data-3", vec![]),
-        ("data", "data", vec![1, 2]),
-    ] {
-        let mut spec = with_volume(with_restart(RestartCondition::None, 0), template);
-        spec.mode = ServiceMode::Replicated { replicas: 3 };
-        let (mut bench, id) = Bench::running(spec);
-        let slot = |task: &Task| task.slot().and_then(SlotId::number).unwrap();
-        for task in bench.wanted(&id) {
-            bench.report(&task, if slot(&task) == 3 { Complete } else { Failed });
-        }
-        for unknown in ["", "data-4"] {
-            bench.change(|tx| assert!(control::start_failed_users(tx, &id, unknown).is_err()));
-        }
-        bench.change(|tx| control::start_failed_users(tx, &id, volume).unwrap());
-        bench.run_for(1);
-        let mut slots = Vec::from_iter(bench.wanted(&id).iter().map(|task| slot(task)));
-        slots.sort_unstable();
-        assert_eq!(slots, started, "{volume}");
-    }
-}
-
-#[test]
 fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
     let mut spec = with_volume(
         with_restart(RestartCondition::None, 0),
@@ -299,4 +273,45 @@ fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
     bench.update(&id, scale_down).unwrap();
     bench.run_for(10);
     assert_eq!(used(&bench), ["data-1"]);
+}
+
+#[test]
+fn unfinished_update_uses_the_volumes_that_a_rollback_needs() {
+    let mut spec = with_volume(service_spec("s", 2), "old-{{.Task.Slot}}");
+    let (mut bench, id) = Bench::running(spec.clone());
+    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    spec.task.container.mounts.clear();
+    let replacement = with_volume(spec, "new");
+    bench.update(&id, |spec| *spec = replacement).unwrap();
+    let mut tasks = bench.wanted(&id).into_iter();
+    let updated = tasks.find(|task| task.local_volumes().contains("new"));
+    bench.report(&updated.unwrap(), TaskState::Rejected);
+    bench.run_for(60);
+    let status = bench.service(&id).update_status.clone().unwrap();
+    assert_eq!(status.state, UpdateState::Paused);
+    assert_eq!(used(&bench), ["new", "old-1", "old-2"]);
+
+    let retry = |spec: &mut ServiceSpec| spec.task.container.image = "image:2".to_owned();
+    bench.update(&id, retry).unwrap();
+    bench.run_for(60);
+    assert_eq!(used(&bench), ["new"]);
+}
+
+#[test]
+fn global_service_uses_the_volume_of_each_node_that_it_may_run_on() {
+    let spec = with_restart(RestartCondition::None, 0);
+    let mut spec = with_volume(spec, "data-{{.Node.Hostname}}");
+    spec.mode = ServiceMode::Global;
+    let (mut bench, id) = Bench::running(spec);
+    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    bench.report(&bench.wanted(&id)[0].clone(), TaskState::Failed);
+    bench.run_for(10);
+    assert_eq!(used(&bench), ["data-n1", "data-n2", "data-n3"]);
+
+    let exclude_third = |spec: &mut ServiceSpec| {
+        spec.task.placement.constraints = vec!["node.hostname!=n3".to_owned()].into();
+    };
+    bench.update(&id, exclude_third).unwrap();
+    bench.run_for(60);
+    assert_eq!(used(&bench), ["data-n1", "data-n2"]);
 }

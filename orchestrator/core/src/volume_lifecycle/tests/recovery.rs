@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::backups::with_backups;
 use super::rebuild::{Moved, NOON, in_state, moved};
 use super::*;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
+use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::time::Timestamp;
+use crate::volume_lifecycle::RestoreRequest;
 use crate::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
 
 #[test]
@@ -101,4 +104,61 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
     let mixed = best_sources(&bench.state, &lost_volumes(&bench.state), &snapshots);
     assert!(matches!(mixed[&name], Source::Copy(_)));
     assert_eq!(mixed["empty"], Source::Snapshot);
+}
+
+/// Three replicas with a volume each and no restarts. Two have failed, and the third is complete.
+fn ended_shards() -> (Bench, ServiceId) {
+    let (mut bench, _) = with_backups(&[]);
+    let mut spec = with_volume(service_spec("shard", 3), "shard-{{.Task.Slot}}");
+    spec.task.restart = Some(RestartPolicy {
+        condition: RestartCondition::None,
+        delay: None,
+        max_attempts: 0,
+        window: None,
+    });
+    let id = bench.create(with_labels(spec, &[("orch.volumes.backup.to", "offsite")]));
+    bench.copy_all();
+    for task in bench.wanted(&id) {
+        let is_third = task.local_volumes().contains("shard-3");
+        let state = if is_third {
+            TaskState::Complete
+        } else {
+            TaskState::Failed
+        };
+        bench.report(&task, state);
+    }
+    bench.run_for(10);
+    (bench, id)
+}
+
+#[test]
+fn replacing_a_lost_volume_starts_only_the_failed_replica_that_mounts_it() {
+    let restore = |name: &str| {
+        VolumeCommand::Restore(RestoreRequest {
+            name: name.to_owned(),
+            ..RestoreRequest::default()
+        })
+    };
+    let forget = |name: &str| VolumeCommand::Forget(name.to_owned());
+    for (name, is_lost, started) in [
+        ("shard-2", true, vec!["shard-2"]),
+        ("shard-2", false, vec![]),
+        ("shard-3", true, vec![]),
+    ] {
+        for command in [restore(name), forget(name)] {
+            let (mut bench, id) = ended_shards();
+            let owner = (0..3).find(|index| Some(bench.node(*index)) == bench.owner(name));
+            if is_lost {
+                bench.lose(owner.unwrap());
+            }
+            bench.command(command.clone()).unwrap();
+            bench.copy_all();
+            let tasks = bench.wanted(&id);
+            let mounted = Vec::from_iter(tasks.iter().flat_map(|task| task.local_volumes()));
+            assert_eq!(mounted, started, "{command:?}, lost: {is_lost}");
+            for task in tasks {
+                assert_eq!(task.status.state, TaskState::Running, "{task:#?}");
+            }
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! `volume recover`: brings lost volumes back from their best sources, after saying how old those
 //! are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -9,10 +9,9 @@ use jiff::Timestamp;
 use orch_api_types::orch::{LostVolume, Volume, VolumeRecovery, Volumes};
 use tokio::time::{Instant, sleep};
 
-use super::restarts::{self, Replicas};
 use super::restore::{confirm, describe_snapshot, node_of};
-use super::{act, get, operation};
-use crate::client::{Client, segment, with_causes};
+use super::{act, get, operation, restarts};
+use crate::client::{Client, with_causes};
 use crate::commands::{fail_with, warn};
 use crate::model::Task;
 use crate::{output, view};
@@ -47,10 +46,13 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
     if !recoverable.is_empty() {
         confirm(&question(node), yes)?;
     }
+    let names = recoverable.iter().map(|volume| &volume.name);
+    let names = Vec::from_iter(names.chain(begun.iter().map(|(name, _)| *name)).cloned());
+    let ended_before = restarts::ended_users(client, &names).await?;
     let Some(recovered) = recover(client, recoverable, begun, &mut failures).await? else {
         return fail_with(failures);
     };
-    failures.extend(await_services(client, &all, &recovered, &plan).await);
+    failures.extend(await_services(client, &all, &recovered, &plan, &ended_before).await);
     if failures.is_empty() && !plan.replaced_nodes.is_empty() {
         let ids = plan.replaced_nodes.join(" ");
         output::diagnostic(&format!(
@@ -234,39 +236,21 @@ async fn await_services(
     all: &[Volume],
     recovered: &[&String],
     plan: &VolumeRecovery,
+    ended_before: &[Task],
 ) -> Vec<String> {
     let is_lost = |name: &String| plan.volumes.iter().any(|lost| lost.name == *name);
-    let mut volumes_by_service = BTreeMap::<&String, Vec<&str>>::new();
-    let mut blocked = BTreeSet::new();
+    let (mut ready, mut blocked) = (BTreeSet::new(), BTreeSet::new());
     for volume in all {
         if recovered.contains(&&volume.name) {
-            for service in &volume.services {
-                let volumes = volumes_by_service.entry(service).or_default();
-                volumes.push(&volume.name);
-            }
+            ready.extend(&volume.services);
         } else if is_lost(&volume.name) {
             blocked.extend(&volume.services);
         }
     }
     let mut failures = Vec::new();
-    volumes_by_service.retain(|service, _| !blocked.contains(service));
-    for (service, volumes) in volumes_by_service {
-        let awaited = bring_back(client, service, &volumes).await;
+    for service in ready.difference(&blocked) {
+        let awaited = restarts::await_tasks(client, service, ended_before).await;
         failures.extend(awaited.err().map(|error| with_causes(error.as_ref())));
     }
     failures
-}
-
-/// A failed task that mounts one of the recovered `volumes` is started again, whatever its restart
-/// policy says: it has probably failed with its disk.
-async fn bring_back(client: &Client, service: &str, volumes: &[&str]) -> Result<()> {
-    let ended = Replicas::fetch(client, service).await?.ended;
-    if ended.iter().any(Task::has_failed) {
-        let path = format!("/services/{}/start", segment(service));
-        for volume in volumes {
-            let call = client.post_orch(&path).query("volume", volume);
-            call.done().await?;
-        }
-    }
-    restarts::await_tasks(client, service, &ended).await
 }

@@ -23,9 +23,9 @@ const PAUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of a service's replicas.
 #[derive(Debug, Default)]
-pub(super) struct Replicas {
+struct Replicas {
     /// The last task of each replica that is not restarted.
-    pub ended: Vec<Task>,
+    ended: Vec<Task>,
     /// The IDs of the tasks that run.
     running: Vec<String>,
     /// Whether another replica does not run yet.
@@ -33,7 +33,7 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    pub(super) async fn fetch(client: &Client, service: &str) -> Result<Self> {
+    async fn fetch(client: &Client, service: &str) -> Result<Self> {
         let filters = serde_json::json!({ "service": { service: true } });
         let call = client.get("/tasks").query("filters", &filters.to_string());
         Ok(Self::of(call.json().await?))
