@@ -335,8 +335,10 @@ fn shorter_lease_counts_from_its_confirmation_if_that_arrives_after_the_revocati
     scene.wait(20);
     let confirmed_at = scene.bench.now;
     scene.bench.change(|tx| report(tx, &node, reports));
-    scene.wait(9);
-    assert_eq!(scene.bench.state.operations().count(), 0);
+    scene.wait(2);
+    scene.bench.finish_phase();
+    scene.wait(7);
+    assert!(!scene.is_recovered());
     scene.wait(5);
     scene.bench.copy_all();
     assert!(scene.is_recovered());
