@@ -70,26 +70,20 @@ impl Task {
         self.volume_mounts().map(|(name, _)| name).collect()
     }
 
-    /// The names of the local volumes that `mounts` give its replica on a node. Unlike
-    /// [`Self::local_volumes`], they may depend on that node.
-    pub fn volumes_on(&self, node: &Node, mounts: &[Mount]) -> BTreeSet<String> {
-        let Some((replica, host)) = self.replica().zip(node.description.as_ref()) else {
-            return BTreeSet::new();
-        };
-        let names = mounts.iter().filter_map(|mount| {
-            let name = mount.local_volume()?;
-            let for_task = |task: &str| replica.render(name, (node.id.as_str(), host), task);
-            for_task("a").filter(|one| Some(one) == for_task("b").as_ref())
-        });
-        names.collect()
-    }
-
     /// The mounts of these volumes, with their names.
     pub fn volume_mounts(&self) -> impl Iterator<Item = (String, &Mount)> {
         self.spec.container.mounts.iter().filter_map(|mount| {
             let name = self.replica()?.stable_name(mount.local_volume()?)?;
             Some((name, mount))
         })
+    }
+
+    /// The names of its local volumes on a node. Unlike [`Self::local_volumes`], they may depend on
+    /// that node.
+    pub fn volumes_on(&self, node: &Node) -> BTreeSet<String> {
+        let mounts = self.spec.container.mounts.iter();
+        let names = mounts.filter_map(|mount| self.replica()?.name_on(mount.local_volume()?, node));
+        names.collect()
     }
 
     /// The local volumes and writable host paths that a replacement finds on this task's node only.
@@ -123,11 +117,13 @@ impl Task {
 impl Service {
     /// The name that a mount's local volume has in a slot, if it is the same for all of its tasks.
     pub fn volume_name(&self, mount: &Mount, slot: u64) -> Option<String> {
-        let replica = Replica {
-            service: (self.id.as_str(), &self.spec.name, &self.spec.labels),
-            slot: SlotId::Number(slot),
-        };
-        replica.stable_name(mount.local_volume()?)
+        self.replica(SlotId::Number(slot))
+            .stable_name(mount.local_volume()?)
+    }
+
+    /// The name that a mount's local volume has in a slot, for all of its tasks on one node.
+    pub fn volume_name_on(&self, mount: &Mount, slot: SlotId, node: &Node) -> Option<String> {
+        self.replica(slot).name_on(mount.local_volume()?, node)
     }
 
     /// Whether each replica has its own volume at this mount.
@@ -139,6 +135,13 @@ impl Service {
     pub fn mounts_of(&self, volume: &str, slot: u64) -> impl Iterator<Item = &Mount> {
         let mounts = self.spec.task.container.mounts.iter();
         mounts.filter(move |mount| self.volume_name(mount, slot).as_deref() == Some(volume))
+    }
+
+    fn replica(&self, slot: SlotId) -> Replica<'_> {
+        Replica {
+            service: (self.id.as_str(), &self.spec.name, &self.spec.labels),
+            slot,
+        }
     }
 }
 
@@ -152,6 +155,13 @@ impl Replica<'_> {
     fn stable_name(&self, name: &str) -> Option<String> {
         let one = self.expand(name, "a", "a")?;
         (one == self.expand(name, "b", "b")?).then_some(one)
+    }
+
+    /// The name on a node, unless it differs from task to task.
+    fn name_on(&self, name: &str, node: &Node) -> Option<String> {
+        let node = (node.id.as_str(), node.description.as_ref()?);
+        let one = self.render(name, node, "a")?;
+        (one == self.render(name, node, "b")?).then_some(one)
     }
 
     /// Fills in a template, with these placeholders for the node and the task's id.

@@ -315,3 +315,42 @@ fn global_service_uses_the_volume_of_each_node_that_it_may_run_on() {
     bench.run_for(60);
     assert_eq!(used(&bench), ["data-n1", "data-n2"]);
 }
+
+/// The volumes that are in use a minute after an update of a running service.
+fn used_after(spec: ServiceSpec, change: impl FnOnce(&mut ServiceSpec)) -> Vec<String> {
+    let (mut bench, id) = Bench::running(spec);
+    bench.update(&id, change).unwrap();
+    bench.run_for(60);
+    users_by_volume(&bench.state).into_keys().collect()
+}
+
+fn constrain(spec: &mut ServiceSpec, constraint: &str) {
+    spec.task.placement.constraints = vec![constraint.to_owned()].into();
+}
+
+#[test]
+fn stopped_service_uses_the_volumes_of_all_its_replicas_and_nodes() {
+    let stop = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 0 };
+    let per_slot = with_volume(service_spec("s", 3), "data-{{.Task.Slot}}");
+    assert_eq!(used_after(per_slot, stop), ["data-1", "data-2", "data-3"]);
+
+    let mut per_node = with_volume(service_spec("s", 2), "data-{{.Node.Hostname}}");
+    constrain(&mut per_node, "node.hostname!=n3");
+    assert_eq!(used_after(per_node.clone(), stop), ["data-n1", "data-n2"]);
+
+    per_node.mode = ServiceMode::Global;
+    let exclude_all = |spec: &mut ServiceSpec| constrain(spec, "node.id==none");
+    let used = used_after(per_node, exclude_all);
+    assert_eq!(used, ["data-n1", "data-n2", "data-n3"]);
+}
+
+#[test]
+fn rollback_needs_the_volumes_of_the_nodes_that_the_previous_spec_allows() {
+    let mut spec = with_volume(service_spec("s", 1), "data-{{.Node.Hostname}}");
+    constrain(&mut spec, "node.hostname!=n3");
+    let (mut bench, id) = Bench::running(spec);
+    let only_third = |spec: &mut ServiceSpec| constrain(spec, "node.hostname==n3");
+    bench.update(&id, only_third).unwrap();
+    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    assert_eq!(used, ["data-n1", "data-n2", "data-n3"]);
+}

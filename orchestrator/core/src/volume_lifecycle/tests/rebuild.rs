@@ -62,7 +62,7 @@ impl Bench {
         crate::volume_binding::unavailability(&self.state, &self.volume("data")).unwrap_or_default()
     }
 
-    fn adopt(&mut self, index: usize) {
+    pub(super) fn adopt(&mut self, index: usize) {
         let (name, node, copy) = ("data".to_owned(), self.node(index), None);
         self.command(VolumeCommand::Adopt { name, node, copy })
             .unwrap();

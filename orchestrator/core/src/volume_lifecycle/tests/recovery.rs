@@ -6,6 +6,7 @@ use super::backups::with_backups;
 use super::rebuild::{Moved, NOON, in_state, moved};
 use super::*;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
+use crate::objects::service::ServiceMode;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::time::Timestamp;
 use crate::volume_lifecycle::RestoreRequest;
@@ -106,16 +107,23 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
     assert_eq!(mixed["empty"], Source::Snapshot);
 }
 
-/// Three replicas with a volume each and no restarts. Two have failed, and the third is complete.
-fn ended_shards() -> (Bench, ServiceId) {
-    let (mut bench, _) = with_backups(&[]);
-    let mut spec = with_volume(service_spec("shard", 3), "shard-{{.Task.Slot}}");
+fn without_restarts(mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.restart = Some(RestartPolicy {
         condition: RestartCondition::None,
         delay: None,
         max_attempts: 0,
         window: None,
     });
+    spec
+}
+
+/// Three replicas with a volume each and no restarts. Two have failed, and the third is complete.
+fn ended_shards() -> (Bench, ServiceId) {
+    let (mut bench, _) = with_backups(&[]);
+    let spec = without_restarts(with_volume(
+        service_spec("shard", 3),
+        "shard-{{.Task.Slot}}",
+    ));
     let id = bench.create(with_labels(spec, &[("orch.volumes.backup.to", "offsite")]));
     bench.copy_all();
     for task in bench.wanted(&id) {
@@ -160,5 +168,26 @@ fn replacing_a_lost_volume_starts_only_the_failed_replica_that_mounts_it() {
                 assert_eq!(task.status.state, TaskState::Running, "{task:#?}");
             }
         }
+    }
+}
+
+#[test]
+fn adopting_a_copy_of_a_lost_volume_starts_all_failed_replicas_that_share_it() {
+    let mut spec = db("wait");
+    spec.mode = ServiceMode::Replicated { replicas: 2 };
+    let (mut bench, id) = Bench::tracking(without_restarts(spec));
+    for task in bench.wanted(&id) {
+        bench.report(&task, TaskState::Failed);
+    }
+    bench.has_volume(1, "data");
+    bench.lose(0);
+    assert!(bench.wanted(&id).is_empty());
+
+    bench.adopt(1);
+    let tasks = bench.wanted(&id);
+    assert_eq!(tasks.len(), 2);
+    for task in tasks {
+        assert_eq!(task.node, Some(bench.node(1)));
+        assert_eq!(task.status.state, TaskState::Running);
     }
 }
