@@ -3,13 +3,14 @@
 use anyhow::Result;
 use orch_lab::lab::memory::holder;
 use orch_lab::vm::kernel::Release;
-use orch_lab::vm::machine::Machines;
+use orch_lab::vm::machine::{Machines, Threading};
 
 use crate::{install, run, until};
 
 #[test]
 fn node_with_cgroup_v2_reports_its_tasks_its_limit_and_oom_kills() -> Result<()> {
-    let machines = Machines::boot(1, Release::Trixie)?;
+    // The first CPU quota makes the kernel patch its scheduler.
+    let machines = Machines::boot_with(1, Release::Trixie, Threading::Single)?;
     install(&machines)?;
     let run = |line: &str| run(&machines, "n1", line).map(|output| print!("{output}"));
     let shows = |command: &str, pattern: &str| {

@@ -41,11 +41,23 @@ fn folder() -> PathBuf {
     workspace::target().join("vm/machines")
 }
 
+/// How QEMU runs the two CPUs of a machine.
+#[derive(Debug, Clone, Copy)]
+pub enum Threading {
+    /// In parallel, which is faster.
+    Multi,
+    /// In turns. Before version 8.1 (commit deba78709a), QEMU can keep the translation of code that
+    /// another CPU is patching. The guest then panics with "Oops: int3". That is likely only when
+    /// the kernel patches code that runs all the time.
+    Single,
+}
+
 /// Emulated machines on a network of their own, to which the machine `client` also belongs. The
 /// machines end when this value is dropped.
 #[derive(Debug)]
 pub struct Machines {
     folder: PathBuf,
+    threading: Threading,
     running: Vec<Background>,
 }
 
@@ -54,9 +66,15 @@ impl Machines {
     /// have Debian 13, and Docker Engine with the lab's images, but not orchd. The caller must be
     /// in a network namespace of its own, and must have called [`prepare`].
     pub fn boot(count: u8, release: Release) -> Result<Self> {
+        Self::boot_with(count, release, Threading::Multi)
+    }
+
+    /// Like [`Self::boot`], with a choice of how the CPUs are emulated.
+    pub fn boot_with(count: u8, release: Release, threading: Threading) -> Result<Self> {
         let kernel = Kernel::of(release)?;
         let mut machines = Self {
             folder: folder(),
+            threading,
             running: Vec::new(),
         };
         let disks = [disk::debian(&kernel)?, machines.folder.join(disk::LUGGAGE)];
@@ -155,8 +173,13 @@ impl Machines {
             Cmd::new("ip").args(["-n", &switch]).words(&words).ok()?;
         }
         let console = self.folder.join(format!("n{number}.log"));
+        let accelerator = match self.threading {
+            Threading::Multi => "tcg,thread=multi",
+            Threading::Single => "tcg,thread=single",
+        };
         let mut machine = host::cmd_in(SWITCH, "qemu-system-x86_64")
-            .words("-accel tcg,thread=multi -cpu max -smp 2 -m")
+            .args(["-accel", accelerator])
+            .words("-cpu max -smp 2 -m")
             .arg(MEMORY)
             .words("-nodefaults -display none -serial")
             .arg(format!("file:{}", console.display()))
