@@ -101,12 +101,11 @@ pub async fn remove(
 /// error for each. A deployer does not see those services, and they may have no container now.
 fn spare_shared(manager: &Control, stack: &str, params: &mut Params) -> Vec<String> {
     let state = manager.state();
-    let (users, prefix) = (users_by_volume(&state), format!("{stack}_"));
+    let users = users_by_volume(&state);
     let (shared, own): (Vec<&str>, Vec<&str>) = names(params).into_iter().partition(|name| {
         let users = users.get(*name).into_iter().flatten();
         let mut services = users.filter_map(|user| state.service_by_name(user));
-        name.starts_with(&prefix)
-            && state.volume_by_name(name).is_none()
+        state.volume_by_name(name).is_none()
             && services.any(|service| stack_of(&service.spec.labels) != Some(stack))
     });
     let describe = |name: &str| format!("their nodes: a service outside of {stack} uses {name}");

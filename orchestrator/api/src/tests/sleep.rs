@@ -49,7 +49,11 @@ async fn only_its_deployers_wake_a_stack_or_forward_to_it() {
 #[tokio::test]
 async fn untracked_volume_that_another_stack_mounts_is_kept() {
     let (host, _api) = super::roles::enabled().await;
-    for (stack, volume) in [("reports", "shop-a_data"), ("shop-a", "shop-a_cache")] {
+    for (stack, volume) in [
+        ("reports", "shop-a_data"),
+        ("gallery", "media"),
+        ("shop-a", "shop-a_cache"),
+    ] {
         let labels = json!({"com.docker.stack.namespace": stack});
         let mount = json!({"Type": "volume", "Source": volume, "Target": "/data"});
         let mut spec = json!({"Name": format!("{stack}_db"), "Labels": labels});
@@ -57,8 +61,9 @@ async fn untracked_volume_that_another_stack_mounts_is_kept() {
         spec["Mode"] = json!({"Replicated": {"Replicas": 0}});
         host.want("POST", "/services/create", spec).await;
     }
-    let path = "/orch/stacks/shop-a/volumes?names=shop-a_data,shop-a_cache";
+    let path = "/orch/stacks/shop-a/volumes?names=shop-a_data,media,shop-a_cache";
     let errors = host.want("DELETE", path, Value::Null).await["Errors"].to_string();
     assert!(errors.contains("uses shop-a_data"), "{errors}");
+    assert!(errors.contains("uses media"), "{errors}");
     assert!(!errors.contains("uses shop-a_cache"), "{errors}");
 }
