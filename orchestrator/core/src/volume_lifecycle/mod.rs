@@ -31,6 +31,7 @@ mod repositories;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod users;
 mod warnings;
 
 pub use crate::objects::operation::RestoreRequest;
@@ -45,7 +46,8 @@ pub(crate) use queue::{begin, cancel, enqueue};
 pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
 pub(crate) use tracking::{ensure_record, obstacle, track};
-pub use warnings::{Departure, left_behind, users_by_volume};
+pub use users::users_by_volume;
+pub use warnings::{Departure, left_behind};
 
 use std::collections::BTreeSet;
 

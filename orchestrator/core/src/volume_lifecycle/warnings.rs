@@ -1,17 +1,10 @@
-//! Says who uses which volume, and which data a drain or the removal of a node would leave behind.
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+//! Says which data a drain or the removal of a node would leave behind.
 
 use super::moves;
-use crate::objects::mount::Mount;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
-use crate::objects::service::{ServiceMode, UpdateState};
-use crate::objects::{Node, Service, SlotId, Volume};
-use crate::schedule::may_run_on;
+use crate::objects::{Node, Volume};
 use crate::store::{Entropy, State, Tx};
-use crate::task_state::DesiredState;
 use crate::time::Timestamp;
 use crate::volume_binding::{self, Group};
 
@@ -22,110 +15,6 @@ pub enum Departure {
     Drain,
     /// It leaves the cluster.
     Removal,
-}
-
-/// The names of the services that mount each local volume, or will when they get a task.
-pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
-    let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
-    for service in state.services() {
-        for name in volumes_used_by(state, service) {
-            users.entry(name).or_default().insert(&service.spec.name);
-        }
-    }
-    users
-}
-
-/// The local volumes that a service mounts, or will when it gets a task or is rolled back.
-fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
-    let status = service.update_status.as_ref().map(|status| status.state);
-    let is_updating = matches!(status, Some(UpdateState::Updating | UpdateState::Paused));
-    let mut names = volumes_of_next_tasks(state, service);
-    if let Some(previous) = service.previous_spec.as_deref().filter(|_| is_updating) {
-        let rolled_back = Service {
-            spec: previous.clone(),
-            ..service.clone()
-        };
-        names.extend(volumes_of_next_tasks(state, &rolled_back));
-    }
-    for task in state.tasks_of(Some(&service.id)) {
-        // An unfinished update may not have reached the slot of an ended task.
-        if task.is_wanted() || (is_updating && task.desired != DesiredState::Remove) {
-            let node = task.node.as_ref().and_then(|id| state.node(id));
-            names.extend(task.local_volumes());
-            names.extend(node.into_iter().flat_map(|node| task.volumes_on(node)));
-        }
-    }
-    // A stopped service will start with all of its replicas again.
-    if service.spec.replicas() == Some(0) {
-        let recorded = state.volumes_of(&service.id);
-        names.extend(recorded.map(|volume| volume.name.clone()));
-    }
-    names
-}
-
-/// The local volumes that new tasks would get from a service's spec, on any node.
-fn volumes_of_next_tasks(state: &State, service: &Service) -> BTreeSet<String> {
-    let mounts = service.spec.task.container.mounts.iter();
-    let (stable, varying): (Vec<&Mount>, Vec<&Mount>) = mounts
-        .filter(|mount| mount.local_volume().is_some())
-        .partition(|mount| service.volume_name(mount, 1).is_some());
-    let mut names = BTreeSet::new();
-    for mount in stable {
-        let slots = idle_slots(state, service).into_iter();
-        names.extend(slots.filter_map(|slot| service.volume_name(mount, slot)));
-    }
-    for mount in varying {
-        for node in possible_nodes(state, service) {
-            let slots = slots_on(state, service, node).into_iter();
-            names.extend(slots.filter_map(|slot| service.volume_name_on(mount, slot, node)));
-        }
-    }
-    names
-}
-
-/// The nodes that a service's constraints allow, or all nodes if they allow none: that is how
-/// `compose stop` stops a global service.
-fn possible_nodes<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Node>> {
-    let (allowed, others): (Vec<_>, Vec<_>) = state
-        .nodes()
-        .partition(|node| may_run_on(&service.spec.task.placement, node));
-    if allowed.is_empty() { others } else { allowed }
-}
-
-/// The slots that may have data on a node. The first one counts even without a task, because the
-/// history is limited, and empty for a stopped service.
-fn slots_on(state: &State, service: &Service, node: &Node) -> BTreeSet<SlotId> {
-    let first = match service.spec.mode {
-        ServiceMode::Global | ServiceMode::GlobalJob => SlotId::Node(node.id.clone()),
-        ServiceMode::Replicated { .. } | ServiceMode::ReplicatedJob { .. } => SlotId::Number(1),
-    };
-    let tasks = state
-        .tasks_on(&node.id)
-        .filter(|task| task.service() == Some(&service.id) && task.desired != DesiredState::Remove);
-    let others = tasks.filter_map(|task| task.slot().cloned());
-    others.chain([first]).collect()
-}
-
-/// The slots that may have no wanted task to show their volumes: the first one, and those of
-/// replicas that sleep, are stopped or have ended.
-fn idle_slots(state: &State, service: &Service) -> BTreeSet<u64> {
-    let Some(replicas) = service.spec.replicas() else {
-        return BTreeSet::from([1]);
-    };
-    if replicas == 0 {
-        let claims = state.claims_of(&service.spec.name, 1..=u64::MAX);
-        return claims.map(|claim| claim.key.slot).chain([1]).collect();
-    }
-    let sleeping = if state.is_asleep(service) {
-        replicas
-    } else {
-        1
-    };
-    let ended = state
-        .tasks_of(Some(&service.id))
-        .filter(|task| task.desired == DesiredState::Shutdown)
-        .filter_map(|task| task.slot()?.number());
-    (1..=sleeping).chain(ended).collect()
 }
 
 /// One warning for each volume whose current data would stay on the node.

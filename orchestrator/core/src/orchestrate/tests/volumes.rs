@@ -354,3 +354,52 @@ fn rollback_needs_the_volumes_of_the_nodes_that_the_previous_spec_allows() {
     let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
     assert_eq!(used, ["data-n1", "data-n2", "data-n3"]);
 }
+
+#[test]
+fn update_uses_the_volumes_of_all_slots_of_both_specs_before_it_reaches_them() {
+    for (replicas, expected) in [
+        (
+            3,
+            &["new-1", "new-2", "new-3", "old-1", "old-2", "old-3"][..],
+        ),
+        (1, &["new-1", "old-1", "old-2", "old-3"][..]),
+    ] {
+        let old = with_volume(service_spec("s", 3), "old-{{.Task.Slot}}");
+        let new = with_volume(service_spec("s", replicas), "new-{{.Task.Slot}}");
+        let (mut bench, id) = Bench::running(old);
+        bench.update(&id, |spec| *spec = new).unwrap();
+        let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
+        assert_eq!(used, expected);
+    }
+}
+
+#[test]
+fn job_uses_the_volumes_of_the_slots_that_it_has_not_reached() {
+    let mut spec = with_volume(
+        with_restart(RestartCondition::None, 0),
+        "data-{{.Task.Slot}}",
+    );
+    spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 3,
+    };
+    let (bench, id) = Bench::running(spec);
+    assert_eq!(bench.wanted(&id).len(), 1);
+    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    assert_eq!(used, ["data-0", "data-1", "data-2"]);
+}
+
+#[test]
+fn stopped_global_service_uses_the_volumes_that_are_named_after_its_slots() {
+    let mut spec = with_volume(service_spec("s", 1), "data-{{.Task.Slot}}");
+    spec.mode = ServiceMode::Global;
+    let (mut bench, id) = Bench::running(spec);
+    let tasks = bench.wanted(&id);
+    let mounted = Vec::from_iter(tasks.iter().flat_map(|task| task.local_volumes()));
+    assert_eq!(mounted.len(), 3);
+    let exclude_all = |spec: &mut ServiceSpec| constrain(spec, "node.id==none");
+    bench.update(&id, exclude_all).unwrap();
+    bench.run_for(60);
+    let users = users_by_volume(&bench.state);
+    assert!(mounted.iter().all(|name| users.contains_key(name)));
+}
