@@ -68,26 +68,39 @@ fn volumes_of_spec(state: &State, service: &Service) -> BTreeSet<String> {
 
 /// The volumes of a mount whose name depends on the slot or on the node.
 fn volumes_of_template(state: &State, service: &Service, mount: &Mount) -> Vec<String> {
-    let numbers = slot_numbers(state, service);
-    let is_same_on_all_nodes = service.volume_name(mount, 1).is_some();
-    if let Some(numbers) = numbers.as_ref().filter(|_| is_same_on_all_nodes) {
-        let name_in_slot = |slot: &u64| service.volume_name(mount, *slot);
-        return numbers.iter().filter_map(name_in_slot).collect();
+    let nodes = possible_nodes(state, service).into_iter();
+    let Some(slots) = slot_numbers(state, service) else {
+        let name_on = |node: &Node| {
+            let slot = SlotId::Node(node.id.clone());
+            service.volume_name_on(mount, slot, node)
+        };
+        return nodes.filter_map(|node| name_on(node)).collect();
+    };
+    if service.volume_name(mount, 1).is_some() {
+        let name_in = |slot: u64| service.volume_name(mount, slot);
+        return slots.into_iter().filter_map(name_in).collect();
     }
-    let lowest = numbers.and_then(|numbers| numbers.first().copied());
-    let mut names = Vec::new();
-    for node in possible_nodes(state, service) {
-        // Not every slot on every node: nothing brings a replica back to such a volume, and there
-        // could be millions of names.
-        let tasks = state
-            .tasks_on(&node.id)
-            .filter(|task| task.service() == Some(&service.id) && keeps_its_slot(task));
-        let mut slots = BTreeSet::from_iter(tasks.filter_map(|task| task.slot().cloned()));
-        slots.insert(lowest.map_or_else(|| SlotId::Node(node.id.clone()), SlotId::Number));
-        let name_in_slot = |slot: SlotId| service.volume_name_on(mount, slot, node);
-        names.extend(slots.into_iter().filter_map(name_in_slot));
-    }
-    names
+    let names = nodes.flat_map(|node| volumes_of_any_slot(service, mount, node));
+    names.collect()
+}
+
+/// The volumes of a mount whose name depends on the node. No claim records which slots have used
+/// them, so each of the node's volumes counts whose name fits the template.
+fn volumes_of_any_slot(service: &Service, mount: &Mount, node: &Node) -> Vec<String> {
+    const PLACEHOLDER: u64 = u64::MAX;
+    let Some(pattern) = service.volume_name_on(mount, SlotId::Number(PLACEHOLDER), node) else {
+        return Vec::new();
+    };
+    let Some((prefix, _)) = pattern.split_once(&PLACEHOLDER.to_string()) else {
+        return vec![pattern];
+    };
+    let fits = |name: &&String| {
+        let rest = name.strip_prefix(prefix).unwrap_or_default();
+        let slot = String::from_iter(rest.chars().take_while(char::is_ascii_digit));
+        !slot.is_empty() && pattern.replace(&PLACEHOLDER.to_string(), &slot) == **name
+    };
+    let reported = node.description.iter().flat_map(|known| &known.volumes);
+    reported.filter(fits).cloned().collect()
 }
 
 /// The slots that a service has or will fill. `None` for a global one, whose slots are its nodes.

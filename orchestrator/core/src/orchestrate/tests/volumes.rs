@@ -403,3 +403,17 @@ fn stopped_global_service_uses_the_volumes_that_are_named_after_its_slots() {
     let users = users_by_volume(&bench.state);
     assert!(mounted.iter().all(|name| users.contains_key(name)));
 }
+
+#[test]
+fn stopped_service_uses_the_volumes_that_are_named_after_a_node_and_a_slot() {
+    let spec = with_volume(service_spec("s", 0), "{{.Node.Hostname}}-{{.Task.Slot}}-db");
+    let (mut bench, _) = Bench::running(spec);
+    let names = ["n1-12-db", "n1-2-db", "n1-2-log", "n1-old-db", "n2-3-db"];
+    let volumes = HostVolumes::of(names.map(str::to_owned).into());
+    let node = bench.node(0);
+    bench
+        .write(|tx| control::report_volumes(tx, &node, volumes))
+        .unwrap();
+    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
+    assert_eq!(used, ["n1-12-db", "n1-2-db"]);
+}
