@@ -29,7 +29,7 @@ pub fn all(state: &State) -> BTreeMap<String, orch::Volume> {
             }
         }
     }
-    let mut users = users_by_volume(state);
+    let mut users = users_by_volume(state, all.keys().map(String::as_str));
     let claimed = state
         .claims()
         .map(|of| (&of.key.volume, &of.current.hostname));

@@ -101,7 +101,7 @@ pub async fn remove(
 /// error for each. A deployer does not see those services, and they may have no container now.
 fn spare_shared(manager: &Control, stack: &str, params: &mut Params) -> Vec<String> {
     let state = manager.state();
-    let users = users_by_volume(&state);
+    let users = users_by_volume(&state, names(params));
     let (shared, own): (Vec<&str>, Vec<&str>) = names(params).into_iter().partition(|name| {
         let users = users.get(*name).into_iter().flatten();
         let mut services = users.filter_map(|user| state.service_by_name(user));

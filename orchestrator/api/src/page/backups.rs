@@ -221,7 +221,8 @@ async fn plan_restore(
     let state = manager.state();
     find(&state, caller, name)?;
     let operation = dry_run(&state, caller, name, command.clone())?;
-    let (users, names) = (users_by_volume(&state), operation.volumes.iter());
+    let names = operation.volumes.iter();
+    let users = users_by_volume(&state, names.clone().map(String::as_str));
     let services = names.clone().filter_map(|name| users.get(name)).flatten();
     let copy = |name: &String| Some(state.volume(name)?.current.as_ref()?.id.to_string());
     let replacement = Replacement {

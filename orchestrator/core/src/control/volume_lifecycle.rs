@@ -282,7 +282,7 @@ fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
     let busy = tx
         .volume(&name)
         .and_then(|volume| volume_lifecycle::busy(tx, volume));
-    let users = volume_lifecycle::users_by_volume(tx).remove(&name);
+    let users = volume_lifecycle::users_by_volume(tx, [name.as_str()]).remove(&name);
     let users = users.map(|users| Vec::from_iter(users).join(", "));
     let in_use = users.map(|users| format!("volume {name} is in use by {users}"));
     if let Some(reason) = busy.or(in_use) {

@@ -262,7 +262,8 @@ fn volumes_of_all_sleeping_replicas_are_in_use() {
     assert_eq!(removed, [false, false, true]);
     scene.bench.scale(&id, 0);
     scene.wait(1);
-    assert!(crate::volume_lifecycle::users_by_volume(&scene.bench.state).contains_key("data2"));
+    let users = crate::volume_lifecycle::users_by_volume(&scene.bench.state, ["data2"]);
+    assert!(users.contains_key("data2"));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! follow from the spec.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::objects::mount::Mount;
@@ -14,28 +15,39 @@ use crate::schedule::may_run_on;
 use crate::store::State;
 use crate::task_state::DesiredState;
 
-/// The names of the services that mount each local volume, or will when they get a task.
-pub fn users_by_volume(state: &State) -> BTreeMap<String, BTreeSet<&str>> {
+/// The names of the volumes whose users are asked for.
+type Names<'a> = BTreeSet<&'a str>;
+
+/// The names of the services that mount each of these local volumes, or will when they get a task.
+/// Unused volumes have no entry.
+pub fn users_by_volume<'s, 'n>(
+    state: &'s State,
+    names: impl IntoIterator<Item = &'n str>,
+) -> BTreeMap<String, BTreeSet<&'s str>> {
+    let asked = Names::from_iter(names);
     let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
     for service in state.services() {
-        for name in volumes_used_by(state, service) {
-            users.entry(name).or_default().insert(&service.spec.name);
+        for name in volumes_used_by(state, service, &asked) {
+            if asked.contains(name.as_str()) {
+                users.entry(name).or_default().insert(&service.spec.name);
+            }
         }
     }
     users
 }
 
-/// The local volumes that a service mounts, or will when it gets a task or is rolled back.
-fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
+/// The local volumes that a service mounts, or will when it gets a task or is rolled back. It may
+/// leave out those that are not asked for.
+fn volumes_used_by(state: &State, service: &Service, asked: &Names<'_>) -> BTreeSet<String> {
     let status = service.update_status.as_ref().map(|status| status.state);
     let is_updating = matches!(status, Some(UpdateState::Updating | UpdateState::Paused));
-    let mut names = volumes_of_spec(state, service);
+    let mut names = volumes_of_spec(state, service, asked);
     if let Some(previous) = service.previous_spec.as_deref().filter(|_| is_updating) {
         let rolled_back = Service {
             spec: previous.clone(),
             ..service.clone()
         };
-        names.extend(volumes_of_spec(state, &rolled_back));
+        names.extend(volumes_of_spec(state, &rolled_back, asked));
     }
     for task in state.tasks_of(Some(&service.id)) {
         // An unfinished update may not have reached the slot of an ended task.
@@ -54,82 +66,98 @@ fn volumes_used_by(state: &State, service: &Service) -> BTreeSet<String> {
 }
 
 /// The local volumes that new tasks would get from a service's spec.
-fn volumes_of_spec(state: &State, service: &Service) -> BTreeSet<String> {
+fn volumes_of_spec(state: &State, service: &Service, asked: &Names<'_>) -> BTreeSet<String> {
     let mounts = service.spec.task.container.mounts.iter();
     let mut names = BTreeSet::new();
     for mount in mounts.filter(|mount| mount.local_volume().is_some()) {
         match service.volume_name(mount, 1) {
             Some(name) if !service.is_per_slot(mount) => names.extend([name]),
-            Some(_) | None => names.extend(volumes_of_template(state, service, mount)),
+            Some(_) | None => names.extend(volumes_of_template(state, service, mount, asked)),
         }
     }
     names
 }
 
 /// The volumes of a mount whose name depends on the slot or on the node.
-fn volumes_of_template(state: &State, service: &Service, mount: &Mount) -> Vec<String> {
+fn volumes_of_template(
+    state: &State,
+    service: &Service,
+    mount: &Mount,
+    asked: &Names<'_>,
+) -> Vec<String> {
     let nodes = possible_nodes(state, service).into_iter();
-    let Some(slots) = slot_numbers(state, service) else {
-        let name_on = |node: &Node| {
-            let slot = SlotId::Node(node.id.clone());
-            service.volume_name_on(mount, slot, node)
-        };
-        return nodes.filter_map(|node| name_on(node)).collect();
-    };
-    if service.volume_name(mount, 1).is_some() {
-        let name_in = |slot: u64| service.volume_name(mount, slot);
-        return slots.into_iter().filter_map(name_in).collect();
-    }
-    let names = nodes.flat_map(|node| volumes_of_any_slot(service, mount, node));
-    names.collect()
-}
-
-/// The volumes of a mount whose name depends on the node. No claim records which slots have used
-/// them, so each of the node's volumes counts whose name fits the template.
-fn volumes_of_any_slot(service: &Service, mount: &Mount, node: &Node) -> Vec<String> {
-    const PLACEHOLDER: u64 = u64::MAX;
-    let Some(pattern) = service.volume_name_on(mount, SlotId::Number(PLACEHOLDER), node) else {
-        return Vec::new();
-    };
-    let Some((prefix, _)) = pattern.split_once(&PLACEHOLDER.to_string()) else {
-        return vec![pattern];
-    };
-    let fits = |name: &&String| {
-        let rest = name.strip_prefix(prefix).unwrap_or_default();
-        let slot = String::from_iter(rest.chars().take_while(char::is_ascii_digit));
-        !slot.is_empty() && pattern.replace(&PLACEHOLDER.to_string(), &slot) == **name
-    };
-    let reported = node.description.iter().flat_map(|known| &known.volumes);
-    reported.filter(fits).cloned().collect()
-}
-
-/// The slots that a service has or will fill. `None` for a global one, whose slots are its nodes.
-fn slot_numbers(state: &State, service: &Service) -> Option<BTreeSet<u64>> {
     let schedule = cron::schedule_of(state, &service.spec);
     let mode = schedule.map_or_else(|| service.spec.mode.clone(), |schedule| schedule.mode);
-    let (first, count) = match mode {
-        ServiceMode::Replicated { replicas } => (1, replicas),
+    let is_same_on_all_nodes = service.volume_name(mount, 1).is_some();
+    let slots = match mode {
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            let name_on = |node: &Node| {
+                let slot = SlotId::Node(node.id.clone());
+                service.volume_name_on(mount, slot, node)
+            };
+            return nodes.filter_map(|node| name_on(node)).collect();
+        }
+        ServiceMode::Replicated { replicas } if replicas > 0 && is_same_on_all_nodes => {
+            let slots = replica_slots(state, service, replicas).into_iter();
+            let name_in = |slot: u64| service.volume_name(mount, slot);
+            return slots.filter_map(name_in).collect();
+        }
+        // Nothing records all slots that a stopped service had, or which ones a node had.
+        ServiceMode::Replicated { .. } => 1..=u64::MAX,
         ServiceMode::ReplicatedJob {
             total_completions, ..
-        } => (0, total_completions),
-        ServiceMode::Global | ServiceMode::GlobalJob => return None,
+        } => 0..=total_completions.checked_sub(1).unwrap_or(u64::MAX),
     };
-    if count == 0 {
-        // Only the claims remember how many replicas a stopped service had.
-        let claims = state.claims_of(&service.spec.name, first..=u64::MAX);
-        return Some(claims.map(|claim| claim.key.slot).chain([first]).collect());
+    if is_same_on_all_nodes {
+        // A template with conditions need not put the slot's number into the name.
+        let claims = state.claims_of(&service.spec.name, slots.clone());
+        let name_in = |slot: u64| service.volume_name(mount, slot);
+        let mut names = volumes_of_slots(&slots, name_in, asked);
+        names.extend(claims.filter_map(|claim| name_in(claim.key.slot)));
+        return names;
     }
+    let names_on = |node: &Node| {
+        let name_in = |slot: u64| service.volume_name_on(mount, SlotId::Number(slot), node);
+        volumes_of_slots(&slots, name_in, asked)
+    };
+    nodes.flat_map(|node| names_on(node)).collect()
+}
+
+/// The volumes of a range of slots that is too long to try each. Apart from the first slot, it
+/// tries only the numbers that the asked names have where the template puts the slot.
+fn volumes_of_slots(
+    slots: &RangeInclusive<u64>,
+    name_in: impl Fn(u64) -> Option<String>,
+    asked: &Names<'_>,
+) -> Vec<String> {
+    const PLACEHOLDER: u64 = u64::MAX;
+    let mut numbers = BTreeSet::from([*slots.start()]);
+    let pattern = name_in(PLACEHOLDER).unwrap_or_default();
+    if let Some((prefix, _)) = pattern.split_once(&PLACEHOLDER.to_string()) {
+        let following = asked.range(prefix..);
+        for rest in following.map_while(|name| name.strip_prefix(prefix)) {
+            // The template may go on with a digit, so each leading part may be the slot.
+            let parse_leading = |length: usize| rest.get(..length)?.parse::<u64>().ok();
+            numbers.extend((1..=rest.len()).map_while(parse_leading));
+        }
+    }
+    numbers.retain(|number| slots.contains(number));
+    numbers.into_iter().filter_map(name_in).collect()
+}
+
+/// The slots that a replicated service has or will fill.
+fn replica_slots(state: &State, service: &Service, replicas: u64) -> BTreeSet<u64> {
     let tasks = state
         .tasks_of(Some(&service.id))
         .filter(|task| keeps_its_slot(task));
     let mut slots = BTreeSet::from_iter(tasks.filter_map(|task| task.slot()?.number()));
     // Like the orchestrator, fill the lowest free slots.
-    let mut next = first;
-    while (slots.len() as u64) < count {
+    let mut next = 1;
+    while (slots.len() as u64) < replicas {
         slots.insert(next);
         next += 1;
     }
-    Some(slots)
+    slots
 }
 
 /// Whether a task's slot has not been scaled away.

@@ -253,6 +253,19 @@ fn volume_that_was_created_with_a_driver_has_no_copies() {
     assert_eq!(bench.serving(&id).warning, "");
 }
 
+/// Which of these volumes are in use.
+fn used_among(bench: &Bench, names: &str) -> Vec<String> {
+    let users = users_by_volume(&bench.state, names.split_whitespace());
+    users.into_keys().collect()
+}
+
+/// Which volumes are in use, of all that the tests below name.
+fn used(bench: &Bench) -> Vec<String> {
+    let names = "data-0 data-1 data-2 data-3 data-n1 data-n2 data-n3 \
+                 new new-1 new-2 new-3 old-1 old-2 old-3";
+    used_among(bench, names)
+}
+
 #[test]
 fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
     let mut spec = with_volume(
@@ -261,7 +274,6 @@ fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
     );
     spec.mode = ServiceMode::Replicated { replicas: 2 };
     let (mut bench, id) = Bench::running(spec);
-    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
     let mut tasks = bench.wanted(&id).into_iter();
     let second = tasks.find(|task| task.slot() == Some(&SlotId::Number(2)));
     bench.report(&second.unwrap(), TaskState::Failed);
@@ -279,7 +291,6 @@ fn failed_replica_uses_its_volume_until_it_is_scaled_away() {
 fn unfinished_update_uses_the_volumes_that_a_rollback_needs() {
     let mut spec = with_volume(service_spec("s", 2), "old-{{.Task.Slot}}");
     let (mut bench, id) = Bench::running(spec.clone());
-    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
     spec.task.container.mounts.clear();
     let replacement = with_volume(spec, "new");
     bench.update(&id, |spec| *spec = replacement).unwrap();
@@ -303,7 +314,6 @@ fn global_service_uses_the_volume_of_each_node_that_it_may_run_on() {
     let mut spec = with_volume(spec, "data-{{.Node.Hostname}}");
     spec.mode = ServiceMode::Global;
     let (mut bench, id) = Bench::running(spec);
-    let used = |bench: &Bench| Vec::from_iter(users_by_volume(&bench.state).into_keys());
     bench.report(&bench.wanted(&id)[0].clone(), TaskState::Failed);
     bench.run_for(10);
     assert_eq!(used(&bench), ["data-n1", "data-n2", "data-n3"]);
@@ -321,7 +331,7 @@ fn used_after(spec: ServiceSpec, change: impl FnOnce(&mut ServiceSpec)) -> Vec<S
     let (mut bench, id) = Bench::running(spec);
     bench.update(&id, change).unwrap();
     bench.run_for(60);
-    users_by_volume(&bench.state).into_keys().collect()
+    used(&bench)
 }
 
 fn constrain(spec: &mut ServiceSpec, constraint: &str) {
@@ -351,8 +361,7 @@ fn rollback_needs_the_volumes_of_the_nodes_that_the_previous_spec_allows() {
     let (mut bench, id) = Bench::running(spec);
     let only_third = |spec: &mut ServiceSpec| constrain(spec, "node.hostname==n3");
     bench.update(&id, only_third).unwrap();
-    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
-    assert_eq!(used, ["data-n1", "data-n2", "data-n3"]);
+    assert_eq!(used(&bench), ["data-n1", "data-n2", "data-n3"]);
 }
 
 #[test]
@@ -368,8 +377,7 @@ fn update_uses_the_volumes_of_all_slots_of_both_specs_before_it_reaches_them() {
         let new = with_volume(service_spec("s", replicas), "new-{{.Task.Slot}}");
         let (mut bench, id) = Bench::running(old);
         bench.update(&id, |spec| *spec = new).unwrap();
-        let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
-        assert_eq!(used, expected);
+        assert_eq!(used(&bench), expected);
     }
 }
 
@@ -385,8 +393,7 @@ fn job_uses_the_volumes_of_the_slots_that_it_has_not_reached() {
     };
     let (bench, id) = Bench::running(spec);
     assert_eq!(bench.wanted(&id).len(), 1);
-    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
-    assert_eq!(used, ["data-0", "data-1", "data-2"]);
+    assert_eq!(used(&bench), ["data-0", "data-1", "data-2"]);
 }
 
 #[test]
@@ -400,20 +407,42 @@ fn stopped_global_service_uses_the_volumes_that_are_named_after_its_slots() {
     let exclude_all = |spec: &mut ServiceSpec| constrain(spec, "node.id==none");
     bench.update(&id, exclude_all).unwrap();
     bench.run_for(60);
-    let users = users_by_volume(&bench.state);
+    let users = users_by_volume(&bench.state, mounted.iter().map(String::as_str));
     assert!(mounted.iter().all(|name| users.contains_key(name)));
 }
 
 #[test]
-fn stopped_service_uses_the_volumes_that_are_named_after_a_node_and_a_slot() {
-    let spec = with_volume(service_spec("s", 0), "{{.Node.Hostname}}-{{.Task.Slot}}-db");
-    let (mut bench, _) = Bench::running(spec);
-    let names = ["n1-12-db", "n1-2-db", "n1-2-log", "n1-old-db", "n2-3-db"];
-    let volumes = HostVolumes::of(names.map(str::to_owned).into());
-    let node = bench.node(0);
-    bench
-        .write(|tx| control::report_volumes(tx, &node, volumes))
-        .unwrap();
-    let used = Vec::from_iter(users_by_volume(&bench.state).into_keys());
-    assert_eq!(used, ["n1-12-db", "n1-2-db"]);
+fn stopped_service_uses_each_volume_that_fits_its_template() {
+    for (template, names, expected) in [
+        (
+            "{{.Node.Hostname}}-{{.Task.Slot}}-db",
+            "n1-12-db n1-2-log n1-old-db n2-3-db n9-3-db",
+            &["n1-12-db", "n2-3-db"][..],
+        ),
+        (
+            "{{.Node.Hostname}}-{{.Task.Slot}}0",
+            "n1-120 n1-12 n1-00",
+            &["n1-120"],
+        ),
+        ("d{{.Task.Slot}}", "d d0 d02 d300 dé e1", &["d300"]),
+    ] {
+        let (bench, _) = Bench::running(with_volume(service_spec("s", 0), template));
+        assert_eq!(used_among(&bench, names), expected, "{template}");
+    }
+}
+
+#[test]
+fn long_job_uses_the_volume_of_each_slot_also_while_it_is_stopped() {
+    for (total_completions, expected) in [
+        (60_000, &["d0", "d59999"][..]),
+        (0, &["d0", "d59999", "d60000"]),
+    ] {
+        let mut spec = with_volume(with_restart(RestartCondition::None, 0), "d{{.Task.Slot}}");
+        spec.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions,
+        };
+        let (bench, _) = Bench::running(spec);
+        assert_eq!(used_among(&bench, "d0 d59999 d60000 e1"), expected);
+    }
 }
