@@ -1,5 +1,6 @@
 //! The data of a simulated manager: its disk, its clock, and its process while that runs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orch_core::consensus::Batch;
@@ -39,6 +40,8 @@ pub(super) struct Manager {
     /// The last time at which the leader could reach the manager. While there is no leader, contact
     /// with any other manager counts too.
     pub seen: Timestamp,
+    /// When the manager's process last received a raft message, by the id of its sender.
+    pub last_message_from: BTreeMap<u64, Timestamp>,
     /// Whether an event that sends changed assignments to the nodes is already scheduled.
     pub send_scheduled: bool,
 }

@@ -1,5 +1,6 @@
 //! The managers' processes: starts and ends, messages, disks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orch_core::consensus::{Batch, Input, Message, MessageType};
@@ -58,6 +59,7 @@ impl World<'_> {
             late: self.dice.millis(0..=500),
             set_by: 0,
             seen: self.now,
+            last_message_from: BTreeMap::new(),
             send_scheduled: false,
         });
         self.start_manager(self.managers.len() - 1)
@@ -70,6 +72,7 @@ impl World<'_> {
             return Ok(());
         }
         manager.life += 1;
+        manager.last_message_from.clear();
         self.trace
             .note(self.now, &format!("manager {index} starts"));
         let level = self.hosts[manager.host].level;
@@ -179,7 +182,10 @@ impl World<'_> {
                 process.tick();
                 self.for_manager(index, life, tick, ForManager::Tick);
             }
-            ForManager::Message(message) => process.input(Input::Receive(message)),
+            ForManager::Message(message) => {
+                manager.last_message_from.insert(message.from, self.now);
+                process.input(Input::Receive(message));
+            }
             ForManager::Unreachable(id) => process.input(Input::Unreachable(id)),
             ForManager::Ended(id) => process.input(Input::Ended(id)),
             ForManager::SnapshotSent { to, arrived } => {

@@ -97,7 +97,10 @@ impl World<'_> {
         let reached: BTreeSet<usize> = reached.into_iter().map(|(index, _)| index).collect();
         let lately = |index: usize| {
             let manager = &self.managers[index];
-            reached.contains(&index) || self.now.since(manager.seen) < SILENT
+            // A manager in a crash loop may start, send a message and end between two checks.
+            let last_message = self.managers[leader].last_message_from.get(&manager.id);
+            let last_contact = last_message.map_or(manager.seen, |time| manager.seen.max(*time));
+            reached.contains(&index) || self.now.since(last_contact) < SILENT
         };
         let members = (0..self.managers.len()).filter(|i| voters.contains(&self.managers[*i].id));
         let there = members.filter(|index| !self.managers[*index].gone && lately(*index));
