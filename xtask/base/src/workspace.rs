@@ -88,7 +88,8 @@ pub fn release_build() -> Cmd {
     cargo()
         .words("build --release --workspace --bin orchd --bin orchctl --bin orchd-standin")
         .words("--bin orchd-wireguard --bin probe")
-        .limit(secs(3600))
+        // Users run this on small or busy machines too, where it takes more than an hour.
+        .limit(secs(6 * 3600))
 }
 
 /// Builds the workspace's programs with optimisation, as users would. The lab runs these builds
