@@ -150,8 +150,10 @@ fn leave_to_the_add_on(stage: &Stage, host: Host) -> Result<()> {
     // Creates the services through n1, because the test also reads their tasks from n1. Another
     // manager could be a moment ahead or behind.
     let n1 = stage.host(1)?;
-    let old = "--name old --replicas 0 --restart-condition none -l swarm.cronjob.enable=true -l";
-    let create = lab::orchctl(n1).words(&format!("{CREATE} {old}"));
+    let old = "--name old --replicas 0 --restart-condition none -l swarm.cronjob.enable=true";
+    // Otherwise each run would replace the one before, and none would end on a busy machine.
+    let skip_running = "-l swarm.cronjob.skip-running=true";
+    let create = lab::orchctl(n1).words(&format!("{CREATE} {old} {skip_running} -l"));
     let schedule = format!("swarm.cronjob.schedule={OFTEN}");
     create.args([&schedule, "busybox:1.35", "true"]).ok()?;
     await_runs(stage, "old", 1)?;
