@@ -131,11 +131,16 @@ fn tasks_avoid_the_full_node(operator: &Operator<'_>) -> Result<()> {
     operator.stage.running("free", 1)?;
     let node = cluster.host_of(&cluster.only("free")?)?.name();
     ensure!(node == "n1", "the new task is on {node}");
-    let figures = [
-        "new task: 450MiB (reservation 450MiB)",
-        "avoided: does not fit",
-    ];
-    operator.says("orchctl why wide", &figures)?;
+    let why = operator.run("orchctl why wide")?;
+    ensure!(
+        why.contains("new task: 450MiB (reservation 450MiB)"),
+        "{why}"
+    );
+    // Whether n3 is also under pressure depends on the memory that its daemons use.
+    let reasons = ["avoided: does not fit", "avoided: under memory pressure"];
+    let avoids_n3 =
+        |line: &str| line.starts_with("n3 ") && reasons.iter().any(|reason| line.contains(reason));
+    ensure!(why.lines().any(avoids_n3), "{why}");
     operator.run("orchctl service update -q --constraint-rm node.hostname==n3 large")?;
     operator.will_say("orchctl why large", &["recent peak 640MiB"])?;
     operator.says(
