@@ -15,8 +15,10 @@ impl Level {
     pub const FOURTH: Self = Self(4);
     /// The level of version 0.5.0.
     pub const FIFTH: Self = Self(5);
+    /// The level of version 0.6.0.
+    pub const SIXTH: Self = Self(6);
     /// The level of this orchd.
-    pub const CURRENT: Self = Self::FIFTH;
+    pub const CURRENT: Self = Self::SIXTH;
 }
 
 impl Default for Level {
