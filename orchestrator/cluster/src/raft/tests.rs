@@ -120,6 +120,8 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         rotation: None,
         removed_nodes: Default::default(),
         remote_api: None,
+        forks: Vec::new(),
+        is_rehearsal: false,
         level: Default::default(),
     };
     Change::Put(cluster.into())

@@ -102,6 +102,8 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         unlock_key,
         removed_nodes: BTreeMap::new(),
         remote_api: None,
+        forks: Vec::new(),
+        is_rehearsal: false,
         level: Level::FIRST,
     });
     tx.put(Node {

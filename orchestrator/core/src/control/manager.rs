@@ -5,10 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::{ControlError, node};
 use crate::consensus::Group;
-use crate::ids::NodeId;
+use crate::ids::{ClusterId, NodeId};
 use crate::level::Level;
-use crate::objects::Node;
 use crate::objects::node::{Availability, ManagerStatus, NodeDescription, NodeState, Role};
+use crate::objects::writer::Fork;
+use crate::objects::{Cluster, Node};
 use crate::store::{State, Tx};
 
 /// Adds a manager with an empty log to the members that the raft group should have, with a new id
@@ -110,7 +111,21 @@ pub fn force_new_cluster(
     tx.put(this);
     crate::artifacts::doubt_copies(tx);
     crate::cluster_backup::begin_series(tx);
+    begin_writer(tx);
     Ok(())
+}
+
+/// The original cluster may still be running, and uses the same repositories.
+fn begin_writer(tx: &mut Tx<'_>) {
+    let Some(mut cluster) = tx.cluster().map(|cluster| Cluster::clone(cluster)) else {
+        return;
+    };
+    cluster.forks.push(Fork {
+        writer: ClusterId::from_random(tx.random()),
+        at: tx.now(),
+        version: tx.version(),
+    });
+    tx.put(cluster);
 }
 
 /// The host on which a cluster is restored from a backup.

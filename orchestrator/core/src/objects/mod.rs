@@ -31,7 +31,7 @@ pub use nodes::node;
 use nodes::{host_ranges, host_volumes};
 use services::{balance, stats};
 pub use services::{credentials, job, schedule, service, sleep};
-pub use swarm::{backup_schedule, cluster, problem, receiver, token};
+pub use swarm::{backup_schedule, cluster, problem, receiver, token, writer};
 pub use tasks::task;
 use tasks::{attachment, container, data, image, replacement, status, template_values};
 use volumes::claim;

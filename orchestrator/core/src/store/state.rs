@@ -59,6 +59,11 @@ impl State {
         cluster.map_or(Level::FIRST, |cluster| cluster.level)
     }
 
+    /// Whether the cluster is a copy from `swarm restore --rehearsal`.
+    pub fn is_rehearsal(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.is_rehearsal)
+    }
+
     /// The number of bans, including those that have expired recently.
     pub fn ban_count(&self) -> usize {
         self.bans.len()

@@ -42,6 +42,8 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         unlock_key: None,
         removed_nodes: Default::default(),
         remote_api: None,
+        forks: Vec::new(),
+        is_rehearsal: false,
         level: Default::default(),
     }
 }

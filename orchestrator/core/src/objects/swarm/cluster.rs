@@ -13,6 +13,7 @@ pub use crate::objects::ca::{Fingerprint, RootCa};
 use crate::objects::options::Parsed;
 use crate::objects::task::LogDriver;
 use crate::objects::token::RemoteApi;
+use crate::objects::writer::{Fork, Writer};
 use crate::objects::{ClusterOptions, Meta};
 use crate::time::Timestamp;
 
@@ -53,12 +54,26 @@ pub struct Cluster {
     /// The API over TLS, once it has been enabled. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_api: Option<Box<RemoteApi>>,
+    /// Its restores, oldest first: see [`Writer`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forks: Vec<Fork>,
+    /// Whether it is a copy from `swarm restore --rehearsal`, which must not act for its original.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rehearsal: bool,
 }
 
 impl Cluster {
     /// Prefix length of an IPv6 network cut from a pool: what every link has (RFC 4291 section
     /// 2.5.1).
     pub const SUBNET_SIZE_V6: u8 = 64;
+
+    /// The identity under which it writes to backup repositories.
+    pub fn writer(&self) -> Writer {
+        Writer {
+            cluster: self.id.clone(),
+            forks: self.forks.clone(),
+        }
+    }
 
     /// The cluster's unique local range (RFC 4193): its global id is a hash of the cluster's id,
     /// which is random, so that clusters that are connected have different ones.

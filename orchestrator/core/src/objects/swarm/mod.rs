@@ -5,3 +5,4 @@ pub mod cluster;
 pub mod problem;
 pub mod receiver;
 pub mod token;
+pub mod writer;
