@@ -13,5 +13,5 @@ mod tags;
 mod tests;
 
 pub use choice::{Chosen, Viewpoint};
-pub use retention::{Rules, expired, kept_by};
+pub use retention::{Rules, expired, kept_by, kept_in_order, recent_by_command};
 pub use tags::{Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag};

@@ -2,6 +2,7 @@
 //! snapshots, and knows no timelines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::tags::{Listed, VolumeSnapshot, utc};
 use crate::ids::ClusterId;
@@ -10,13 +11,41 @@ use crate::time::Timestamp;
 /// The number of snapshots to keep, by restic's name of the period.
 pub type Rules = BTreeMap<String, u32>;
 
-/// The positions in `times` that the rules keep; all if there are none.
+/// This many of the latest backups by command stay for [`COMMAND_LIFETIME`], despite the rules.
+const SPARED_COMMANDS: usize = 10;
+const COMMAND_LIFETIME: Duration = Duration::from_hours(7 * 24);
+
+/// Like [`kept_in_order`], for snapshots whose order only their times tell.
+pub fn kept_by(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
+    let mut order = Vec::from_iter(0..times.len());
+    order.sort_by_key(|index| times[*index]);
+    let sorted = Vec::from_iter(order.iter().map(|index| times[*index]));
+    let kept = kept_in_order(rules, &sorted).into_iter();
+    kept.map(|position| order[position]).collect()
+}
+
+/// The positions of the recent backups by command. Each snapshot is given, oldest first, as its
+/// time and whether a command has made it.
+pub fn recent_by_command(snapshots: &[(Timestamp, bool)], now: Timestamp) -> BTreeSet<usize> {
+    // A snapshot from a clock that is behind is not older than the ones before it.
+    let mut latest = Timestamp::default();
+    let mut recent = Vec::new();
+    for (position, (time, is_by_command)) in snapshots.iter().enumerate() {
+        latest = latest.max(*time);
+        if *is_by_command && now.since(latest) < COMMAND_LIFETIME {
+            recent.push(position);
+        }
+    }
+    recent.into_iter().rev().take(SPARED_COMMANDS).collect()
+}
+
+/// The positions in `times` that the rules keep; all if there are none. The snapshots are in the
+/// order in which they were made, so one with a wrong time takes up only one period.
 ///
 /// As in restic, a rule keeps the newest snapshot in each of the last periods that have one, and
 /// the oldest snapshot if there are too few such periods. Periods are in UTC.
-pub fn kept_by(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
-    let mut newest_first = Vec::from_iter(0..times.len());
-    newest_first.sort_by_key(|index| std::cmp::Reverse((times[*index], *index)));
+pub fn kept_in_order(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
+    let newest_first = Vec::from_iter((0..times.len()).rev());
     if rules.is_empty() {
         return BTreeSet::from_iter(newest_first);
     }
@@ -34,7 +63,8 @@ pub fn kept_by(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
             _ => return BTreeSet::from_iter(newest_first),
         };
         if let Some(format) = format {
-            candidates.dedup_by_key(|index| utc(times[*index]).strftime(format).to_string());
+            let mut seen = BTreeSet::new();
+            candidates.retain(|index| seen.insert(utc(times[*index]).strftime(format).to_string()));
         }
         candidates.extend(newest_first.last());
         kept.extend(candidates.into_iter().take(*count as usize));
