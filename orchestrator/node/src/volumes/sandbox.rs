@@ -20,7 +20,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use orch_content::unpack::RECORD;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::oneshot;
 
 use super::layout::{DATA, MARKER};
@@ -44,6 +44,10 @@ const SYSTEM: [&str; 7] = [
 ];
 /// Opens the read ends of the program's own output, so that SIGPIPE cannot cut its cleanup short.
 const HOLD_PIPES: &str = "3</proc/self/fd/1 4</proc/self/fd/2";
+/// Kills its parent `$1` when its input has been closed for `$2` seconds. It dies with that parent,
+/// so the process ID cannot be another's. A long `sleep` would stay, and hold the sandbox's mounts.
+const WATCHDOG: &str = "setpriv --pdeathsig KILL sh -c '[ $PPID = $1 ] || exit; read line; left=$2
+    while [ $left -gt 0 ]; do sleep 1; left=$((left - 1)); done; kill -KILL $1' watchdog";
 /// Bytes of a program's messages that are kept.
 const MAX_MESSAGES: u64 = 64 << 10;
 
@@ -68,15 +72,30 @@ pub(super) struct Sandbox {
 pub(super) struct Program {
     pub child: Child,
     stop_signal: Signal,
+    /// The input of the [`WATCHDOG`].
+    watchdog: Option<ChildStdin>,
     _thread: mpsc::Sender<()>,
+}
+
+impl Program {
+    /// Stops the program, and waits for its end. Not even SIGKILL ends one whose disk hangs.
+    pub(super) async fn stop(mut self, limit: Duration) {
+        self.signal();
+        drop(tokio::time::timeout(limit, self.child.wait()).await);
+    }
+
+    fn signal(&mut self) {
+        drop(self.watchdog.take());
+        if let Some(pid) = self.child.id().and_then(|id| id.try_into().ok()) {
+            kill(Pid::from_raw(pid), self.stop_signal).unwrap_or_default();
+        }
+    }
 }
 
 impl Drop for Program {
     /// A program that has only just started has not asked the kernel for its signal yet.
     fn drop(&mut self) {
-        if let Some(pid) = self.child.id().and_then(|id| id.try_into().ok()) {
-            kill(Pid::from_raw(pid), self.stop_signal).unwrap_or_default();
-        }
+        self.signal();
     }
 }
 
@@ -99,8 +118,8 @@ impl Sandbox {
         }
     }
 
-    /// Makes the program get SIGINT when it is stopped, and SIGKILL only after this time. It is
-    /// then the child of `timeout`, which does that even if orchd is gone.
+    /// Makes the program get SIGINT when it is stopped, and SIGKILL only after this time. The
+    /// [`WATCHDOG`] sends that even if orchd is gone.
     pub(super) fn with_grace_period(self, period: Duration) -> Self {
         Self {
             grace_period: Some(period),
@@ -125,7 +144,9 @@ impl Sandbox {
         let demote = demotion();
         let script = match self.grace_period.map(|period| period.as_secs()) {
             Some(seconds) => format!(
-                r#"{demote}; exec timeout --foreground --kill-after={seconds} 0 "$@" {HOLD_PIPES}"#
+                r#"{demote}; exec 5<&0 </dev/null
+                {WATCHDOG} $$ {seconds} <&5 >/dev/null 2>&1 &
+                exec "$@" 5<&- {HOLD_PIPES}"#
             ),
             None => format!(r#"{demote}; exec "$@""#),
         };
@@ -142,6 +163,10 @@ impl Sandbox {
     pub(super) async fn spawn(self, mut command: Command, input: Vec<u8>) -> io::Result<Program> {
         let (runtime, (keep, kept)) = (tokio::runtime::Handle::current(), mpsc::channel::<()>());
         let ((sender, spawned), stop_signal) = (oneshot::channel(), self.stop_signal());
+        let has_watchdog = self.grace_period.is_some();
+        if has_watchdog {
+            command.stdin(Stdio::piped());
+        }
         std::thread::Builder::new()
             .name("sandbox".to_owned())
             .spawn(move || {
@@ -155,8 +180,13 @@ impl Sandbox {
                 drop((command, sender.send(child)));
                 kept.recv().unwrap_or_default();
             })?;
-        let child = spawned.await.map_err(io::Error::other)??;
+        let mut child = spawned.await.map_err(io::Error::other)??;
         Ok(Program {
+            watchdog: if has_watchdog {
+                child.stdin.take()
+            } else {
+                None
+            },
             child,
             stop_signal,
             _thread: keep,
