@@ -69,7 +69,10 @@ async fn fetch(api: &Api, request: &Request) -> Result<Fetched> {
     );
     let repository = Repository::from_variables(variables).map_err(anyhow::Error::msg)?;
     let restic = Restic::open(&options, repository, IfMissing::Fail).await?;
-    let all = Snapshot::all(&restic.snapshots(&[TAG]).await?);
+    let all = Snapshot::all(&match request.snapshot {
+        Some(_) => restic.readable_snapshots(&[TAG]).await?.snapshots,
+        None => restic.snapshots(&[TAG]).await?,
+    });
     let chosen = choose(&all, request.snapshot.as_deref())?;
     let staging = Staging::create(&options)?;
     let reading = async {

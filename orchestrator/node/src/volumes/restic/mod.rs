@@ -2,35 +2,42 @@
 //!
 //! Reading takes no lock and needs no write access. Writing waits for other locks, and removes only
 //! those that restic calls stale. Dropping a future stops restic, which then removes its own lock.
+//! Its exit code is no proof: `docs/design/restic.md` says what is checked instead.
 
+mod contents;
+mod create;
+mod listing;
 mod output;
 mod process;
+mod retries;
+mod verify;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use orch_core::objects::Repository;
 pub use orch_core::snapshots::Listed;
 use orch_core::time::Timestamp;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+pub use self::listing::Listing;
 use self::output::Exit;
-use self::process::Run;
+pub use self::process::Timeouts;
+use self::process::{Progress, Run};
+use self::retries::MAX_RETRY_DELAY;
 use super::programs::{OLDEST_RESTIC, Version};
 use super::sandbox::{self, View};
 use crate::options::Options;
 
 const FIRST_WITH_SPARSE: Version = Version::new(0, 15);
-/// Time for the first contact with a repository.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a backup waits for a lock. A lock of a dead process is stale after 30 minutes.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(35 * 60);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Snapshots that one command removes, so that its arguments fit.
-const FORGET_BATCH: usize = 5000;
+/// Snapshots that one command names, so that its arguments fit.
+const MAX_IDS: usize = 5000;
 
 /// The failures that callers tell apart, with `anyhow::Error::downcast_ref`.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +45,7 @@ pub enum Failure {
     /// This node has no restic, or one that is too old.
     #[error("{0}")]
     NotInstalled(String),
-    /// restic finds no repository. Before 0.17, it says that of every server that it cannot reach.
+    /// The server or the file system has responded that the repository does not exist.
     #[error("{0}")]
     NoRepository(String),
     /// Another process has a lock.
@@ -105,8 +112,8 @@ pub struct Restic {
     options: Arc<Options>,
     repository: Repository,
     version: Version,
-    bytes_done: AtomicU64,
-    awaited_lock: Mutex<Option<String>>,
+    transfer: Timeouts,
+    progress: Progress,
 }
 
 impl Restic {
@@ -117,10 +124,11 @@ impl Restic {
             options: Arc::clone(options),
             repository,
             version: OLDEST_RESTIC,
-            bytes_done: AtomicU64::new(0),
-            awaited_lock: Mutex::default(),
+            transfer: Timeouts::TRANSFER,
+            progress: Progress::default(),
         };
-        let output = restic.attempt(&Run::new(&["version"])).await?.success()?;
+        let run = Run::new(&["version"], Timeouts::QUERY);
+        let output = restic.attempt(&run).await?.success()?;
         // A build without a version number is a recent one.
         restic.version = Version::parse(&output).unwrap_or(FIRST_WITH_SPARSE);
         ensure!(
@@ -142,57 +150,72 @@ impl Restic {
         if_missing: IfMissing,
     ) -> Result<Self> {
         let restic = Self::new(options, repository).await?;
-        let opening = async {
-            let exit = restic.read(&["cat", "config"]).await?;
-            // restic refuses to initialize a repository that exists.
-            match exit.has_no_repository() && if_missing == IfMissing::Create {
-                true => restic.attempt(&Run::new(&["init"])).await?.success(),
-                false => exit.success(),
-            }
-        };
-        let opened = timeout(OPEN_TIMEOUT, opening).await;
-        opened.context("the repository does not respond")??;
+        let exit = restic.read_config().await?;
+        if exit.has_no_repository() && if_missing == IfMissing::Create {
+            return restic.create().await;
+        }
+        exit.check()?;
         Ok(restic)
     }
 
-    /// The bytes that the current or the last backup has read.
+    /// Replaces the long timeouts of the commands that save, fetch or delete data.
+    #[must_use]
+    pub fn with_transfer_timeouts(self, transfer: Timeouts) -> Self {
+        Self { transfer, ..self }
+    }
+
+    /// The bytes that the current or the last backup or verification has read.
     pub fn bytes_done(&self) -> u64 {
-        self.bytes_done.load(Ordering::Relaxed)
+        self.progress.bytes.load(Ordering::Relaxed)
     }
 
     /// Describes the lock that a command is waiting for: its kind, process, host and age.
     pub fn awaited_lock(&self) -> Option<String> {
-        let lock = self.awaited_lock.lock();
-        lock.unwrap_or_else(PoisonError::into_inner).clone()
+        self.progress.awaited_lock.borrow().clone()
     }
 
-    /// The snapshots that have any of these tags; all of them if there are no tags.
-    pub async fn snapshots(&self, tags: &[&str]) -> Result<Vec<Listed>> {
-        let mut arguments = vec!["snapshots", "--json"];
-        arguments.extend(tags.iter().flat_map(|tag| ["--tag", tag]));
-        output::parse_snapshots(&self.read(&arguments).await?.success()?)
+    /// A progress message, followed by restic's last error while it may be repeating that request.
+    pub fn with_last_error(&self, message: String) -> String {
+        match &*self.progress.failed_request.borrow() {
+            Some((time, error)) if time.elapsed() < MAX_RETRY_DELAY => {
+                format!("{message} (retrying {error})")
+            }
+            Some(_) | None => message,
+        }
     }
 
-    /// Whether the repository has a snapshot whose ID begins with `id`.
-    pub async fn has_snapshot(&self, id: &str) -> Result<bool> {
-        let ids = self.read(&["list", "snapshots"]).await?.success()?;
-        Ok(!id.is_empty() && ids.lines().any(|listed| listed.starts_with(id)))
-    }
-
-    /// The content of a small text file in a snapshot. `path` begins with a slash.
+    /// The content of a small text file in a snapshot, which must not be empty. `path` begins with
+    /// a slash.
     pub async fn dump(&self, id: &str, path: &str) -> Result<String> {
-        self.read(&["dump", id, path]).await?.success()
+        // It loads the whole index first.
+        let exit = self.read(&["dump", id, path], self.transfer).await?;
+        exit.check()?;
+        ensure!(
+            !exit.output.is_empty(),
+            "{path} in snapshot {id:.8} is empty: {}",
+            exit.errors.cause()
+        );
+        Ok(exit.output)
     }
 
     /// Restores a snapshot into an empty directory. It can fail if another node prunes meanwhile.
     pub async fn restore(&self, id: &str, target: Tree) -> Result<()> {
         let mut arguments = vec!["restore", "--no-lock", id, "--target", "."];
         arguments.extend((self.version >= FIRST_WITH_SPARSE).then_some("--sparse"));
-        let run = Run::new(&arguments).within(target, View::Write);
-        self.attempt(&run).await?.success().map(drop)
+        let run = Run::new(&arguments, self.transfer).within(target.clone(), View::Write);
+        let exit = self.attempt(&run).await?;
+        exit.check()?;
+        let (Tree::Directory(directory) | Tree::Volume(directory)) = target;
+        let first = tokio::fs::read_dir(directory).await?.next_entry().await?;
+        ensure!(
+            first.is_some() && exit.errors.skipped.is_none(),
+            "restic has not restored all of snapshot {id:.8}: {}",
+            exit.errors.cause()
+        );
+        Ok(())
     }
 
-    /// Saves files, and returns the snapshot's ID, which older versions of restic abbreviate.
+    /// Saves files, and returns the snapshot's ID once the repository lists it.
     /// A failure can leave an incomplete snapshot.
     pub async fn back_up(&self, new: NewSnapshot) -> Result<String> {
         let time = jiff::Timestamp::from_nanosecond(new.time.as_nanos().into())?;
@@ -203,27 +226,36 @@ impl Restic {
         let parent = new.parent.as_deref();
         let mut exit = self.save(&arguments, &new.tree, parent).await?;
         // The parent may have been deleted, or be in another repository.
-        let has_begun = self.bytes_done() > 0 || exit.is_incomplete();
+        let has_begun = self.bytes_done() > 0 || exit.is_incomplete() || exit.stop.is_some();
         if parent.is_some() && exit.has_failed() && exit.lock().is_none() && !has_begun {
             exit = self.save(&arguments, &new.tree, None).await?;
         }
         let (id, size) = exit.snapshot().unzip();
-        self.bytes_done.store(size.unwrap_or(0), Ordering::Relaxed);
+        self.progress
+            .bytes
+            .store(size.unwrap_or(0), Ordering::Relaxed);
         if !exit.is_incomplete() {
             exit.success()?;
         } else if let Some(cause) = exit.unreadable_file(new.deletions) {
             let mut left = String::new();
-            if let Some(id) = id
-                && self
-                    .attempt(&Run::new(&["forget", &id]))
-                    .await?
-                    .has_failed()
-            {
-                left = format!(", and the incomplete snapshot {id:.8} remains");
+            if let Some(id) = id {
+                let ids = std::slice::from_ref(&id);
+                if self
+                    .forget(ids, UnusedData::Leave, Duration::ZERO)
+                    .await
+                    .is_err()
+                {
+                    left = format!(", and the incomplete snapshot {id:.8} remains");
+                }
             }
             bail!("restic could not read every file{left}: {cause}");
         }
-        id.context("restic has named no snapshot")
+        let id = id.context("restic has named no snapshot")?;
+        let found = self.find(&id, self.transfer).await;
+        let found = found.with_context(|| format!("cannot read the new snapshot {id:.8} back"))?;
+        found.with_context(|| {
+            format!("the repository does not list the new snapshot {id:.8}: check its server")
+        })
     }
 
     async fn save(&self, arguments: &[&str], tree: &Tree, parent: Option<&str>) -> Result<Exit> {
@@ -231,8 +263,8 @@ impl Restic {
             Some(parent) => [arguments, &["--parent", parent]].concat(),
             None => [arguments, &["--force"]].concat(),
         };
-        let run = Run::new(&arguments).within(tree.clone(), View::Read);
-        self.bytes_done.store(0, Ordering::Relaxed);
+        let run = Run::new(&arguments, self.transfer).within(tree.clone(), View::Read);
+        self.progress.bytes.store(0, Ordering::Relaxed);
         self.write(&run, LOCK_TIMEOUT).await
     }
 
@@ -244,19 +276,46 @@ impl Restic {
         unused: UnusedData,
         lock_timeout: Duration,
     ) -> Result<()> {
-        for batch in ids.chunks(FORGET_BATCH) {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        for batch in ids.chunks(MAX_IDS) {
             let mut arguments = vec!["forget"];
-            arguments.extend((unused == UnusedData::Prune).then_some("--prune"));
             arguments.extend(batch.iter().map(String::as_str));
-            let exit = self.write(&Run::new(&arguments), lock_timeout).await?;
-            exit.success()?;
+            let run = Run::new(&arguments, self.transfer);
+            let exit = self.write(&run, lock_timeout).await?;
+            exit.check()?;
+            let listed = self.snapshot_ids(self.transfer).await?;
+            for id in batch {
+                let next = listed.range(id.clone()..).next();
+                ensure!(
+                    next.is_none_or(|next| !next.starts_with(id)),
+                    "restic has not deleted snapshot {id:.8}: {}",
+                    exit.errors.cause()
+                );
+            }
+        }
+        // `forget --prune` would also delete the data of a snapshot that it could not delete.
+        if unused == UnusedData::Prune {
+            let run = Run::new(&["prune"], self.transfer);
+            let exit = self.write(&run, lock_timeout).await?;
+            exit.check()?;
+            ensure!(
+                exit.errors.skipped.is_none(),
+                "restic has not deleted all unused data: {}",
+                exit.errors.cause()
+            );
         }
         Ok(())
     }
 
-    async fn read(&self, arguments: &[&str]) -> Result<Exit> {
+    async fn read_config(&self) -> Result<Exit> {
+        self.read(&["cat", "config"], Timeouts::QUERY).await
+    }
+
+    async fn read(&self, arguments: &[&str], timeouts: Timeouts) -> Result<Exit> {
         let arguments = [arguments, &["--no-lock"]].concat();
-        self.attempt(&Run::new(&arguments)).await
+        self.attempt(&Run::new(&arguments, timeouts)).await
     }
 
     /// Repeats a command while the repository is locked, at least once.
@@ -264,30 +323,21 @@ impl Restic {
         let deadline = Instant::now() + lock_timeout;
         let mut exit = self.attempt(run).await?;
         while let Some(lock) = exit.lock() {
-            self.set_awaited_lock(Some(lock));
+            self.progress.awaited_lock.send_replace(Some(lock));
             // It removes only stale locks: old ones, and those of this host's dead processes.
-            self.attempt(&Run::new(&["unlock"])).await?;
+            self.attempt(&Run::new(&["unlock"], Timeouts::QUERY))
+                .await?;
             exit = self.attempt(run).await?;
             if exit.lock().is_none() || Instant::now() >= deadline {
                 break;
             }
             sleep(LOCK_RETRY_DELAY).await;
         }
-        self.set_awaited_lock(None);
+        self.progress.awaited_lock.send_replace(None);
         Ok(exit)
     }
 
-    fn set_awaited_lock(&self, description: Option<String>) {
-        let lock = self.awaited_lock.lock();
-        *lock.unwrap_or_else(PoisonError::into_inner) = description;
-    }
-
     async fn attempt(&self, run: &Run<'_>) -> Result<Exit> {
-        let on_progress = |bytes| {
-            self.bytes_done.store(bytes, Ordering::Relaxed);
-            self.set_awaited_lock(None);
-        };
-        let running = run.run(&self.options, &self.repository, on_progress);
-        running.await
+        Box::pin(run.run(&self.options, &self.repository, &self.progress)).await
     }
 }

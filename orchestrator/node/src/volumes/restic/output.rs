@@ -2,11 +2,14 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use orch_core::time::Timestamp;
 use serde::Deserialize;
 
+use super::contents::Contents;
+use super::retries::FailedRequest;
 use super::{Deletions, Failure, Listed};
 use crate::volumes::layout::DATA;
 use crate::volumes::sandbox;
@@ -21,6 +24,35 @@ const ENOENT: i64 = nix::errno::Errno::ENOENT as i64;
 const MAX_MESSAGES: usize = 64 << 10;
 /// With this many errors that do not say that their file is gone, a backup has failed in any case.
 const MAX_UNREAD: usize = 10_000;
+/// How the backends say that `config` does not exist. Before 0.17, the exit code and the rest of
+/// the message are the same for a server that fails.
+const NOT_FOUND: [&str; 11] = [
+    // A directory, SFTP, and REST or rclone.
+    "/config: no such file or directory",
+    "Lstat: file does not exist",
+    "> does not exist",
+    // S3.
+    "The specified key does not exist",
+    "The specified bucket does not exist",
+    // Google, Swift and B2.
+    "storage: object doesn't exist",
+    "Object Not Found",
+    "b2_download_file_by_name: 404",
+    // Azure.
+    "StatusCode=404",
+    "BlobNotFound",
+    "ContainerNotFound",
+];
+/// How restic begins a line about something that it skips.
+const SKIPPED: [&str; 2] = ["ignoring error for ", "unable to remove <"];
+/// What restic says of a key that does not belong to `config`.
+const STRAY_KEY: [&str; 3] = [
+    "repository already contains keys",
+    "config cannot be loaded: ciphertext verification failed",
+    "is damaged: ciphertext verification failed",
+];
+const STRAY_KEY_ADVICE: &str = ". If the repository has no files in \"snapshots\" and \"data\", its \
+                                creation was interrupted: delete \"keys\" and \"config\" there";
 
 /// A line that `--json` causes.
 #[derive(Debug, Default, Deserialize)]
@@ -61,6 +93,10 @@ struct Unread {
 #[derive(Debug, Default)]
 pub(super) struct Errors {
     messages: String,
+    /// The last request that it was going to repeat.
+    retried: Option<FailedRequest>,
+    /// The first line about a file that it did not restore or delete.
+    pub skipped: Option<String>,
     /// The first file that was deleted before restic could read it.
     deleted: Option<String>,
     /// The files that it could not read for other reasons.
@@ -68,17 +104,65 @@ pub(super) struct Errors {
 }
 
 impl Errors {
-    pub(super) fn add(&mut self, line: &str) {
+    /// Returns the request that restic is going to repeat, if the line says so.
+    pub(super) fn add(&mut self, line: &str) -> Option<FailedRequest> {
         let message = Message::parse(line);
-        let text = match message.message_type.as_str() {
+        match message.message_type.as_str() {
             // The scan only estimates the size.
-            "error" if message.during == "scan" => return,
-            "error" => return self.add_file(message),
-            "exit_error" => &message.message,
-            _ => line,
-        };
+            "error" if message.during == "scan" => {}
+            "error" => self.add_file(message),
+            "exit_error" => self.add_text(&message.message),
+            _ => {
+                self.add_text(line);
+                self.retried = Some(FailedRequest::parse(line)?);
+                return self.retried.clone();
+            }
+        }
+        None
+    }
+
+    fn add_text(&mut self, text: &str) {
+        if self.skipped.is_none() && SKIPPED.iter().any(|start| text.starts_with(start)) {
+            self.skipped = Some(sandbox::summary(text));
+        }
         if self.messages.len() < MAX_MESSAGES || text.contains("Fatal:") {
             self.messages.extend([text, "\n"]);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.deleted.is_none() && self.unread.is_empty()
+    }
+
+    pub(super) fn mentions(&self, text: &str) -> bool {
+        self.messages.contains(text)
+    }
+
+    pub(super) fn is_retrying_a_snapshot(&self) -> bool {
+        let retried = self.retried.as_ref();
+        retried.is_some_and(|failed| failed.request.starts_with("Load(<snapshot/"))
+    }
+
+    /// restic's own words for what went wrong, as one line.
+    pub(super) fn cause(&self) -> String {
+        let lines = self.messages.lines();
+        let lines = Vec::from_iter(lines.filter(|line| FailedRequest::parse(line).is_none()));
+        let mut parts = match lines.iter().find(|line| line.contains("Fatal:")) {
+            Some(fatal) => vec![
+                sandbox::summary(fatal),
+                self.skipped.clone().unwrap_or_default(),
+            ],
+            None => vec![sandbox::summary(&lines.join("\n"))],
+        };
+        if let Some(failed) = &self.retried
+            && !parts.iter().any(|part| part.contains(&failed.cause))
+        {
+            parts.push(failed.to_string());
+        }
+        parts.retain(|part| !part.is_empty());
+        match parts.is_empty() {
+            true => "restic has named no cause".to_owned(),
+            false => parts.join("; "),
         }
     }
 
@@ -114,11 +198,24 @@ impl Errors {
     }
 }
 
+/// Why orchd has stopped restic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// A request kept failing.
+    Retrying,
+    Stalled(Duration),
+    TimedOut(Duration),
+}
+
 /// How restic has ended.
+#[derive(Default)]
 pub(super) struct Exit {
     pub code: Option<i32>,
+    pub stop: Option<Stop>,
     /// Without the lines that report progress.
     pub output: String,
+    /// In place of `output`, if that is a list of files or an archive.
+    pub contents: Contents,
     pub errors: Errors,
 }
 
@@ -129,23 +226,46 @@ impl Exit {
 
     /// The output, or why restic has failed.
     pub(super) fn success(self) -> Result<String> {
+        self.check()?;
+        Ok(self.output)
+    }
+
+    /// Fails if restic has failed.
+    pub(super) fn check(&self) -> Result<()> {
         if !self.has_failed() {
-            return Ok(self.output);
+            return Ok(());
         } else if let Some(lock) = self.lock() {
             return Err(Failure::Locked(lock).into());
         }
-        let messages = &self.errors.messages;
-        let fatal = messages.lines().find(|line| line.contains("Fatal:"));
-        let cause = sandbox::summary(fatal.unwrap_or(messages));
-        let error = format!("restic has failed: {cause}");
+        let mut error = match self.stop {
+            Some(Stop::Stalled(time)) => format!(
+                "the repository does not respond (no progress for {time:?}): check its server"
+            ),
+            Some(Stop::TimedOut(time)) => format!("restic has not finished within {time:?}"),
+            None if self.code.is_none() => "restic was killed, perhaps for lack of memory".into(),
+            Some(Stop::Retrying) | None => "restic has failed".to_owned(),
+        };
+        if !self.errors.messages.is_empty() {
+            error = format!("{error}: {}", self.errors.cause());
+        }
+        if STRAY_KEY.iter().any(|text| self.errors.mentions(text)) {
+            error.push_str(STRAY_KEY_ADVICE);
+        }
         match self.has_no_repository() {
             true => Err(Failure::NoRepository(error).into()),
             false => Err(anyhow!(error)),
         }
     }
 
+    /// Whether the backend has responded that the repository's `config` does not exist.
     pub(super) fn has_no_repository(&self) -> bool {
-        let is_said = self.errors.messages.contains("Is there a repository at");
+        let said = self
+            .errors
+            .messages
+            .split_once("unable to open config file:");
+        let said = said.and_then(|(_, rest)| rest.split_once("Is there a repository at"));
+        let is_said =
+            said.is_some_and(|(cause, _)| NOT_FOUND.iter().any(|text| cause.contains(text)));
         self.code == Some(NO_REPOSITORY) || (self.code == Some(1) && is_said)
     }
 
@@ -225,13 +345,15 @@ mod tests {
 
     fn exit(code: i32, lines: &[&str]) -> Exit {
         let mut errors = Errors::default();
-        lines.iter().for_each(|line| errors.add(line));
+        for line in lines {
+            errors.add(line);
+        }
         let copy = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(copy.path().join("_data/present")).unwrap();
         Exit {
             code: Some(code),
-            output: String::new(),
             errors: errors.check_against(copy.path()),
+            ..Exit::default()
         }
     }
 
@@ -265,6 +387,26 @@ mod tests {
             let lack = exit.unreadable_file(Deletions::Expected);
             assert_eq!(lack.is_none(), is_accepted, "{lines:?}");
             assert!(exit.unreadable_file(Deletions::Fail).is_some(), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn repository_is_missing_only_if_its_backend_says_so() {
+        for (cause, is_missing) in [
+            ("stat /r/config: no such file or directory", true),
+            ("<config/> does not exist", true),
+            ("Stat: The specified key does not exist.", true),
+            ("stat /r/config: input/output error", false),
+            ("open /root/token: no such file or directory", false),
+            ("Stat: 503 Service Unavailable", false),
+            ("Stat: The Access Key Id you provided does not exist", false),
+        ] {
+            let fatal = format!("Fatal: unable to open config file: {cause}");
+            let exit = exit(
+                1,
+                &[&fatal, "Is there a repository at the following location?"],
+            );
+            assert_eq!(exit.has_no_repository(), is_missing, "{cause}");
         }
     }
 
