@@ -32,9 +32,21 @@ impl Engine {
         id: &str,
         command: &str,
     ) -> Result<(i64, String), EngineError> {
+        self.exec(id, vec!["/bin/sh", "-c", command], Vec::new())
+            .await
+    }
+
+    /// The same for a program with its arguments, and more variables as `NAME=VALUE`.
+    pub(crate) async fn exec(
+        &self,
+        id: &str,
+        arguments: Vec<&str>,
+        variables: Vec<&str>,
+    ) -> Result<(i64, String), EngineError> {
         let docker = self.docker(CALL_TIMEOUT)?;
         let options = CreateExecOptions {
-            cmd: Some(vec!["/bin/sh", "-c", command]),
+            cmd: Some(arguments),
+            env: Some(variables),
             attach_stdout: Some(true),
             attach_stderr: Some(true),
             ..CreateExecOptions::default()

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use orch_core::agent::container_name;
+use anyhow::{Context as _, Result, anyhow};
 use orch_core::ids::{CopyId, FileId};
 use orch_core::objects::Repository;
 use orch_core::objects::disk::StagingSource;
@@ -29,7 +28,6 @@ use super::{Layout, on_disk};
 const RECEIPT_TEXT: &str = "orchd writes a receipt when all snapshots with the same tag backup=ID \
                             are complete. Delete it only with them.\n";
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const HOOK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 fn too_long(limit: Duration) -> anyhow::Error {
     anyhow!(
@@ -243,31 +241,6 @@ impl Worker {
             captured.copiers = copiers;
         }
         Ok(captured)
-    }
-
-    async fn run_hooks(&self, backup: &Backup) -> Result<()> {
-        for (id, command) in &backup.hooks {
-            let assignment = self.volumes.assignment();
-            let task = assignment.tasks.iter().find(|task| task.id == *id);
-            let name = task.and_then(|task| container_name(task));
-            let name = name.context("the task for the hook has ended")?;
-            let running = timeout(
-                HOOK_TIMEOUT,
-                self.volumes.engine.run_in_container(&name, command),
-            );
-            let ended = self
-                .with_progress(|| "running the hook".to_owned(), running)
-                .await;
-            let (code, output) = ended
-                .context("the hook has not ended")?
-                .context("cannot run the hook")?;
-            let last = super::sandbox::summary(output.lines().last().unwrap_or_default());
-            ensure!(
-                code == 0,
-                "the hook has failed with exit code {code}: {last}"
-            );
-        }
-        Ok(())
     }
 
     pub(super) async fn restore(&self, restore: &Restore) -> Result<()> {

@@ -15,6 +15,7 @@
 //! | `digest`, `unverified` | compare the two ends of a copy by content |
 //! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
+//! | `hook` | runs a backup's hooks, and stops them |
 //! | `captures`, `mirror` | keep a backup's local copy for the next one, and update it |
 //! | `lease` | keeps a node without a lease away from the repository |
 //! | `sandbox` | confines the programs that read or write a container's files |
@@ -26,6 +27,7 @@ mod copier;
 mod digest;
 mod disposal;
 mod freeze;
+mod hook;
 mod inventory;
 mod keeper;
 mod layout;
@@ -83,6 +85,8 @@ pub struct Volumes {
     renewal: watch::Receiver<Renewal>,
     /// By name. Held while a volume's directory changes, a task starts on it, or it is frozen.
     locks: Locks<String>,
+    /// By container. Held while a backup's hook has processes in it.
+    hooks: Locks<String>,
     baselines: source::Baselines,
     captures: Arc<captures::Captures>,
     /// The containers that a backup has paused.
@@ -116,6 +120,7 @@ impl Volumes {
             assigned: assigned.clone(),
             renewal,
             locks: Locks::default(),
+            hooks: Locks::default(),
             baselines: Arc::default(),
             captures: Arc::default(),
             frozen: Arc::default(),
@@ -133,7 +138,11 @@ impl Volumes {
     pub(crate) fn start(&self, loops: &mut Loops) {
         loops.keep("volume operations", self.clone(), async |volumes| {
             volumes.thaw_leftovers().await;
-            tokio::join!(volumes.run_operations(), volumes.apply_retention());
+            tokio::join!(
+                volumes.stop_leftover_hooks(),
+                volumes.run_operations(),
+                volumes.apply_retention()
+            );
         });
         loops.keep("volume checks", self.clone(), async |volumes| {
             volumes.keep().await
