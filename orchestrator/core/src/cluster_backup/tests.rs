@@ -105,6 +105,17 @@ fn missed_times_begin_one_backup_which_stays_until_it_ends() {
 }
 
 #[test]
+fn file_with_a_comment_after_a_value_is_accepted_only_if_it_is_stored() {
+    let (mut bench, location) = (scheduled(), "/srv/swarm # disk");
+    let error = run(&mut bench, set(location)).unwrap_err();
+    assert!(error.to_string().contains("line 1 has a comment"));
+    let mut stored = record(&bench.state).unwrap().clone();
+    stored.settings.as_mut().unwrap().repository = file(location, PASSWORD);
+    bench.change(|tx| tx.put(stored));
+    run(&mut bench, set(location)).unwrap();
+}
+
+#[test]
 fn failed_backup_is_repeated_and_becomes_overdue() {
     let mut bench = scheduled();
     pass_until_due(&mut bench);

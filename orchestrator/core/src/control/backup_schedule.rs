@@ -12,7 +12,7 @@ use crate::ids::{BackupId, NodeId};
 use crate::objects::artifact::Digest;
 use crate::objects::backup_schedule::{BackupSettings, SavedCluster};
 use crate::objects::timetable::Timetable;
-use crate::objects::{BackupSchedule, Meta};
+use crate::objects::{BackupSchedule, Meta, Repository};
 use crate::store::{ObjectKey, Tx};
 
 const MAX_FILE_BYTES: usize = 64 << 10;
@@ -79,6 +79,11 @@ fn check_settings(tx: &Tx<'_>, settings: &BackupSettings) -> Result<(), String> 
         .map_err(|expected| format!("invalid schedule {schedule:?}: expected {expected}"))?;
     if settings.repository.0.len() > MAX_FILE_BYTES {
         return Err("the repository's file is larger than 64 KiB: is it the right one?".to_owned());
+    }
+    let stored = cluster_backup::record(tx).and_then(|record| record.settings.as_ref());
+    if stored.is_none_or(|stored| stored.repository != settings.repository) {
+        Repository::check_unambiguous(&settings.repository.0)
+            .map_err(|error| format!("the repository's file cannot be used: {error}"))?;
     }
     separation::check_repository(tx, &separation::parse(&settings.repository.0)?)
 }

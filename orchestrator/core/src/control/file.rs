@@ -23,6 +23,7 @@ pub fn create_file(
             name: spec.name,
         });
     }
+    crate::volume_lifecycle::check_new_file(tx, kind, &spec).map_err(ControlError::invalid)?;
     let id = FileId::from_random(tx.random());
     tx.put(StoredFile {
         id: id.clone(),

@@ -305,10 +305,11 @@ pub(super) fn check_volume_options(
     let repository = &options.method.repository;
     let is_known = |old: &ServiceSpec| old.options().volumes.method.repository == *repository;
     let is_new = options.has_backups() && !old.is_some_and(is_known);
-    let secret = is_new.then(|| volume_lifecycle::find_repository(state, repository).err());
-    secret
-        .flatten()
-        .map_or(Ok(()), |reason| Err(ControlError::invalid(reason)))
+    if is_new {
+        volume_lifecycle::find_repository(state, repository).map_err(ControlError::invalid)?;
+        volume_lifecycle::check_backup_target(state, repository).map_err(ControlError::invalid)?;
+    }
+    Ok(())
 }
 
 /// The same without the secret, which a deployment may be about to create.

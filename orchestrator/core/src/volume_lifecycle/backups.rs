@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::new_secrets::check_backup_target;
 use super::repositories::{self, is_being_created};
 use super::{Need, Waits, busy, change, find, moves, operations, tracking, unreadable};
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
@@ -226,7 +227,7 @@ pub(super) fn back_up(
     } else if is_being_created(tx, &method.repository) {
         Some("the first backup to this repository is in progress: wait for it".to_owned())
     } else {
-        unreadable(tx, &volume)
+        unreadable(tx, &volume).or_else(|| check_backup_target(tx, &method.repository).err())
     };
     let together = companions(tx, &volume, |_| true);
     refusal

@@ -12,6 +12,7 @@
 //! | `recovery` | the best source of a volume that is lost |
 //! | `leases` | the leases of volumes with automatic recovery |
 //! | `eligibility`, `automatic` | whether the leader may recover a volume, and its attempts |
+//! | `new_secrets` | the check of a repository's secret before its first backup |
 //! | `copies` | the nodes' reports about copies, and the deletion of old ones |
 //! | `warnings` | the data that a drain or the removal of a node would leave behind |
 //!
@@ -23,6 +24,7 @@ mod copies;
 mod eligibility;
 mod leases;
 mod moves;
+mod new_secrets;
 mod operations;
 mod queue;
 mod rebuild;
@@ -41,6 +43,7 @@ pub(crate) use eligibility::last_backup;
 pub use eligibility::recovery_gap;
 pub(crate) use leases::change_revocation;
 pub use leases::{LeaseTimer, grants};
+pub(crate) use new_secrets::{check_backup_target, check_new_file};
 pub(crate) use operations::{abort_stuck, other_user};
 pub(crate) use queue::{begin, cancel, enqueue};
 pub(crate) use rebuild::distrust_records;

@@ -38,15 +38,8 @@ impl fmt::Debug for Repository {
 impl Repository {
     /// Parses a secret. Errors name lines by number, because any of them may be a password.
     pub fn parse(content: &[u8]) -> Result<Self, String> {
-        let text = std::str::from_utf8(content).ok();
-        let text = text.filter(|text| !text.contains('\0'));
-        let text = text.ok_or("its encoding is not UTF-8: convert it, and create it again")?;
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let mut variables = BTreeMap::new();
-        for (line, number) in text.split(['\n', '\r']).map(str::trim).zip(1..) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
+        for (line, number) in lines(&decode(content)?) {
             let line = line.strip_prefix("export ").unwrap_or(line);
             let (name, value) = line
                 .split_once('=')
@@ -61,6 +54,21 @@ impl Repository {
             variables.insert(name, unquoted(value.trim()).to_owned());
         }
         Self::from_variables(variables)
+    }
+
+    /// Fails if [`Self::parse`] takes a comment or a quote for a part of a value, where a shell
+    /// would not. Stored files keep that meaning, so this is only for those that come into use.
+    pub fn check_unambiguous(content: &[u8]) -> Result<(), String> {
+        for (line, number) in lines(&decode(content)?) {
+            if let Some(what) = line.split_once('=').and_then(|(_, value)| ambiguity(value)) {
+                return Err(format!(
+                    "line {number} has {what}, which would become a part of the value: remove it. \
+                     If it belongs there, as for a repository that was created with this line, \
+                     enclose everything after \"=\" in quotes of a kind that it does not begin with"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The repository with these [variables](Self::variables).
@@ -105,6 +113,36 @@ impl Repository {
     }
 }
 
+fn decode(content: &[u8]) -> Result<String, String> {
+    let text = std::str::from_utf8(content).ok();
+    let text = text.filter(|text| !text.contains('\0'));
+    let text = text.ok_or("its encoding is not UTF-8: convert it, and create it again")?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+}
+
+/// The lines that are neither empty nor comments, with their numbers.
+fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    let all = text.split(['\n', '\r']).map(str::trim).zip(1..);
+    all.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// What the text after `=` has that its author may not count as a part of the value.
+fn ambiguity(text: &str) -> Option<&'static str> {
+    let value = text.trim();
+    let is_comment = |rest: &str| rest.trim_start().starts_with('#');
+    let has_comment = match value.chars().next()? {
+        quote @ ('"' | '\'') => value.split(quote).skip(2).any(is_comment),
+        _ => text.split(char::is_whitespace).skip(1).any(is_comment),
+    };
+    if has_comment {
+        Some("a comment after its value")
+    } else if value.starts_with(['"', '\'', '“', '‘', '„']) && unquoted(value) == value {
+        Some("a typographic quote or one that does not enclose its whole value")
+    } else {
+        None
+    }
+}
+
 fn is_allowed(name: &str) -> bool {
     ALLOWED.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -130,6 +168,34 @@ mod tests {
             "# offsite\nexport restic_repository='/srv/backups'\n\nRESTIC_PASSWORD = \"a#b=ü\"",
         ] {
             assert_eq!(Repository::parse(text.as_bytes()).as_ref(), Ok(&clean));
+        }
+    }
+
+    #[test]
+    fn ambiguous_value_is_refused_but_keeps_its_meaning_and_can_be_quoted() {
+        let file = |value: &str| format!("{CLEAN}RESTIC_PASSWORD={value}").into_bytes();
+        for value in [
+            "pw # vault",
+            "pw\t#",
+            " # none",
+            "\"pw\" # it's in the \"vault\".",
+            "'pw'#x",
+            "\"pw\";",
+            "'pw",
+            "“pw”",
+        ] {
+            let error = Repository::check_unambiguous(&file(value)).unwrap_err();
+            assert!(error.contains("line 3") && !error.contains("pw"), "{error}");
+            let stored = Repository::parse(&file(value)).unwrap();
+            assert_eq!(stored.variables()["RESTIC_PASSWORD"], value.trim());
+            let quote = if value.starts_with('"') { '\'' } else { '"' };
+            let quoted = file(&format!("{quote}{}{quote}", value.trim()));
+            assert_eq!(Repository::check_unambiguous(&quoted), Ok(()), "{value}");
+            assert_eq!(Repository::parse(&quoted), Ok(stored));
+        }
+        assert!(Repository::check_unambiguous(&file("'pw' # in the 'vault'")).is_err());
+        for value in ["#pw", "p#w", "two words", "it's", "'#pw'", ""] {
+            assert_eq!(Repository::check_unambiguous(&file(value)), Ok(()));
         }
     }
 

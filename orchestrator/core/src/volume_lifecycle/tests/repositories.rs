@@ -64,6 +64,34 @@ fn only_a_location_that_no_volume_has_used_is_initialized() {
 }
 
 #[test]
+fn secret_with_a_comment_after_a_value_serves_restores_but_no_new_repository() {
+    let (mut bench, _) = with_backups(&[]);
+    let is_refused = |error: control::ControlError| error.to_string().contains("has a comment");
+    bench.set_repository("former", "/former # disk");
+    let (name, repository) = ("data".to_owned(), Some("former".to_owned()));
+    assert!(
+        bench
+            .command(VolumeCommand::Backup { name, repository })
+            .is_err_and(is_refused)
+    );
+
+    let former = bench.state.file_by_name(FileKind::Secret, "former");
+    let mut successor = former.unwrap().spec.clone();
+    successor.name = "offsite".to_owned();
+    let old = bench.state.file_by_name(FileKind::Secret, "offsite");
+    let removal = Command::RemoveFile(old.unwrap().id.clone());
+    let replaced = bench.write(|tx| {
+        control::run(tx, removal, &Group::default())?;
+        control::create_file(tx, FileKind::Secret, successor)
+    });
+    assert!(replaced.is_err_and(is_refused));
+
+    bench.restore("other", Some("former"));
+    bench.copy_all();
+    assert!(!bench.may_create("former"));
+}
+
+#[test]
 fn repository_of_a_record_without_locations_is_known_by_its_secret() {
     let (mut bench, _) = with_backups(&[]);
     bench.may_create("offsite");
