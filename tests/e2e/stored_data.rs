@@ -54,6 +54,24 @@ fn manager_continues_with_data_of_the_fourth_release() -> Result<()> {
     })
 }
 
+#[test]
+fn manager_continues_with_data_of_the_fifth_release() -> Result<()> {
+    on_hosts(1, |stage: &Stage| {
+        continue_from(stage, "a1800206", "5 (behind)")?;
+        let n1 = stage.host(1)?;
+        for (command, wanted) in [
+            ("volume ls", &["stopped_data", "removed_data"]),
+            ("stack ls", &["stopped", "asleep"]),
+            ("notify ls", &["phone", "alive"]),
+            ("http ls", &["www.shop.test", "elected"]),
+            ("swarm backup-schedule show", &["0 3 1 1 *", "last=2"]),
+        ] {
+            contains(&stage.orchctl(n1, command)?, wanted)?;
+        }
+        Ok(())
+    })
+}
+
 /// Starts the current orchd on the state folder of an earlier release. The cluster in it has every
 /// kind of object, and a node n2 that is down. `node ls` must show n2 with `level`, the level of
 /// that release.

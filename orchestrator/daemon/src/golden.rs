@@ -16,7 +16,7 @@ use crate::StateDir;
 use crate::backup::{Backup, unseal};
 
 /// The commits of all releases.
-const RELEASES: [&str; 4] = ["f15e996", "b183286", "da33f5c5", "62a85642"];
+const RELEASES: [&str; 5] = ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"];
 
 /// A file of a release.
 fn golden(release: &str, name: &str) -> PathBuf {
@@ -70,7 +70,13 @@ fn backup(release: &str) -> Backup {
 
 #[test]
 fn backup_of_each_release_is_read_with_every_object_and_field() {
-    let expected = [[2, 7, 3, 2], [2, 8, 3, 2], [2, 10, 4, 2], [2, 17, 5, 3]];
+    let expected = [
+        [2, 7, 3, 2],
+        [2, 8, 3, 2],
+        [2, 10, 4, 2],
+        [2, 17, 5, 3],
+        [2, 22, 8, 7],
+    ];
     for (release, expected) in RELEASES.into_iter().zip(expected) {
         let state = backup(release).state;
         let counts = [
@@ -96,6 +102,21 @@ fn backup_of_the_fourth_release_has_each_kind_that_is_new_in_it() {
     assert!(state.claims().count() > 0 && state.stats().count() > 0);
     let volume = state.volume(&"db".to_owned()).unwrap();
     assert!(volume.old_copies.len() >= 2 && volume.backups.last.is_some());
+}
+
+#[test]
+fn backup_of_the_fifth_release_has_each_kind_that_is_new_in_it() {
+    let state = backup("a1800206").state;
+    assert_eq!(state.sleep_groups().count(), 1);
+    assert_eq!(state.backup_schedules().count(), 1);
+    assert_eq!(state.http_settings().count(), 1);
+    assert_eq!(state.certificates().count(), 1);
+    assert_eq!(state.receivers().count(), 2);
+    let volume = |name: &str| state.volume(&name.to_owned()).unwrap();
+    assert!(volume("leased").lease.is_some());
+    assert_eq!(volume("moving").queue.len(), 1);
+    let projects = ["stopped_data", "sleeping_data", "removed_data"];
+    assert_eq!(projects.map(|name| volume(name).users.len()), [1, 1, 0]);
 }
 
 #[test]

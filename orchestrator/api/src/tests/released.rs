@@ -13,7 +13,7 @@ use crate::convert::node::Managers;
 use crate::convert::{cluster, file, network, node, service, task};
 
 /// The commits of all releases.
-const RELEASES: [&str; 4] = ["f15e996", "b183286", "da33f5c5", "62a85642"];
+const RELEASES: [&str; 5] = ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"];
 
 /// Routes of the first release that no engine has, or that an engine would answer for a swarm of
 /// its own.

@@ -2,29 +2,52 @@
 //! made.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use orch_core::agent::volume::Marker;
+use orch_core::objects::disk::DiskState;
 
-use super::layout::Description;
+use super::layout::{Description, Layout};
 
-fn description(name: &str) -> Description {
+fn markers(release: &str) -> PathBuf {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    let json = fs::read(golden.join(format!("62a85642/markers/{name}.json"))).unwrap();
+    golden.join(release).join("markers")
+}
+
+fn description(release: &str, name: &str) -> Description {
+    let json = fs::read(markers(release).join(format!("{name}.json"))).unwrap();
     serde_json::from_slice(&json).unwrap()
 }
 
 #[test]
-fn each_marker_of_the_fourth_release_keeps_its_meaning() {
-    let active = description("Active");
-    let id = active.marker.copy().unwrap().clone();
-    assert_eq!(active.labels["kind"], "db");
-    for (name, marker) in [
-        ("Vacant", Marker::Vacant),
-        ("Active", Marker::Active(id.clone())),
-        ("Superseded", Marker::Superseded(id.clone())),
-        ("Released", Marker::Released { id, aborts: 0 }),
-    ] {
-        assert_eq!(description(name).marker, marker);
+fn each_marker_of_each_release_keeps_its_meaning() {
+    for release in ["62a85642", "a1800206"] {
+        let active = description(release, "Active");
+        let id = active.marker.copy().unwrap().clone();
+        assert_eq!(active.labels["kind"], "db");
+        for (name, marker) in [
+            ("Vacant", Marker::Vacant),
+            ("Active", Marker::Active(id.clone())),
+            ("Superseded", Marker::Superseded(id.clone())),
+            ("Released", Marker::Released { id, aborts: 0 }),
+        ] {
+            assert_eq!(description(release, name).marker, marker);
+        }
     }
+}
+
+#[test]
+fn old_copies_of_the_fifth_release_keep_their_lineage() {
+    let root = tempfile::tempdir().unwrap();
+    let archive = markers("a1800206").join("volume.tar.xz");
+    let mut tar = Command::new("tar");
+    tar.arg("-xJf").arg(archive).arg("-C").arg(root.path());
+    assert!(tar.status().unwrap().success());
+    let copies = Layout::at(root.path()).inventory().unwrap().unwrap().copies;
+    assert!(copies.iter().all(|copy| copy.state == DiskState::Retired));
+    assert!(copies[0].as_of.is_some());
+    let [moved, replaced] = [0, 1].map(|index| copies[index].lineage.as_ref().unwrap());
+    assert_eq!(moved.generation, replaced.generation + 1);
+    assert_ne!(moved.timeline, replaced.timeline);
 }

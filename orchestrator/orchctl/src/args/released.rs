@@ -39,7 +39,7 @@ fn flags_of_each_release_still_exist() {
     let mut now = BTreeSet::new();
     flags(&Cli::command(), "orchctl", &mut now);
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    for release in ["f15e996", "b183286", "da33f5c5", "62a85642"] {
+    for release in ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"] {
         let then = fs::read_to_string(golden.join(release).join("flags.txt")).unwrap();
         let lost: Vec<&str> = then.lines().filter(|line| !now.contains(*line)).collect();
         assert!(lost.is_empty(), "{release}: {lost:#?}");
