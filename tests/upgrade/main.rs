@@ -12,6 +12,7 @@ mod counters;
 mod encryption;
 mod load;
 mod node_add;
+mod projects;
 #[path = "../e2e/encryption/talkers.rs"]
 mod talkers;
 mod volumes;
@@ -49,6 +50,11 @@ fn hosts_go_from_the_third_release_to_the_current_build_and_back_under_load() ->
 #[test]
 fn hosts_go_from_the_fourth_release_to_the_current_build_and_back_under_load() -> Result<()> {
     go_to_today_and_back(&releases::FOURTH)
+}
+
+#[test]
+fn hosts_go_from_the_fifth_release_to_the_current_build_and_back_under_load() -> Result<()> {
+    go_to_today_and_back(&releases::FIFTH)
 }
 
 fn go_to_today_and_back(old: &Release) -> Result<()> {

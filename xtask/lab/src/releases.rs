@@ -57,8 +57,15 @@ pub const FOURTH: Release = Release {
     version: "0.4.0",
     has_package: true,
 };
+/// Version 0.5. Its orchd works in clusters up to level 5.
+pub const FIFTH: Release = Release {
+    commit: "a1800206",
+    ordinal: "fifth",
+    version: "0.5.0",
+    has_package: true,
+};
 /// All releases, oldest first.
-const ALL: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
+const ALL: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
 
 /// Builds the releases that these tests have in their names, as in `..._the_third_release_...`.
 pub fn prepare_for(tests: &[String]) -> Result<()> {

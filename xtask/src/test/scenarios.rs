@@ -63,6 +63,7 @@ const ALONE: &[&str] = &[
     "hosts_go_from_the_second_release_to_the_current_build_and_back_under_load",
     "hosts_go_from_the_third_release_to_the_current_build_and_back_under_load",
     "hosts_go_from_the_fourth_release_to_the_current_build_and_back_under_load",
+    "hosts_go_from_the_fifth_release_to_the_current_build_and_back_under_load",
 ];
 
 /// Scenarios whose names begin with this text use full hosts, which boot Debian with systemd. So
