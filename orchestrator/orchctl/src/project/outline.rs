@@ -8,7 +8,7 @@ use orch_common::labels::volumes::BACKUP;
 
 use super::directory::{Mode, Shipment};
 use super::proxies::is_route;
-use super::{ANONYMOUS, DIRECTORY};
+use super::{ANONYMOUS, DIRECTORY, Project};
 
 /// What ties a service to a node, and its data.
 #[derive(Debug, PartialEq, Eq)]
@@ -102,10 +102,12 @@ pub fn lines(
         .collect()
 }
 
-/// A line with the data of these services that has no backup.
-pub fn unsaved(services: &BTreeMap<&str, Ties<'_>>) -> Option<String> {
-    let without = services.values().filter(|ties| !ties.has_backup);
-    let names = BTreeSet::from_iter(without.flat_map(|ties| ties.data.iter().copied()));
+/// A line with the data of these services that has no backup, unless they opt out of backups.
+pub fn unsaved(project: &Project, services: &BTreeMap<&str, Ties<'_>>) -> Option<String> {
+    let without = services
+        .iter()
+        .filter(|(name, ties)| !ties.has_backup && !project.declines_backups(name));
+    let names = BTreeSet::from_iter(without.flat_map(|(_, ties)| ties.data.iter().copied()));
     list("Without a backup (see up --backup)", &Vec::from_iter(names))
 }
 

@@ -435,7 +435,9 @@ fn changed_outline(
     }
     let node = home.map_or("", |home| &home.node.description.hostname);
     let mut lines = outline::lines(&services, &project.bound_to_host(plan), node);
-    lines.extend(outline::unsaved(&services).filter(|_| !project.has_setting(Setting::Schedule)));
+    if !project.has_setting(Setting::Schedule) {
+        lines.extend(outline::unsaved(project, &services));
+    }
     lines
 }
 

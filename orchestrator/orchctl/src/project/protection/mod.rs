@@ -222,6 +222,12 @@ impl Project {
         self.stated(service, setting).filter(|value| *value != OFF)
     }
 
+    /// Whether a service has `x-orch: {backup: false}`.
+    pub(super) fn declines_backups(&self, name: &str) -> bool {
+        let service = self.services.get(name);
+        service.is_some_and(|service| service.opt_out.backup)
+    }
+
     /// Whether any service is subject to this setting.
     pub fn has_setting(&self, setting: Setting) -> bool {
         let mut services = self.services.values();

@@ -201,7 +201,9 @@ fn anonymous_volume_belongs_to_one_service_even_if_another_name_begins_alike() {
 
 #[test]
 fn outline_names_free_and_tied_services_and_data_without_a_backup() {
-    let services = json!({"db": mounts(&["a", "./up"]), "log": mounts(&["/srv/log"]), "web": mounts(&["./conf:ro"])});
+    let mut services = json!({"db": mounts(&["a", "./up"]), "log": mounts(&["/srv/log"]), "web": mounts(&["./conf:ro"])});
+    services["etcd"] = mounts(&["b"]);
+    services["etcd"]["x-orch"] = json!({"backup": false});
     let project = project(&services, &json!({})).unwrap();
     let specs = specs_of(&project).unwrap();
     let ties = specs
@@ -211,10 +213,11 @@ fn outline_names_free_and_tied_services_and_data_without_a_backup() {
     let expected = [
         "Can run on any node: web",
         "db is placed by volumes: ./up, p_a",
+        "etcd is placed by volumes: p_b",
         "log is kept on node n1, for the host path /srv/log",
     ];
     assert_eq!(
-        outline::unsaved(&ties).unwrap(),
+        outline::unsaved(&project, &ties).unwrap(),
         "Without a backup (see up --backup): ./up, p_a"
     );
     assert_eq!(
