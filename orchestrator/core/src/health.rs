@@ -77,9 +77,10 @@ impl<'a> Health<'a> {
         let done = count(ended().filter(|task| task.status.state == TaskState::Complete));
         let given_up = count(ended().filter(|task| has_failed(task)));
         let is_asleep = state.sleep_phase(service).is_stopped();
+        let is_stopped = state.is_stopped_for_rehearsal(&service.id);
         let wanted = match service.spec.mode {
             _ if service.runs_once() => count(live()),
-            _ if is_asleep => 0,
+            _ if is_asleep || is_stopped => 0,
             ServiceMode::Replicated { replicas } => replicas.saturating_sub(done),
             ServiceMode::Global => count(newest().filter(|task| task.is_wanted())) + given_up,
             ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 0,
@@ -98,6 +99,7 @@ impl<'a> Health<'a> {
         faulty.retain(|_, tasks| !is_handing_over(state, tasks));
         let has_fault = error_of(&faulty).is_some() || live().any(|task| is_lost(task));
         health.condition = match service.runs_once() {
+            _ if is_stopped => Condition::Stopped,
             true if given_up > 0 => Condition::Failed,
             true if wanted == 0 => Condition::Done,
             true => health.lacking(has_fault).unwrap_or(Condition::Working),

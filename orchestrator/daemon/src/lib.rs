@@ -138,6 +138,8 @@ pub struct RestoreRequest {
     pub backup: Backup,
     /// The snapshot that had it, if it does not come from a file.
     pub origin: Option<Origin>,
+    /// Whether to make a copy that cannot act for the cluster, which may still be running.
+    pub is_rehearsal: bool,
 }
 
 /// `swarm join`.
@@ -192,7 +194,8 @@ pub enum LifecycleError {
     /// A manager of the cluster in the backup still answers.
     #[error(
         "the swarm of this backup is still running: its manager at {0} responds. Restore it only \
-         when no manager is left: leave the swarm on each of them first (\"swarm leave --force\")"
+         when no manager is left: leave the swarm on each of them first (\"swarm leave --force\"). \
+         To try the backup beside the running swarm, add --rehearsal"
     )]
     StillAlive(SocketAddr),
     /// Another host with the same state folder runs.

@@ -5,6 +5,7 @@ mod backups;
 mod captures;
 pub mod moves;
 mod records;
+mod rehearsal;
 mod verification;
 
 use anyhow::{Result, ensure};

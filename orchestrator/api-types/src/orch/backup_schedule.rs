@@ -61,3 +61,36 @@ pub struct RestoredSwarm {
     /// What was restored.
     pub snapshot: SwarmSnapshot,
 }
+
+/// `GET /orch/swarm/rehearsal`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Rehearsal {
+    /// Whether the swarm is a copy from `swarm restore --rehearsal`.
+    pub active: bool,
+    /// The services that nobody has started since.
+    pub stopped_services: Vec<StoppedService>,
+}
+
+/// A service that a rehearsal has stopped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StoppedService {
+    /// Its ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl Rehearsal {
+    /// What users are told about every rehearsal.
+    pub const NOTICE: &str = "This swarm is a rehearsal: it has no backups, retention, \
+         notifications, certificate orders, floating IPs or automatic recovery.";
+
+    /// Whether the service with this name or ID is stopped.
+    pub fn has_stopped(&self, service: &str) -> bool {
+        let mut stopped = self.stopped_services.iter();
+        stopped.any(|stopped| stopped.name == service || stopped.id == service)
+    }
+}

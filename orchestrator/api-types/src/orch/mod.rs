@@ -28,7 +28,9 @@ pub use access::{
 };
 pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
-pub use backup_schedule::{BackupSchedule, BackupScheduleSpec, RestoredSwarm, SwarmSnapshot};
+pub use backup_schedule::{
+    BackupSchedule, BackupScheduleSpec, Rehearsal, RestoredSwarm, StoppedService, SwarmSnapshot,
+};
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,
 };

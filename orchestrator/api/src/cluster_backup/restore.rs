@@ -28,6 +28,7 @@ pub struct Request {
     /// The beginning of a snapshot's ID.
     pub snapshot: Option<String>,
     pub addresses: WantedAddresses,
+    pub is_rehearsal: bool,
 }
 
 /// A snapshot on this host's disk.
@@ -53,7 +54,7 @@ pub async fn restore(api: &Api, request: Request) -> Result<(NodeId, SavedCluste
     let api = api.clone();
     let installing = tokio::spawn(async move {
         let _permit = permit;
-        install(&api, fetched, request.addresses).await
+        install(&api, fetched, request).await
     });
     installing.await.map_err(io::Error::other)?
 }
@@ -123,7 +124,7 @@ fn choose<'a>(all: &'a [Snapshot], wanted: Option<&str>) -> Result<&'a Snapshot>
 async fn install(
     api: &Api,
     fetched: Fetched,
-    addresses: WantedAddresses,
+    request: Request,
 ) -> Result<(NodeId, SavedCluster), ApiError> {
     let store = api.store();
     let moving = spawn_blocking(move || {
@@ -142,7 +143,8 @@ async fn install(
         retention_error: None,
     };
     let request = RestoreRequest {
-        addresses,
+        addresses: request.addresses,
+        is_rehearsal: request.is_rehearsal,
         backup,
         origin: Some(Origin {
             saved: saved.clone(),

@@ -16,6 +16,7 @@ use orchd_trust::seal::UnlockKey;
 use serde::Deserialize;
 
 use super::backup_schedule::{decode_repository, render_snapshot};
+use crate::access::caller::Caller;
 use crate::cluster_backup;
 use crate::context::Api;
 use crate::error::ApiError;
@@ -33,6 +34,7 @@ struct RestoreBody {
     data_path_addr: String,
     key: String,
     backup: String,
+    rehearsal: bool,
 }
 
 /// What `swarm restore --from` posts.
@@ -44,6 +46,7 @@ struct SnapshotBody {
     data_path_addr: String,
     repository: String,
     snapshot: Option<String>,
+    rehearsal: bool,
 }
 
 /// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
@@ -83,6 +86,7 @@ pub async fn restore(
         },
         backup: Backup::open(&file, &key)?,
         origin: None,
+        is_rehearsal: body.rehearsal,
     };
     let node = api.daemon.restore(request).await?;
     Ok(Json(node.to_string()))
@@ -99,6 +103,7 @@ pub async fn restore_snapshot(
     let request = cluster_backup::restore::Request {
         repository: separation::parse(&file.0).map_err(ApiError::bad_request)?,
         snapshot: body.snapshot.filter(|id| !id.is_empty()),
+        is_rehearsal: body.rehearsal,
         addresses: WantedAddresses {
             listen: body.listen_addr,
             advertise: body.advertise_addr,
@@ -109,5 +114,26 @@ pub async fn restore_snapshot(
     Ok(Json(orch::RestoredSwarm {
         node_id: node.to_string(),
         snapshot: render_snapshot(&saved),
+    }))
+}
+
+/// `GET /orch/swarm/rehearsal`.
+pub async fn rehearsal(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<orch::Rehearsal>, ApiError> {
+    let state = api.manager()?.state();
+    let cluster = state.cluster().into_iter();
+    let ids = cluster.flat_map(|cluster| &cluster.stopped_services);
+    let stopped = ids
+        .filter_map(|id| state.service(id))
+        .filter(|service| caller.scope().has(&service.spec.labels))
+        .map(|service| orch::StoppedService {
+            id: service.id.to_string(),
+            name: service.spec.name.clone(),
+        });
+    Ok(Json(orch::Rehearsal {
+        active: state.is_rehearsal(),
+        stopped_services: stopped.collect(),
     }))
 }

@@ -98,8 +98,10 @@ pub async fn info(State(api): State<Api>, client: ClientVersion) -> Result<Json<
     };
     let faults = fault(&membership).map(str::to_owned).into_iter();
     let manager = api.manager().ok();
+    let is_rehearsal = manager.iter().any(|manager| manager.state().is_rehearsal());
+    let rehearsal = is_rehearsal.then(|| orch_api_types::orch::Rehearsal::NOTICE.to_owned());
     let unencrypted = manager.map(|manager| encryption_warnings(&manager.state()));
-    let faults = faults.chain(of_host);
+    let faults = faults.chain(of_host).chain(rehearsal);
     let faults: Vec<_> = faults.chain(unencrypted.into_iter().flatten()).collect();
     if !faults.is_empty() {
         let known = info["Warnings"].as_array().cloned().unwrap_or_default();

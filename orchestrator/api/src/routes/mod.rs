@@ -174,6 +174,7 @@ pub fn of_the_cluster() -> Router<Api> {
 /// Routes for problems, notifications and Prometheus.
 fn of_monitoring() -> Router<Api> {
     receivers::routes()
+        .route("/orch/swarm/rehearsal", get(backup::rehearsal))
         .route("/orch/problems", get(problems::list))
         .route("/orch/metrics/targets", get(metrics::targets))
 }

@@ -122,6 +122,7 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         remote_api: None,
         forks: Vec::new(),
         is_rehearsal: false,
+        stopped_services: Default::default(),
         level: Default::default(),
     };
     Change::Put(cluster.into())

@@ -33,6 +33,7 @@ pub(super) fn run(
     tx: &mut Tx<'_>,
     command: BackupCommand,
 ) -> Result<Option<BackupId>, ControlError> {
+    super::rehearsal::forbid(tx, "backup schedule")?;
     let known = cluster_backup::record(tx).cloned();
     let known = known.filter(|record| record.settings.is_some() || record.attempt.is_some());
     let is_being_set = |record: &BackupSchedule| {

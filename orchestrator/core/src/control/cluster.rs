@@ -104,6 +104,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         remote_api: None,
         forks: Vec::new(),
         is_rehearsal: false,
+        stopped_services: BTreeSet::new(),
         level: Level::FIRST,
     });
     tx.put(Node {

@@ -60,6 +60,7 @@ fn create(
     announce: Announce,
     constraints: Vec<String>,
 ) -> Result<(), ControlError> {
+    super::rehearsal::forbid(tx, "floating IPs")?;
     let constraints = Parsed::<Constraints>::from(constraints);
     constraints
         .check()

@@ -30,6 +30,7 @@ mod policy;
 mod preflight;
 mod receiver;
 mod recovery;
+mod rehearsal;
 mod service;
 mod sleep;
 mod task;
@@ -72,6 +73,7 @@ pub use node::{
 pub use policy::only_warnings;
 pub use preflight::check_service;
 pub use receiver::{ReceiverCommand, check_receiver_name, find_receiver};
+pub use rehearsal::begin_rehearsal;
 pub use service::{
     create_service, give_credentials, is_unchanged, promotes_canary, rebalance, remove_service,
     rollback_service, run_service, service_warnings, spec_warnings, start_service, update_service,

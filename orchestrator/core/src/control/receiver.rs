@@ -22,6 +22,7 @@ pub enum ReceiverCommand {
 pub(super) fn run(tx: &mut Tx<'_>, command: ReceiverCommand) -> Result<(), ControlError> {
     match command {
         ReceiverCommand::Add(receiver) => {
+            super::rehearsal::forbid(tx, "notifications")?;
             check_receiver_name(&receiver.name)?;
             if tx.receiver(&receiver.name).is_some() {
                 return Err(ControlError::AlreadyExists {

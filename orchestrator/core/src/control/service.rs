@@ -153,9 +153,10 @@ pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> 
 }
 
 /// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
-/// wait for their client to attach. A paused update continues.
+/// wait for their client to attach. A paused update continues, and a rehearsal's stop ends.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     let mut service = get(tx, id)?;
+    super::rehearsal::release(tx, &mut service);
     let is_paused =
         |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
     if service.update_status.take_if(is_paused).is_some() {
@@ -251,6 +252,8 @@ pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError>
     let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.timing.overlap);
     let refusal = if !service.runs_once() {
         format!("service {name} is not a job managed by orchd: see \"orchctl service ls\"")
+    } else if let Some(notice) = super::rehearsal::stopped_notice(tx, &service.spec) {
+        notice
     } else if overlap != Some(Overlap::Replace) && cron::still_works(tx, &service) {
         format!(
             "job {name} is still running: wait for it to finish, see \"orchctl service ps {name}\""
@@ -339,6 +342,7 @@ pub fn spec_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         .chain(port_of_tunnel(state, spec))
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
+        .chain(super::rehearsal::stopped_notice(state, spec))
         .chain(super::sleep::warning(spec))
         .chain(super::balancing::warnings(state, spec))
         .chain(super::policy::warnings(state, spec))

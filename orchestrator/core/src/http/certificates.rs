@@ -77,6 +77,9 @@ pub fn source(state: &State, issuer: &Issuer) -> Result<Source, String> {
             let secret = secret.ok_or_else(|| format!("secret {name} does not exist"))?;
             Ok(Source::Secret(secret.id.clone()))
         }
+        Issuer::Http | Issuer::Dns if state.is_rehearsal() => {
+            Err("a rehearsal orders no certificates".to_owned())
+        }
         Issuer::Http | Issuer::Dns => {
             let acme = state.http().and_then(|http| http.acme.as_ref());
             let hint = "ACME is not set up: run \"orchctl http enable --acme-email ADDRESS\"";

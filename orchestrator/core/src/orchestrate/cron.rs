@@ -43,6 +43,9 @@ fn zone(state: &State) -> Zone {
 
 /// When a service runs next, if orchd runs it on a schedule.
 pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<Timestamp> {
+    if state.is_stopped_for_rehearsal(&service.id) {
+        return None;
+    }
     let handled = service.runs.as_ref()?.handled;
     schedule_of(state, &service.spec)?
         .timing

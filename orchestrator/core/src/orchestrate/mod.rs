@@ -58,6 +58,9 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
     let mut canaries = Slots::of_canaries(scope.tasks(tx));
     let services: Vec<Arc<Service>> = scope.services(tx).cloned().collect();
     for service in services {
+        if tx.is_stopped_for_rehearsal(&service.id) {
+            continue;
+        }
         let (id, alarm) = (service.id.clone(), &mut Alarm::default());
         let mut slots = slots.remove(&service.id).unwrap_or_default();
         let mut canaries = canaries.remove(&id).unwrap_or_default();

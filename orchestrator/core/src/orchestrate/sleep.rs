@@ -78,6 +78,7 @@ fn is_available(state: &State, service: &Service) -> bool {
     };
     service.runs_once()
         || service.spec.replicas() == Some(0)
+        || state.is_stopped_for_rehearsal(&service.id)
         || (tasks().any(|task| task.is_serving()) && !primary::is_awaited(state, service))
         || slots.0.values().any(has_ended)
 }

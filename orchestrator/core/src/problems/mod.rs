@@ -82,7 +82,10 @@ pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
     );
     all.extend(state.nodes().flat_map(|node| of_node(node, reports)));
     all.extend(cluster::of_networking(state));
-    all.extend(cluster::of_https(state, now));
+    // Its host names lead to the original.
+    if !state.is_rehearsal() {
+        all.extend(cluster::of_https(state, now));
+    }
     all.extend(cluster::of_backups(state, now));
     all.extend(
         state

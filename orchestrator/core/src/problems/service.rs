@@ -21,6 +21,9 @@ const LOSS_NOTICE: Duration = Duration::from_hours(24);
 
 /// The problems of a service, without those of its volumes and routes.
 pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
+    if state.is_stopped_for_rehearsal(&service.id) {
+        return Vec::new();
+    }
     let name = &service.spec.name;
     let is_unhealthy = live_tasks(state, service).any(|task| {
         let check = task

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::kinds::{Object, ObjectKey, State};
+use crate::ids::ServiceId;
 use crate::objects::Level;
 use crate::objects::token::RemoteApi;
 
@@ -62,6 +63,12 @@ impl State {
     /// Whether the cluster is a copy from `swarm restore --rehearsal`.
     pub fn is_rehearsal(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.is_rehearsal)
+    }
+
+    /// Whether a service gets no tasks until a user of the rehearsal starts it.
+    pub fn is_stopped_for_rehearsal(&self, service: &ServiceId) -> bool {
+        let cluster = self.cluster();
+        cluster.is_some_and(|cluster| cluster.stopped_services.contains(service))
     }
 
     /// The number of bans, including those that have expired recently.

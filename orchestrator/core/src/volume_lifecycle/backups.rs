@@ -310,6 +310,9 @@ fn restore_target(
     let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.may_serve());
     match homes.find(|id| is_up(id) && is_allowed(id)) {
         Some(home) => Ok(home.clone()),
+        // The nodes of a rehearsal lack the names and labels that constraints ask for.
+        None if tx.is_rehearsal() => moves::choose(tx, group, is_allowed)
+            .or_else(|_| moves::choose(tx, &Group::default(), is_allowed)),
         None => moves::choose(tx, group, is_allowed),
     }
 }

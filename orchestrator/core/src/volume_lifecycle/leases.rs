@@ -43,6 +43,9 @@ pub fn grants(state: &State, node: &NodeId) -> Grants {
 
 /// Brings the leases of a group in line with its services and its node.
 pub(super) fn follow(tx: &mut Tx<'_>, group: &Group) {
+    if tx.is_rehearsal() {
+        return;
+    }
     let services = group.services(tx).into_iter();
     let terms = services.filter_map(|service| service.spec.options().volumes.recover);
     let terms = terms.reduce(|one, other| Recover {

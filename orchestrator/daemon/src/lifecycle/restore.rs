@@ -1,6 +1,7 @@
 //! `swarm restore`: continues a cluster from a backup.
 
 use std::net::SocketAddr;
+use std::time::SystemTime;
 
 use orch_core::control::{self, Successor};
 use orch_core::ids::NodeId;
@@ -9,8 +10,9 @@ use orch_core::objects::node::Role;
 use orch_core::store::{Entropy, State, Tx};
 use orchd_cluster::{manager, raft};
 use orchd_link::client;
+use orchd_trust::pki::ca::{self, CertificateAuthority};
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
-use orchd_trust::pki::{Identity, signing};
+use orchd_trust::pki::{Identity, signing, token};
 use orchd_trust::seal::UnlockKey;
 
 use super::super::addresses::Addresses;
@@ -74,14 +76,21 @@ impl Owner {
         };
         let mut entropy = Entropy::from_seed(rand::random());
         let mut tx = Tx::new(state, manager::now(), &mut entropy);
+        if request.is_rehearsal {
+            let root_ca = ca::new_root(SystemTime::now())?;
+            let tokens = token::new_tokens(CertificateAuthority::open(&root_ca)?.root().digest());
+            control::begin_rehearsal(&mut tx, root_ca, tokens)?;
+        }
         let node = match &request.origin {
             Some(origin) => control::restore_snapshot(&mut tx, host, origin)?,
             None => control::restore(&mut tx, host)?,
         };
+        let restored = tx.cluster().cloned();
         let changes = tx.into_changes();
-        let credentials = certify(cluster, &node).await?;
-        let others = managers(state);
-        if let Some(alive) = client::one_alive(&credentials, &others).await? {
+        let credentials = certify(restored.as_deref().unwrap_or(cluster), &node).await?;
+        if !request.is_rehearsal
+            && let Some(alive) = client::one_alive(&credentials, &managers(state)).await?
+        {
             return Err(LifecycleError::StillAlive(alive));
         }
         let unlock_key = cluster.unlock_key.as_deref().map(str::parse::<UnlockKey>);

@@ -44,6 +44,15 @@ pub enum ServiceCommand {
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
+    /// Start services that a rehearsal has stopped, and replicas that have ended
+    Start {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// Services by ID or name
+        #[arg(required = true, value_name = "SERVICE")]
+        services: Vec<String>,
+    },
     /// Continue an update that is held at its canary
     Promote {
         /// Promote the canary even if it is ejected after failed connections

@@ -240,6 +240,9 @@ pub struct SwarmRestore {
     /// Snapshot to restore with --from [default: the newest]
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     pub snapshot: Option<String>,
+    /// Make an isolated copy with stopped services, while the swarm itself may keep running
+    #[arg(long)]
+    pub rehearsal: bool,
     /// Its addresses.
     #[command(flatten)]
     pub addresses: AddressFlags,

@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::bail;
 use jiff::Timestamp;
+use orch_api_types::orch::Rehearsal;
 
 pub use converge::{Progress, Verdict, Wish, observe};
 pub use display::Display;
@@ -37,7 +38,8 @@ const PROOF: Duration = Duration::from_secs(1);
 /// How waiting for a service ended.
 #[derive(Debug)]
 pub enum Outcome<T> {
-    /// All its tasks run its current spec, or its update is held at a canary.
+    /// All its tasks run its current spec, its update is held at a canary, or a rehearsal has
+    /// stopped it.
     Converged,
     /// `stop` came first. Has the service's progress until then.
     Stopped(T, Progress),
@@ -85,6 +87,9 @@ pub async fn wait<T>(
     quiet: bool,
     mut stop: Pin<&mut (impl Future<Output = T> + ?Sized)>,
 ) -> anyhow::Result<Outcome<T>> {
+    if rehearsal(client).await.has_stopped(service.id) {
+        return Ok(Outcome::Converged);
+    }
     let mut display = Display::new(quiet);
     let mut cause = String::new();
     let mut steady = None;
@@ -137,6 +142,12 @@ pub async fn wait<T>(
             }
         }
     }
+}
+
+/// Whether the swarm is a rehearsal. Docker and older daemons have none.
+pub async fn rehearsal(client: &Client) -> Rehearsal {
+    let response = client.get("/orch/swarm/rehearsal").json().await;
+    response.unwrap_or_default()
 }
 
 /// Whether tasks that run, as they have been seen to do since `steady`, have run for long enough.

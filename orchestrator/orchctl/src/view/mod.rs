@@ -49,7 +49,10 @@ pub use services::node_loss::node_loss;
 pub use sleep::{sleep_state, sleep_status, sleeping_memory};
 pub use stack::stack_list;
 pub use stats::{STATS, stats_row};
-pub use swarm::{backed_up, initialized, join_command, restored, unlock_instructions};
+pub use swarm::{
+    backed_up, initialized, join_command, rehearsal_notice, rehearsal_restored, restored,
+    unlock_instructions,
+};
 pub use task::{TASKS, TaskNames, task_rows};
 pub use time::seconds_since;
 pub use top::{Answer, Look, Table, TableRow, top};

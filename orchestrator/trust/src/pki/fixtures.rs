@@ -44,6 +44,7 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         remote_api: None,
         forks: Vec::new(),
         is_rehearsal: false,
+        stopped_services: Default::default(),
         level: Default::default(),
     }
 }

@@ -37,6 +37,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/stacks/{name}/sleep", Deployer, "stack.sleep").of(Stack),
     change("POST /orch/stacks/{name}/wake", Deployer, "stack.wake").of(Stack),
     view("GET /orch/why", "service.why", "Reasons"),
+    view("GET /orch/swarm/rehearsal", "swarm.inspect", "Rehearsal"),
     view("GET /orch/problems", "problem.list", "Problem"),
     read("GET /orch/metrics/targets", Viewer, "metrics"),
     read("GET /orch/nodes/{id}/metrics", Viewer, "metrics"),

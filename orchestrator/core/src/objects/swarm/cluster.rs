@@ -1,13 +1,13 @@
 //! The cluster: its settings, its certificate authority and its join tokens. One per store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, NodeId};
+use crate::ids::{ClusterId, NodeId, ServiceId};
 use crate::objects::Level;
 pub use crate::objects::ca::{Fingerprint, RootCa};
 use crate::objects::options::Parsed;
@@ -60,6 +60,9 @@ pub struct Cluster {
     /// Whether it is a copy from `swarm restore --rehearsal`, which must not act for its original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rehearsal: bool,
+    /// The services of a rehearsal that no user has started yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_services: BTreeSet<ServiceId>,
 }
 
 impl Cluster {

@@ -8,6 +8,7 @@ mod moves;
 mod pairs;
 mod rebuild;
 mod recovery;
+mod rehearsal;
 mod repositories;
 mod waiting;
 

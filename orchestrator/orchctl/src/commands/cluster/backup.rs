@@ -34,10 +34,14 @@ pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
         "AdvertiseAddr": args.addresses.advertise_addr.as_deref().unwrap_or_default(),
         "DataPathAddr": args.addresses.data_path_addr.as_deref().unwrap_or_default(),
     });
+    // An older daemon refuses the field.
+    if args.rehearsal {
+        request["Rehearsal"] = json!(true);
+    }
     if let Some(repository) = &args.from {
         request["Repository"] = json!(read_as_base64(repository)?);
         request["Snapshot"] = json!(args.snapshot);
-        return restore_snapshot(client, &request).await;
+        return restore_snapshot(client, args, &request).await;
     }
     let file = args
         .file
@@ -50,10 +54,10 @@ pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
     };
     request["Key"] = json!(key.trim());
     let call = client.post_orch("/swarm/restore").body(&request)?;
-    show_restored(client, &call.json::<String>().await?).await
+    show_restored(client, args, &call.json::<String>().await?).await
 }
 
-async fn restore_snapshot(client: &Client, request: &Value) -> Result<()> {
+async fn restore_snapshot(client: &Client, args: &SwarmRestore, request: &Value) -> Result<()> {
     let call = client.post_orch("/swarm/restore-snapshot").body(request)?;
     let restored: RestoredSwarm = call.json().await?;
     let snapshot = view::swarm_snapshot(&restored.snapshot, Timestamp::now());
@@ -61,18 +65,24 @@ async fn restore_snapshot(client: &Client, request: &Value) -> Result<()> {
     if let Some(warning) = view::missing_artifacts(&restored.snapshot) {
         output::diagnostic(&warning);
     }
-    show_restored(client, &restored.node_id).await?;
+    show_restored(client, args, &restored.node_id).await?;
     let swarm: Value = client.get("/swarm").json().await?;
     if locks_managers(&swarm["Spec"]) {
         output::line(view::STILL_LOCKED)?;
     }
-    Ok(output::line(view::AFTER_RESTORE)?)
+    if !args.rehearsal {
+        output::line(view::AFTER_RESTORE)?;
+    }
+    Ok(())
 }
 
-async fn show_restored(client: &Client, node_id: &str) -> Result<()> {
+async fn show_restored(client: &Client, args: &SwarmRestore, node_id: &str) -> Result<()> {
     let swarm: Swarm = client.get("/swarm").json().await?;
     let address = manager_address(client, node_id).await?;
-    let text = view::restored(node_id, &swarm.join_tokens.worker, &address);
+    let text = match args.rehearsal {
+        true => view::rehearsal_restored(node_id, &swarm.join_tokens.worker, &address),
+        false => view::restored(node_id, &swarm.join_tokens.worker, &address),
+    };
     Ok(output::print(&text)?)
 }
 

@@ -34,6 +34,7 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Inspect(args) => inspect_services(client, &args).await,
         ServiceCommand::Logs(args) => service_logs::run(client, &args.target, &args.flags).await,
         ServiceCommand::Restart { services, wait } => restart(client, &services, &wait).await,
+        ServiceCommand::Start { services, wait } => start(client, &services, &wait).await,
         ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
         ServiceCommand::Promote {
             force,
@@ -263,6 +264,23 @@ async fn restart(client: &Client, references: &[String], flags: &WaitFlags) -> R
         let wish = post(client, &service, &spec, false, None).await?;
         output::line(reference)?;
         wait(client, &service.id, wish, flags).await?;
+    }
+    Ok(())
+}
+
+/// Waits only when all are started, because they may need each other.
+async fn start(client: &Client, references: &[String], flags: &WaitFlags) -> Result<()> {
+    let mut ids = Vec::new();
+    for reference in references {
+        ids.push(fetch(client, reference).await?.id);
+    }
+    for (reference, id) in references.iter().zip(&ids) {
+        let path = format!("/services/{}/start", segment(id));
+        client.post_orch(&path).done().await?;
+        output::line(reference)?;
+    }
+    for id in &ids {
+        wait(client, id, Wish::Rollback, flags).await?;
     }
     Ok(())
 }

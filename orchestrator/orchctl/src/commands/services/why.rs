@@ -10,7 +10,7 @@ use crate::{
     args::Why,
     client::{Client, decode},
     model::Task,
-    output, view,
+    output, progress, view,
 };
 
 /// `why`
@@ -28,6 +28,7 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
         return print_formatted(&text, format);
     }
     let reasons: Reasons = decode(&text)?;
+    announce_rehearsal(client, Some(&reasons.service)).await?;
     if !reasons.services.is_empty() {
         return Ok(output::report(&view::stack_reasons(&reasons))?);
     }
@@ -40,9 +41,15 @@ pub async fn run(client: &Client, args: &Why) -> Result<()> {
     Ok(output::report(&shown)?)
 }
 
+async fn announce_rehearsal(client: &Client, target: Option<&str>) -> Result<()> {
+    let notice = view::rehearsal_notice(&progress::rehearsal(client).await, target);
+    Ok(output::report(&notice)?)
+}
+
 async fn list_problems(client: &Client, format: Option<&str>) -> Result<()> {
     let problems: Vec<Problem> = client.get_orch("/problems").json().await?;
     let Some(format) = format else {
+        announce_rehearsal(client, None).await?;
         return Ok(output::report(&view::problems(&problems))?);
     };
     problems

@@ -88,6 +88,9 @@ pub(super) async fn await_tasks(
     service: &str,
     ended_before: &[Task],
 ) -> Result<()> {
+    if progress::rehearsal(client).await.has_stopped(service) {
+        return Ok(());
+    }
     let mut watch = Watch {
         client,
         service,

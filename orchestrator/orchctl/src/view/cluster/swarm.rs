@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use orch_api_types::orch::Rehearsal;
+
 use crate::args::TokenRole;
 
 /// The command that joins a node, with the sentence around it.
@@ -49,6 +51,35 @@ pub fn restored(node_id: &str, worker_token: &str, address: &str) -> String {
          its address ({address}) reconnect automatically. {}",
         join_command(TokenRole::Worker, worker_token, address)
     )
+}
+
+/// The output of `swarm restore --rehearsal`.
+pub fn rehearsal_restored(node_id: &str, worker_token: &str, address: &str) -> String {
+    format!(
+        "Swarm restored: current node ({node_id}) is now its only node.\n{}\n\n{}All services are \
+         stopped. Bring back the volumes, and start the services that you want to try:\n\n    \
+         orchctl volume recover --all\n    orchctl service start SERVICE...\n\nThey have their \
+         real secrets, and can reach whatever this node can.\n\n",
+        Rehearsal::NOTICE,
+        join_command(TokenRole::Worker, worker_token, address)
+    )
+}
+
+/// What `why` says first in a rehearsal, about the cluster or about one service or stack.
+pub fn rehearsal_notice(rehearsal: &Rehearsal, target: Option<&str>) -> String {
+    if !rehearsal.active {
+        return String::new();
+    }
+    let stopped = match (target, rehearsal.stopped_services.len()) {
+        (Some(name), _) if rehearsal.has_stopped(name) => {
+            format!("{name} is stopped: run \"orchctl service start {name}\".\n")
+        }
+        (_, 0) => String::new(),
+        (_, count) => {
+            format!("Stopped services: {count}. Start them with \"orchctl service start\".\n")
+        }
+    };
+    format!("{}\n{stopped}", Rehearsal::NOTICE)
 }
 
 #[cfg(test)]

@@ -1,0 +1,147 @@
+//! A copy from `swarm restore --rehearsal`, and the way back of its volumes.
+
+use super::backups::with_backups;
+use super::*;
+use crate::control::{AddressCommand, BackupCommand, Successor};
+use crate::fixture::{init, underlay};
+use crate::http::certificates;
+use crate::objects::backup_schedule::BackupSettings;
+use crate::objects::cluster::ExternalCa;
+use crate::objects::floating::Announce;
+use crate::objects::http::certificate::Issuer;
+use crate::objects::node::NodeDescription;
+use crate::objects::options::cron::CRON;
+use crate::objects::options::sleep::AFTER;
+use crate::objects::service::ServiceMode;
+use crate::objects::{Cluster, Content, Level, Node};
+use crate::problems;
+use crate::volume_lifecycle::RestoreRequest;
+use crate::volume_lifecycle::recovery::lost_volumes;
+
+fn run(bench: &mut Bench, command: Command) -> Result<(), ControlError> {
+    bench.write(|tx| control::run(tx, command, &Group::default()))?;
+    bench.settle();
+    Ok(())
+}
+
+/// Restores the state on a new host, and returns that.
+fn rehearse(bench: &mut Bench) -> NodeId {
+    let mut fresh = init(bench.node(0), &[]);
+    fresh.join_tokens.worker = "its own".to_owned();
+    let host = Successor {
+        description: NodeDescription {
+            hostname: "spare".to_owned(),
+            level: Level::CURRENT,
+            ..fresh.description
+        },
+        address: underlay(9),
+        raft_id: 7,
+        manager_address: (underlay(9), 2377).into(),
+    };
+    let node = bench.write(|tx| {
+        control::begin_rehearsal(tx, fresh.root_ca, fresh.join_tokens)?;
+        let node = control::restore(tx, host)?;
+        control::report_volumes(tx, &node, HostVolumes::default())?;
+        Ok(node)
+    });
+    bench.settle();
+    node.unwrap()
+}
+
+#[test]
+fn services_of_every_kind_stay_stopped_until_they_are_started() {
+    let job = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    for (mode, labels) in [
+        (ServiceMode::Replicated { replicas: 1 }, vec![]),
+        (ServiceMode::Replicated { replicas: 1 }, vec![(AFTER, "1h")]),
+        (ServiceMode::Global, vec![]),
+        (ServiceMode::GlobalJob, vec![]),
+        (job.clone(), vec![]),
+        (job, vec![(CRON, "@hourly")]),
+    ] {
+        let mut spec = with_labels(service_spec("app", 1), &labels);
+        spec.mode = mode;
+        let (mut bench, id) = Bench::running(spec.clone());
+        let node = rehearse(&mut bench);
+        if let Some(group) = spec.sleep_group() {
+            run(&mut bench, Command::Wake(group.to_owned())).unwrap();
+        }
+        bench.run_for(DAY);
+        assert!(bench.wanted(&id).is_empty(), "{spec:?}");
+        assert_eq!(problems::all(&bench.state, &bench.reports, bench.now), []);
+        run(&mut bench, Command::StartService(id.clone())).unwrap();
+        bench.run_for(3600);
+        assert_eq!(bench.serving(&id).node, Some(node), "{spec:?}");
+    }
+}
+
+#[test]
+fn rehearsal_of_an_older_cluster_has_nothing_that_leads_to_it() {
+    let mut bench = Bench::with_nodes(3).upgraded();
+    let commands = [
+        Command::Address(AddressCommand::Create {
+            address: underlay(50),
+            announce: Announce::Hook,
+            constraints: Vec::new(),
+        }),
+        Command::Backup(BackupCommand::Set(BackupSettings {
+            repository: Content(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p".to_vec()),
+            schedule: "@daily".to_owned(),
+            keep: Default::default(),
+        })),
+    ];
+    for command in commands.clone() {
+        run(&mut bench, command).unwrap();
+    }
+    for mut node in Vec::from_iter(bench.state.nodes().map(|node| Node::clone(node))) {
+        node.description.as_mut().unwrap().level = Level::FIFTH;
+        bench.change(|tx| tx.put(node));
+    }
+    let mut original = Cluster::clone(bench.state.cluster().unwrap());
+    original.level = Level::FIFTH;
+    original.spec.external_cas.push(ExternalCa {
+        url: "https://ca.example".to_owned(),
+        certificate_pem: None,
+    });
+    bench.change(|tx| tx.put(original.clone()));
+
+    rehearse(&mut bench);
+    let (state, copy) = (&bench.state, bench.state.cluster().unwrap());
+    assert_eq!((state.nodes().count(), copy.level), (1, Level::CURRENT));
+    assert!(copy.join_tokens != original.join_tokens && copy.writer() != original.writer());
+    assert_eq!(copy.spec.external_cas, []);
+    assert_eq!(state.floating_ips().count(), 0);
+    assert_eq!(state.backup_schedules().count(), 0);
+    let source = certificates::source(state, &Issuer::Dns);
+    assert_says(&source.unwrap_err(), &["rehearsal"]);
+    for command in commands {
+        let refusal = run(&mut bench, command).unwrap_err();
+        assert_says(&refusal.to_string(), &["is a rehearsal"]);
+    }
+}
+
+#[test]
+fn volumes_come_back_in_spite_of_constraints_and_start_no_task() {
+    let (mut bench, id) = with_backups(&[]);
+    let constrain = |bench: &mut Bench, constraints: Vec<String>| {
+        let edit = |spec: &mut ServiceSpec| spec.task.placement.constraints = constraints.into();
+        bench.update(&id, edit).unwrap();
+        bench.settle();
+    };
+    constrain(&mut bench, vec!["node.hostname==n1".to_owned()]);
+    let node = rehearse(&mut bench);
+    assert_eq!(lost_volumes(&bench.state).len(), 2);
+    let request = RestoreRequest {
+        name: "data".to_owned(),
+        ..RestoreRequest::default()
+    };
+    bench.command(VolumeCommand::Restore(request)).unwrap();
+    bench.copy_all();
+    constrain(&mut bench, Vec::new());
+    assert!(lost_volumes(&bench.state).is_empty() && bench.wanted(&id).is_empty());
+    run(&mut bench, Command::StartService(id.clone())).unwrap();
+    assert_eq!(bench.serving(&id).node, Some(node));
+}
