@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
-use crate::objects::node::{NodeDescription, NodeState, Unfit};
+use crate::objects::node::{NodeDescription, NodeState, StorageFault, Unfit};
 use crate::objects::{Level, Node};
+use crate::outage::GRACE_PERIOD;
 use crate::refusal::ControlError;
 use crate::store::Tx;
 
@@ -21,6 +22,9 @@ pub struct FitnessReport {
     pub fault: Option<HostFault>,
     /// For how long no other node has answered through the tunnel.
     pub isolated_for: Option<Duration>,
+    /// Set if `fault` is one of the engine or of a disk. Older nodes do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageFault>,
 }
 
 /// A fault of a node's engine, disk or address.
@@ -44,7 +48,13 @@ pub fn report_fitness(
     let fault = report
         .fault
         .or_else(|| isolation(tx, &node, report.isolated_for?));
+    // A restarted orchd counts from zero again.
+    let had_lasted = node.unfit.iter().any(|known| known.storage.is_some());
     let unfit = fault.map(|HostFault { cause, age }| Unfit {
+        storage: match had_lasted || age >= GRACE_PERIOD {
+            true => report.storage,
+            false => None,
+        },
         cause,
         since: node
             .unfit

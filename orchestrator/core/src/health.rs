@@ -97,7 +97,8 @@ impl<'a> Health<'a> {
         };
         let mut faulty = slots.clone();
         faulty.retain(|_, tasks| !is_handing_over(state, tasks));
-        let has_fault = error_of(&faulty).is_some() || live().any(|task| is_lost(task));
+        let has_fault = error_of(&faulty).is_some()
+            || live().any(|task| is_lost(task) || is_stalled(state, task));
         health.condition = match service.runs_once() {
             _ if is_stopped => Condition::Stopped,
             true if given_up > 0 => Condition::Failed,
@@ -141,6 +142,13 @@ impl<'a> Health<'a> {
 pub fn is_on_lost_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
     node.is_some_and(|node| !node.may_serve())
+}
+
+/// Whether a task does not serve, and its node's engine or disk has a lasting fault. No error is
+/// ever reported for it.
+pub(crate) fn is_stalled(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|id| state.node(id));
+    !task.is_serving() && node.is_some_and(|node| node.storage_fault().is_some())
 }
 
 /// Whether a slot's newest task only waits for a step of an update, a drain or a backup.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::LeaseId;
+use crate::objects::lease::Lease;
 use crate::objects::net::Vni;
 use crate::objects::operation::VolumeReport;
 use crate::objects::{SlotId, Task, Volume};
@@ -113,14 +114,18 @@ impl Renewal {
 /// Whether a task needs the lease of a volume. In a group that is split over nodes, it does not
 /// need those of the other part.
 fn binds(volume: &Volume, task: &Task) -> bool {
-    let Some((lease, SlotId::Number(slot))) = volume.lease.as_ref().zip(task.slot()) else {
+    volume.lease.iter().any(|lease| is_member(lease, task))
+        && (volume.owner() == task.node.as_ref() || task.local_volumes().contains(&volume.name))
+}
+
+/// Whether a task is one of the replicas that a lease is for.
+pub(crate) fn is_member(lease: &Lease, task: &Task) -> bool {
+    let Some(SlotId::Number(slot)) = task.slot() else {
         return false;
     };
-    let is_member = lease.members.iter().any(|member| {
+    lease.members.iter().any(|member| {
         task.service() == Some(&member.service) && member.slot.is_none_or(|own| own == *slot)
-    });
-    is_member
-        && (volume.owner() == task.node.as_ref() || task.local_volumes().contains(&volume.name))
+    })
 }
 
 /// Hides from retention the snapshots that are newer than the one that a recovery would restore.

@@ -1,5 +1,7 @@
 //! The volumes of the whole cluster.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// `GET /orch/volumes`.
@@ -206,6 +208,9 @@ pub struct VolumeRecovery {
     pub errors: Vec<String>,
     /// The IDs of the nodes that are down while another node with their name is up.
     pub replaced_nodes: Vec<String>,
+    /// Why volumes on unfit nodes do not count as lost yet, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub undecided: BTreeMap<String, String>,
 }
 
 /// A volume that tasks cannot use, with its best source: a copy, a snapshot, or neither.

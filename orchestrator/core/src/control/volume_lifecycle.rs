@@ -363,7 +363,7 @@ pub(super) fn check_removal(state: &State, node: &Node) -> Result<(), ControlErr
             || volume_lifecycle::default_repository(state, volume).is_some()
     };
     let (host, names) = (node.name(), names.join(", "));
-    let way_out = if node.may_serve() {
+    let way_out = if node.provides_volumes() {
         "Move them".to_owned()
     } else if used.iter().any(|volume| has_source(volume)) {
         format!("Run \"orchctl volume recover {host}\"")

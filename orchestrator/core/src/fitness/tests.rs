@@ -14,14 +14,14 @@ fn fault(cause: &str, seconds: u64) -> FitnessReport {
     let (cause, age) = (cause.to_owned(), Duration::from_secs(seconds));
     FitnessReport {
         fault: Some(HostFault { cause, age }),
-        isolated_for: None,
+        ..FitnessReport::default()
     }
 }
 
 fn isolated(seconds: u64) -> FitnessReport {
     FitnessReport {
-        fault: None,
         isolated_for: Some(Duration::from_secs(seconds)),
+        ..FitnessReport::default()
     }
 }
 

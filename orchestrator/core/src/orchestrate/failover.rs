@@ -14,7 +14,7 @@ use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task};
 use crate::outage::{self, GRACE_PERIOD};
 use crate::store::Tx;
 use crate::task_state::DesiredState;
-use crate::volume_binding::Binding;
+use crate::volume_binding::{Binding, is_fenced};
 
 /// Whether a replica has waited long enough for its node, and should run on another one. One with
 /// tracked volumes waits without a limit.
@@ -68,7 +68,7 @@ pub(super) fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot, alarm: &mut Alar
 }
 
 /// Gives up the overdue tasks of lost nodes, and takes that back when a node returns. A task that
-/// is not replaced keeps its connections through a short outage.
+/// is not replaced keeps its connections through a short outage. Fenced tasks are given up too.
 pub(super) fn give_up(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots, alarm: &mut Alarm) {
     for slot in slots.0.values_mut() {
         let changed = slot
@@ -82,7 +82,7 @@ pub(super) fn give_up(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots, ala
                     task.is_given_up
                         || (!may_continue && outage::is_overdue(tx, (service, task), node, alarm))
                 });
-                is_given_up != task.is_given_up
+                (is_given_up || is_fenced(tx, task)) != task.is_given_up
             });
         let changed: BTreeSet<TaskId> = changed.map(|task| task.id.clone()).collect();
         slot.change(tx, |_, task| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Kind, Problem};
-use crate::health::{Condition, Health, is_on_lost_node};
+use crate::health::{Condition, Health, is_on_lost_node, is_stalled};
 use crate::objects::options::volumes::Policy;
 use crate::objects::token::stack_of;
 use crate::objects::{Cause, Check, Hindrance, Reason, Service, Task, Volume};
@@ -117,7 +117,7 @@ fn obstacle(state: &State, service: &Service) -> Option<String> {
         ))
     });
     let of_task = |task: &Task| match task.status.cause {
-        _ if is_on_lost_node(state, task) => hindrance(state, task),
+        _ if is_on_lost_node(state, task) || is_stalled(state, task) => hindrance(state, task),
         Some(Cause::Unschedulable) => Some(with_unmet_constraints(state, task)),
         Some(Cause::WaitsForVolume | Cause::WaitsForRecovery) => Some(task.status.error.clone()),
         Some(_) | None => None,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::faults::{has_failed_storage, possible_writer};
 use super::sightings::{self, awaited_nodes};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::lease::Lease;
@@ -175,7 +176,7 @@ impl Binding {
 fn how_to_adopt(state: &State, name: &str) -> String {
     let command = format!("choose a copy with \"orchctl volume adopt {name} --node NODE\"");
     let mut seen = sightings::sightings(state, name);
-    seen.retain(|sighting| sighting.node.may_serve());
+    seen.retain(|sighting| sighting.node.provides_volumes());
     match sightings::describe(seen).as_str() {
         "" => command,
         copies => format!("{command} ({copies})"),
@@ -216,6 +217,13 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
             format!("its node {host} is down"),
             Some(format!("bring {host} back")),
         ),
+        (Some(node), _) if has_failed_storage(state, volume) => (
+            format!(
+                "its node {host} is unfit ({})",
+                node.unfit.as_ref()?.label()
+            ),
+            Some(format!("repair {host}")),
+        ),
         (Some(_), None) if volume.is_unverified => {
             (format!("its copy on {host} may be outdated"), None)
         }
@@ -225,7 +233,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
     let is_elsewhere = |node: &Arc<Node>| node.id != current.place.node && node.has_volume(name);
     let owner = state
         .node(&current.place.node)
-        .filter(|node| node.may_serve());
+        .filter(|node| node.provides_volumes());
     let has_other = !volume.old_copies.is_empty()
         || state.nodes().any(is_elsewhere)
         || owner.is_some_and(|node| node.disk_volume(name).is_some());
@@ -267,7 +275,16 @@ pub fn describe_operation(state: &State, operation: &Operation) -> String {
             format!("{what}, waiting for the lost node's lease to run out")
         }
         Phase::Prepared => format!("{what}, waiting for replacement tasks and running jobs"),
-        Phase::Stopping => format!("{what}, stopping its tasks"),
+        Phase::Stopping => {
+            let mut names = operation.volumes.iter();
+            match names.find_map(|name| possible_writer(state, state.volume(name)?)) {
+                Some(task) => format!(
+                    "{what}, waiting for {task} to stop on its unfit node: end its process, or \
+                     switch that node off"
+                ),
+                None => format!("{what}, stopping its tasks"),
+            }
+        }
         Phase::Finishing => format!("{what}, final pass"),
     }
 }

@@ -72,6 +72,20 @@ impl Group {
         tasks.filter(|task| self.includes(task)).collect()
     }
 
+    /// Splits volumes into the sets that tasks connect by their mounts.
+    pub(crate) fn split_by_task(volumes: Vec<&Arc<Volume>>) -> Vec<Vec<&Arc<Volume>>> {
+        let mut parts: Vec<Vec<&Arc<Volume>>> = Vec::new();
+        for volume in volumes {
+            let connected = parts.extract_if(.., |part| {
+                let mut users = part.iter().flat_map(|other| &other.users);
+                users.any(|user| volume.users.iter().any(|own| overlaps(own, user)))
+            });
+            let merged = connected.flatten().chain([volume]).collect();
+            parts.push(merged);
+        }
+        parts
+    }
+
     fn includes(&self, task: &Task) -> bool {
         let replica = task.service().zip(super::replica(task));
         replica.is_some_and(|(service, (_, slot))| {

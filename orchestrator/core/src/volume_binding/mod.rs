@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `claims` | the copy that each slot used last, which its next task prefers |
 //! | `binding` | tracked volumes, without which a task does not start |
+//! | `faults` | volumes on a node whose engine or disk has failed, and who may still write there |
 //! | `group` | the volumes and tasks that must stay together |
 //! | `sightings` | the copies that nodes have reported from their disks |
 
 mod binding;
 mod claims;
+mod faults;
 mod group;
 mod sightings;
 
@@ -19,6 +21,7 @@ pub use claims::{claims, describe_switch, switches};
 pub(crate) use claims::{
     drop_claims, follow_owner, follow_removal, follow_report, has_no_data, record_start, replica,
 };
+pub(crate) use faults::{has_failed_storage, is_fenced, may_still_write, possible_writer};
 pub use group::Group;
 pub use sightings::{Sighting, awaited_nodes, sightings};
 pub(crate) use sightings::{all_sightings, newest};

@@ -1,7 +1,8 @@
-//! Begins the restore of a group whose node is lost, and says why if it cannot.
+//! Recovers a group whose data is lost from its best source, and says why if it cannot.
 
 use std::collections::BTreeMap;
 
+use super::adoption::Adoption;
 use super::{backups, busy, eligibility, leases, moves, operations};
 use crate::alarm::Alarm;
 use crate::ids::CopyId;
@@ -46,7 +47,12 @@ fn attempt(
     {
         return Ok(());
     }
-    eligibility::obstacle(tx, group).map_or(Ok(()), Err)?;
+    let adoption = Adoption::find(tx, group);
+    let obstacle = match adoption {
+        Some(_) => eligibility::outage_obstacle(tx, group),
+        None => eligibility::obstacle(tx, group),
+    };
+    obstacle.map_or(Ok(()), Err)?;
     if let Some(failures) = failures {
         let delay = operations::retry_delay(failures.count) / URGENCY;
         if !alarm.has_elapsed(failures.last_at, delay, tx.now()) {
@@ -59,6 +65,9 @@ fn attempt(
     }
     if group.has_requests() {
         return Err("a user's request goes first".to_owned());
+    }
+    if let Some(adoption) = adoption {
+        return adoption.commit(tx, group);
     }
     begin(tx, group, failures).inspect_err(|reason| {
         let now = tx.now();

@@ -307,7 +307,7 @@ fn restore_target(
     let mut homes = intact
         .filter_map(|member| member.owner())
         .chain(volume.owner());
-    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.may_serve());
+    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.provides_volumes());
     match homes.find(|id| is_up(id) && is_allowed(id)) {
         Some(home) => Ok(home.clone()),
         // The nodes of a rehearsal lack the names and labels that constraints ask for.

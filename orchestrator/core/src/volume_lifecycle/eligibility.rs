@@ -1,4 +1,4 @@
-//! Whether the leader may replace a group's volumes by their last backups.
+//! Whether the leader may replace a group's volumes by their last backups or by older copies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,15 +7,29 @@ use crate::objects::lease::Loss;
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::{RECOVER_MAX_LOSS, Recover};
-use crate::objects::volume::Snapshot;
+use crate::objects::volume::{Fate, Snapshot};
 use crate::objects::{Level, Volume};
 use crate::store::State;
 use crate::time::Timestamp;
-use crate::volume_binding::Group;
+use crate::volume_binding::{Group, possible_writer};
 
-/// Why a group is not recovered now. The end of its lease is no condition: the download may begin
-/// before it.
+/// How long a new schedule or timeline may wait for its first backup without being a problem.
+const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Why a group's backups are not restored now. The end of its lease is no condition: the download
+/// may begin before it.
 pub(super) fn obstacle(state: &State, group: &Group) -> Option<String> {
+    let of_backup = group.volumes().find_map(|volume| {
+        let lease = volume.current_lease()?;
+        backup_obstacle(volume, lease.end()?, lease.terms.max_loss)
+    });
+    outage_obstacle(state, group)
+        .or(of_backup)
+        .or_else(|| separate_backups(group))
+}
+
+/// Why a group is not recovered now from any source.
+pub(super) fn outage_obstacle(state: &State, group: &Group) -> Option<String> {
     let mut placed = group.volumes().filter(|volume| volume.current.is_some());
     let owners = BTreeSet::from_iter(group.volumes().filter_map(|volume| volume.owner()));
     if owners.len() > 1 {
@@ -23,12 +37,11 @@ pub(super) fn obstacle(state: &State, group: &Group) -> Option<String> {
     }
     placed
         .find_map(|volume| volume_obstacle(state, volume))
-        .or_else(|| group_obstacle(state, group))
+        .or_else(|| unfenced_task(state, group))
         .or_else(|| mass_outage(state))
 }
 
-/// Why a volume whose node is up would not be recovered if that were lost now. A first backup that
-/// is only planned does not count.
+/// Why a volume whose node is up would not be recovered if that were lost now.
 pub fn recovery_gap(state: &State, volume: &Volume, now: Timestamp) -> Option<String> {
     let lease = volume
         .current_lease()
@@ -37,19 +50,49 @@ pub fn recovery_gap(state: &State, volume: &Volume, now: Timestamp) -> Option<St
     if managers < Recover::MIN_MANAGERS {
         return Some("the cluster has fewer than three managers".to_owned());
     }
-    let is_new = last_backup(volume).is_none() && volume.backups.plan.is_some();
-    group_obstacle(state, &Group::of(state, [&volume.name])).or_else(|| {
-        backup_obstacle(volume, now + lease.terms.after, lease.terms.max_loss).filter(|_| !is_new)
+    let group = Group::of(state, [&volume.name]);
+    let of_group = unfenced_task(state, &group).or_else(|| separate_backups(&group));
+    if of_group.is_some() || awaits_first_backup(volume, now) {
+        return of_group;
+    }
+    backup_obstacle(volume, now + lease.terms.after, lease.terms.max_loss)
+}
+
+/// Whether a schedule or a timeline is only minutes old, and its first backup is about to come.
+fn awaits_first_backup(volume: &Volume, now: Timestamp) -> bool {
+    let Some((plan, timeline)) = volume.backups.plan.as_ref().zip(volume.timeline()) else {
+        return false;
+    };
+    let began_at = plan.since.max(timeline.began_at);
+    let is_coming =
+        |deadline| volume.operation.is_some() || !volume.is_present() || plan.next_at <= deadline;
+    last_backup(volume).is_none()
+        && volume.backups.error.is_none()
+        && began_at
+            .awaited(FIRST_BACKUP_TIMEOUT, now)
+            .is_some_and(is_coming)
+}
+
+/// What a restore of the last backup that is committed now gives up.
+pub(super) fn loss(volume: &Volume, now: Timestamp) -> Option<Loss> {
+    let from = last_backup(volume)?.taken_at;
+    let mut old_copies = volume.old_copies.iter();
+    let newer = old_copies.rfind(|old| matches!(old.fate, Fate::Moved { .. }) && old.since > from);
+    Some(Loss {
+        newer_copy_on: newer.map(|old| old.place.hostname.clone()),
+        ..loss_since(volume, from, now)?
     })
 }
 
-/// What a recovery that is committed now gives up.
-pub(super) fn loss(volume: &Volume, now: Timestamp) -> Option<Loss> {
+/// What a recovery gives up whose source has every write from before `from`.
+pub(super) fn loss_since(volume: &Volume, from: Timestamp, now: Timestamp) -> Option<Loss> {
     Some(Loss {
         recovered_at: now,
         hostname: volume.current.as_ref()?.place.hostname.clone(),
-        from: last_backup(volume)?.taken_at,
+        from,
         until: volume.current_lease()?.end()?,
+        adopted_on: None,
+        newer_copy_on: None,
     })
 }
 
@@ -69,28 +112,31 @@ fn volume_obstacle(state: &State, volume: &Volume) -> Option<String> {
     let Some(lease) = volume.current_lease() else {
         return Some("automatic recovery was turned off".to_owned());
     };
-    let Some((revocation, end)) = lease.revocation.as_ref().zip(lease.end()) else {
+    let Some(revocation) = &lease.revocation else {
         return Some(format!("{host} is back"));
     };
-    let is_downgraded = state
-        .node(&place.node)
-        .is_some_and(|node| node.level() < Level::FIFTH);
+    let node = state.node(&place.node);
+    let is_downgraded = node.is_some_and(|node| node.level() < Level::FIFTH);
+    // Such a node has reported the loss itself, and reports the end of its tasks.
+    let is_up = node.is_some_and(|node| node.may_serve());
     if revocation.is_canceled {
         Some("it was canceled".to_owned())
     } else if volume.is_unverified {
         Some("the cluster was restored, so a newer copy may exist".to_owned())
+    } else if is_up && (lease.is_enforced || possible_writer(state, volume).is_none()) {
+        None
     } else if !lease.is_enforced || is_downgraded {
         Some(format!(
             "{host} has not confirmed its lease, so its tasks may still be writing"
         ))
     } else {
-        backup_obstacle(volume, end, lease.terms.max_loss).or(match revocation.host_answers {
+        match revocation.host_answers {
             None => Some(format!("{host} is being probed")),
             Some(true) => Some(format!(
                 "{host} still answers probes, so start or unlock its orchd, or switch it off"
             )),
             Some(false) => None,
-        })
+        }
     }
 }
 
@@ -108,36 +154,37 @@ fn backup_obstacle(volume: &Volume, lease_end: Timestamp, max_loss: Duration) ->
     })
 }
 
-fn group_obstacle(state: &State, group: &Group) -> Option<String> {
+fn unfenced_task(state: &State, group: &Group) -> Option<String> {
     let mut live = group
         .tasks(state)
         .into_iter()
         .filter(|task| task.occupies_node());
-    let unfenced = live.find_map(|task| {
+    live.find_map(|task| {
         let part = task.spec.fencing_obstacle()?;
         let service = &state.service(task.service()?)?.spec.name;
         Some(format!(
             "a lease cannot silence {service}, because of {part}"
         ))
-    });
-    unfenced.or_else(|| {
-        let saved = group
-            .volumes()
-            .filter_map(|own| Some((own, last_backup(own)?.taken_at)));
-        saved.clone().find_map(|(volume, time)| {
-            let (other, _) = saved.clone().find(|(other, other_time)| {
-                *other_time != time
-                    && volume
-                        .users
-                        .iter()
-                        .any(|user| other.users.iter().any(|its| its.service == user.service))
-            })?;
-            Some(format!(
-                "volumes {} and {} were not saved together, so give their services the same \
+    })
+}
+
+fn separate_backups(group: &Group) -> Option<String> {
+    let saved = group
+        .volumes()
+        .filter_map(|own| Some((own, last_backup(own)?.taken_at)));
+    saved.clone().find_map(|(volume, time)| {
+        let (other, _) = saved.clone().find(|(other, other_time)| {
+            *other_time != time
+                && volume
+                    .users
+                    .iter()
+                    .any(|user| other.users.iter().any(|its| its.service == user.service))
+        })?;
+        Some(format!(
+            "volumes {} and {} were not saved together, so give their services the same \
                  backup labels",
-                volume.name, other.name
-            ))
-        })
+            volume.name, other.name
+        ))
     })
 }
 
@@ -149,7 +196,7 @@ fn mass_outage(state: &State) -> Option<String> {
             .filter(|node| node.spec.availability != Availability::Drain)
     };
     let (down, all) = (
-        nodes().filter(|node| !node.may_serve()).count(),
+        nodes().filter(|node| !node.provides_volumes()).count(),
         nodes().count(),
     );
     (down > 1 && 2 * down >= all).then(|| {

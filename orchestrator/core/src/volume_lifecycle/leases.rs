@@ -13,10 +13,11 @@ use crate::objects::Volume;
 use crate::objects::lease::{Lease, Revocation};
 use crate::objects::node::NodeState;
 use crate::objects::options::volumes::Recover;
+use crate::objects::volume::CopyStatus;
 use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
-use crate::volume_binding::Group;
+use crate::volume_binding::{Group, has_failed_storage};
 
 /// Time for the packets that were sent just before a lease ended.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -62,12 +63,17 @@ pub(super) fn follow(tx: &mut Tx<'_>, group: &Group) {
 
 fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -> Option<Lease> {
     let current = volume.current.as_ref()?;
-    let is_down = tx
-        .node(&current.place.node)
-        .is_none_or(|node| !node.may_serve());
-    // A node that is down enforces the lease that it knows.
+    let holder = tx.node(&current.place.node);
+    let is_down = holder.is_none_or(|node| !node.may_serve());
+    // The volumes of a group are recovered together.
+    let mut neighbors = group
+        .volumes()
+        .filter(|other| other.owner() == volume.owner());
+    let is_revoked =
+        is_down || has_failed_storage(tx, volume) || neighbors.any(|other| has_vanished(tx, other));
+    // A node without renewals enforces the lease that it knows.
     let known = volume.current_lease().filter(|lease| {
-        is_down || (lease.terms.after == terms.after && lease.members == *group.users())
+        is_revoked || (lease.terms.after == terms.after && lease.members == *group.users())
     });
     let mut lease = known.cloned().unwrap_or_else(|| Lease {
         id: LeaseId::from_random(tx.random()),
@@ -79,13 +85,26 @@ fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -
         revocation: None,
     });
     lease.terms.max_loss = terms.max_loss;
-    let revocation = lease.revocation.take().unwrap_or_else(|| Revocation {
+    let mut revocation = lease.revocation.take().unwrap_or_else(|| Revocation {
         version: tx.version(),
         since: tx.now(),
         ..Revocation::default()
     });
-    lease.revocation = is_down.then_some(revocation);
+    if !is_down {
+        revocation.host_answers = None;
+    }
+    lease.revocation = is_revoked.then_some(revocation);
     Some(lease)
+}
+
+/// Whether a node refuses a copy that it once had, and no longer lists it among those on its disk.
+fn has_vanished(state: &State, volume: &Volume) -> bool {
+    let Some(current) = volume.current.as_ref().filter(|copy| copy.fault.is_some()) else {
+        return false;
+    };
+    let owner = state.node(&current.place.node);
+    let on_disk = owner.and_then(|node| node.disk_volume(&volume.name)?.copy(&current.id));
+    current.status == CopyStatus::Present && !volume.is_unverified && on_disk.is_none()
 }
 
 pub(super) fn confirm(tx: &mut Tx<'_>, node: &NodeId, name: &str, id: &LeaseId) {

@@ -13,11 +13,13 @@
 //! | `leases` | the leases of volumes with automatic recovery |
 //! | `eligibility`, `automatic` | whether the leader may recover a volume, and its attempts |
 //! | `new_secrets` | the check of a repository's secret before its first backup |
+//! | `adoption` | an automatic recovery from copies that are newer than the backups |
 //! | `copies` | the nodes' reports about copies, and the deletion of old ones |
 //! | `warnings` | the data that a drain or the removal of a node would leave behind |
 //!
 //! Stopping and replacing the tasks is up to `orchestrate::relocate`.
 
+mod adoption;
 mod automatic;
 mod backups;
 mod copies;

@@ -66,7 +66,7 @@ pub(super) fn of_group(state: &State, group: &Group) -> Vec<Arc<Operation>> {
 /// Whether an operation waits for a node that is down.
 pub(super) fn has_lost_node(state: &State, operation: &Operation) -> bool {
     let mut needed = operation.needed_nodes();
-    needed.any(|id| state.node(id).is_none_or(|node| !node.may_serve()))
+    needed.any(|id| state.node(id).is_none_or(|node| !node.provides_volumes()))
 }
 
 /// Aborts the operations of a volume's group that wait for a node that is down.
@@ -132,7 +132,9 @@ fn node_fault(state: &State, operation: &Operation, stops_tasks: bool) -> Option
             return Some("one of its nodes was removed".to_owned());
         };
         let is_working = node.may_serve() && node.unfit.is_none();
-        let is_down = node.is_lost() || (stops_tasks && !is_working);
+        let cannot_restore =
+            operation.kind() == OperationKind::Restore && node.storage_fault().is_some();
+        let is_down = node.is_lost() || cannot_restore || (stops_tasks && !is_working);
         let is_closed = operation.kind() != OperationKind::Backup
             && *id == operation.worker
             && node.spec.availability != Availability::Active
@@ -219,7 +221,7 @@ fn outage_behind_job(state: &State, operation: &Operation, tasks: &[Arc<Task>]) 
 fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> bool {
     let is_up = |task: &Task| {
         let node = task.node.as_ref().and_then(|id| state.node(id));
-        node.is_some_and(|node| node.may_serve())
+        node.is_some_and(|node| node.provides_volumes())
     };
     let is_replacement = |old: &Task, new: &Task| {
         (new.service(), new.slot()) == (old.service(), old.slot())
@@ -254,6 +256,7 @@ fn has_stopped(state: &State, operation: &Operation) -> bool {
     };
     let is_writer = |task: &Arc<Task>| {
         may_write(task)
+            && (source.provides_volumes() || volume_binding::may_still_write(state, task))
             && volume_binding::replica(task).is_some()
             && !task.local_volumes().is_disjoint(&operation.volumes)
     };

@@ -8,9 +8,10 @@ use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, Fate};
 use crate::objects::{Task, Volume, VolumeCopy};
 use crate::orchestrate;
+use crate::outage::GRACE_PERIOD;
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
-use crate::volume_binding::{self, Group};
+use crate::volume_binding::{self, Group, possible_writer};
 
 /// Where a lost volume's data comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,38 @@ fn is_lost(state: &State, volume: &Volume) -> bool {
     let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
     is_tracked
         && (volume_binding::unavailability(state, volume).is_some() || is_missing(state, volume))
+        && possible_writer(state, volume).is_none()
+}
+
+/// Says for each volume on an unfit node why it does not count as lost yet. `hostname` selects a
+/// node, unless it is empty.
+pub fn undecided(state: &State, hostname: &str) -> BTreeMap<String, String> {
+    let explain = |volume: &Arc<Volume>| {
+        let node = state.node(volume.owner()?)?;
+        let (name, host, fault) = (&volume.name, node.name(), node.current_fault()?.label());
+        if is_lost(state, volume) || !(hostname.is_empty() || hostname == host) {
+            return None;
+        }
+        let lease = volume.current_lease();
+        let is_being_fenced =
+            lease.is_some_and(|lease| lease.is_enforced && lease.is_running_out());
+        let awaited = match possible_writer(state, volume) {
+            Some(task) if is_being_fenced => {
+                format!("{task} may write there until its lease has run out. Recover again then")
+            }
+            Some(task) => format!(
+                "{task} still runs there. Repair {host}, or end that process or switch {host} off, \
+                 and recover again"
+            ),
+            None => format!(
+                "it has not reported a fault of its engine or disk for {GRACE_PERIOD:?}. Wait for \
+                 that or switch {host} off, and recover again"
+            ),
+        };
+        let reason = format!("{name} is not lost yet: {host} is unfit ({fault}), but {awaited}");
+        Some((name.clone(), reason))
+    };
+    state.volumes().filter_map(explain).collect()
 }
 
 /// Call this before a user replaces a volume's current copy. If that copy is lost, the failed
@@ -98,7 +131,8 @@ pub fn blocker(state: &State, name: &String, sources: &BTreeMap<String, Source>)
 
 /// The best source of each of the `lost` volumes. `snapshots` has the time of the snapshot that a
 /// restore of each would take. Copies go before snapshots only if one node has a copy of each
-/// volume of the group: a database's files and its log must not be from different times.
+/// volume of the group. The volumes of one task never get both kinds: a database's files and its
+/// log must not be from different times.
 pub fn best_sources(
     state: &State,
     lost: &[&Arc<Volume>],
@@ -114,27 +148,57 @@ pub fn best_sources(
         let (members, intact): (Vec<_>, Vec<_>) =
             (group.volumes()).partition(|member| names.contains(&member.name));
         let home = intact.iter().find_map(|member| member.owner());
-        let is_newest =
-            |member: &Volume, copy: &Survivor| copy.as_of >= snapshots.get(&member.name).copied();
         let copies = best_copies(state, &members, home).unwrap_or_default();
-        let mut pairs = members.iter().zip(&copies);
-        let are_all_newest = pairs.all(|(member, copy)| is_newest(member, copy));
-        for (index, member) in members.iter().enumerate() {
-            let copy = copies
-                .get(index)
-                .filter(|copy| are_all_newest || (is_newest(member, copy) && !copy.is_empty));
-            let source = match copy {
-                Some(copy) => Source::Copy(copy.clone()),
-                None if snapshots.contains_key(&member.name) => Source::Snapshot,
-                None => {
-                    let alone = best_copies(state, &[member], None).and_then(|mut own| own.pop());
-                    alone.map_or(Source::Nothing, Source::Copy)
-                }
+        let are_all_newer = are_newer(&copies, &members, snapshots);
+        let mut copies = BTreeMap::from_iter(members.iter().map(|member| &member.name).zip(copies));
+        for part in Group::split_by_task(members) {
+            let own = Vec::from_iter(part.iter().filter_map(|member| copies.remove(&member.name)));
+            let has_data = are_all_newer || own.iter().any(|copy| !copy.is_empty);
+            let chosen = match has_data && are_newer(&own, &part, snapshots) {
+                true => own.into_iter().map(Source::Copy).collect(),
+                false => fallback(state, &part, snapshots),
             };
-            sources.insert(member.name.clone(), source);
+            sources.extend(part.iter().map(|member| member.name.clone()).zip(chosen));
         }
     }
     sources
+}
+
+/// Whether the oldest of the volumes' copies is at least as new as the oldest of their snapshots.
+/// The age of a copy without a snapshot does not count.
+fn are_newer(
+    copies: &[Survivor],
+    members: &[&Arc<Volume>],
+    snapshots: &BTreeMap<String, Timestamp>,
+) -> bool {
+    let times = members
+        .iter()
+        .map(|member| snapshots.get(&member.name).copied());
+    let oldest_snapshot = times.clone().flatten().min();
+    let mut pairs = copies.iter().zip(times);
+    !copies.is_empty() && pairs.all(|(copy, time)| time.is_none() || copy.as_of >= oldest_snapshot)
+}
+
+/// The snapshots of one task's volumes, or any copies if none of them has a snapshot.
+fn fallback(
+    state: &State,
+    members: &[&Arc<Volume>],
+    snapshots: &BTreeMap<String, Timestamp>,
+) -> Vec<Source> {
+    let is_any_saved = members
+        .iter()
+        .any(|member| snapshots.contains_key(&member.name));
+    let source = |member: &&Arc<Volume>| {
+        if snapshots.contains_key(&member.name) {
+            Source::Snapshot
+        } else if is_any_saved {
+            Source::Nothing
+        } else {
+            let alone = best_copies(state, &[member], None).and_then(|mut own| own.pop());
+            alone.map_or(Source::Nothing, Source::Copy)
+        }
+    };
+    members.iter().map(source).collect()
 }
 
 fn oldest(copies: &[Survivor]) -> Option<Timestamp> {
@@ -170,7 +234,9 @@ fn survivors(state: &State, volume: &Volume) -> Vec<Survivor> {
     let listed = old.map(|old| (&old.id, &old.place, Some(old)));
     let current = (volume.current.iter()).map(|copy| (&copy.id, &copy.place, None));
     let survivors = listed.chain(current).filter_map(|(id, place, old)| {
-        let node = state.node(&place.node).filter(|node| node.may_serve())?;
+        let node = state
+            .node(&place.node)
+            .filter(|node| node.provides_volumes())?;
         let mut here = seen.iter().filter(|sighting| sighting.node.id == node.id);
         let copy = here.find(|sighting| sighting.copy.id == *id);
         let moved = old.filter(|old| matches!(old.fate, Fate::Moved { .. }));

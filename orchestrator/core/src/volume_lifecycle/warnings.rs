@@ -64,6 +64,12 @@ fn why_it_stays(tx: &Tx<'_>, volume: &Volume, node: &Node) -> Option<String> {
     let command = format!("Run \"orchctl volume move {name}\" to take it along");
     if volume.users.is_empty() {
         Some(format!("no service uses it. {command}"))
+    } else if let Some(unfit) = node.current_fault() {
+        let (host, fault) = (node.name(), unfit.label());
+        Some(format!(
+            "it cannot move while the node is unfit ({fault}). Repair {host}, or run \"orchctl \
+             volume recover {host}\""
+        ))
     } else if group.volumes().any(|of| of.policy != Policy::Move) {
         Some(format!("its tasks stop and wait for it. {command}"))
     } else if !node.may_serve() {

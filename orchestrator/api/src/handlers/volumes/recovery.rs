@@ -11,7 +11,9 @@ use orch_core::store::State as Store;
 use orch_core::time::Timestamp;
 use orch_core::volume_binding::awaited_nodes;
 use orch_core::volume_lifecycle::default_repository;
-use orch_core::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
+use orch_core::volume_lifecycle::recovery::{
+    Source, best_sources, blocker, lost_volumes, undecided,
+};
 
 use super::snapshots;
 use crate::context::Api;
@@ -31,6 +33,7 @@ pub(super) async fn plan(
             .map(|node| node.name().to_owned())
             .collect(),
         replaced_nodes: replaced_nodes(&state),
+        undecided: undecided(&state, node),
         ..orch::VolumeRecovery::default()
     };
     if !plan.awaited_nodes.is_empty() || lost_volumes(&state).is_empty() {

@@ -71,6 +71,18 @@ pub struct Unfit {
     pub cause: String,
     /// When the node last worked, by the leader's clock.
     pub since: Timestamp,
+    /// Set once a fault of the engine or of a disk has lasted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageFault>,
+}
+
+/// How a node's fault concerns its volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StorageFault {
+    /// The engine or orchd's own disk has failed. No task starts, but running ones may still work.
+    Engine,
+    /// The disk with the volumes takes no writes.
+    Disk,
 }
 
 impl Unfit {
@@ -154,6 +166,19 @@ impl Node {
         self.unfit
             .as_ref()
             .filter(|_| self.status.state == NodeState::Ready)
+    }
+
+    /// The lasting fault of its engine or disk, while its orchd answers.
+    pub fn storage_fault(&self) -> Option<StorageFault> {
+        match self.may_serve() {
+            true => self.unfit.as_ref()?.storage,
+            false => None,
+        }
+    }
+
+    /// Whether it is up, and has no lasting fault of its engine or disk.
+    pub fn provides_volumes(&self) -> bool {
+        self.may_serve() && self.storage_fault().is_none()
     }
 
     /// Its state for users. An unfit node is down, as in Swarm, although its tasks may still serve.

@@ -78,8 +78,8 @@ pub struct Task {
     /// Whether the task before it in its slot continues until this one is prepared. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover: Option<Takeover>,
-    /// Whether the cluster has stopped waiting for it, because its node does not answer: its
-    /// connections are reset, and its replacement may start.
+    /// Whether the cluster has stopped waiting for it, because its node does not answer or has
+    /// fenced it: its connections are reset, and its replacement may start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_given_up: bool,
     /// Whether it runs an update's new spec beside its slot's task, and is not promoted. Level 4.

@@ -33,7 +33,7 @@ pub struct Lease {
     pub terms: Recover,
     /// Whether the node has confirmed that its data plane has a deadline from this lease.
     pub is_enforced: bool,
-    /// Set while the node is down. No manager renews the lease meanwhile.
+    /// Set while the node is down, or has lost the data. No manager renews the lease meanwhile.
     pub revocation: Option<Revocation>,
 }
 
@@ -80,6 +80,12 @@ pub struct Loss {
     pub from: Timestamp,
     /// No write was acknowledged after this time.
     pub until: Timestamp,
+    /// The node whose copy was taken instead of a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopted_on: Option<String>,
+    /// A node that could not run the tasks, and has a copy that is newer than the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newer_copy_on: Option<String>,
 }
 
 impl Lease {
@@ -113,6 +119,19 @@ impl fmt::Display for Loss {
             formatter,
             "writes between {from} and {until} may be lost; the old copy was left on {}",
             self.hostname
-        )
+        )?;
+        if let Some(node) = &self.adopted_on {
+            write!(
+                formatter,
+                "; it continues with the copy that a move had left on {node}"
+            )?;
+        }
+        if let Some(node) = &self.newer_copy_on {
+            write!(
+                formatter,
+                "; {node} has a copy that is newer than the backup"
+            )?;
+        }
+        Ok(())
     }
 }

@@ -102,9 +102,18 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
         (name.clone(), NOON.before(minute)),
         ("empty".to_owned(), NOON + minute),
     ]);
-    let mixed = best_sources(&bench.state, &lost_volumes(&bench.state), &snapshots);
-    assert!(matches!(mixed[&name], Source::Copy(_)));
-    assert_eq!(mixed["empty"], Source::Snapshot);
+    let both = best_sources(&bench.state, &lost_volumes(&bench.state), &snapshots);
+    let mut sources = both.values();
+    assert!(
+        sources.all(|source| matches!(source, Source::Copy(_))),
+        "{both:?}"
+    );
+    let snapshots = BTreeMap::from([("empty".to_owned(), NOON + minute)]);
+    let partial = best_sources(&bench.state, &lost_volumes(&bench.state), &snapshots);
+    assert_eq!(
+        Vec::from_iter(partial.into_values()),
+        [Source::Nothing, Source::Snapshot]
+    );
 }
 
 fn without_restarts(mut spec: ServiceSpec) -> ServiceSpec {

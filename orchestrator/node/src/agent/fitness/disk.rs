@@ -4,11 +4,13 @@
 //! for what other programs have written, which takes long on a disk that is merely busy.
 
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::stat::{major, minor};
 
 use super::check::Check;
 
@@ -18,9 +20,11 @@ struct Block([u8; 4096]);
 
 /// Probes the disk of a directory, once that is known. Never ends by itself.
 pub(super) async fn watch(mut check: Check, directory: impl Fn() -> Option<PathBuf>) {
+    let mut was_writable = false;
     loop {
         if let Some(directory) = directory() {
-            check.run(&stalled(&directory), probe(&directory)).await;
+            let probing = probe(&directory, &mut was_writable);
+            check.run(&stalled(&directory), probing).await;
         }
         check.pause().await;
     }
@@ -28,7 +32,7 @@ pub(super) async fn watch(mut check: Check, directory: impl Fn() -> Option<PathB
 
 /// Says that the disk of a directory fails, or does not finish a write within `timeout`.
 pub async fn disk_fault(directory: &Path, timeout: Duration) -> Option<String> {
-    let probed = tokio::time::timeout(timeout, probe(directory)).await;
+    let probed = tokio::time::timeout(timeout, probe(directory, &mut false)).await;
     probed.map_or_else(|_| Some(stalled(directory)), Result::err)
 }
 
@@ -39,17 +43,42 @@ fn stalled(directory: &Path) -> String {
     )
 }
 
-/// Only an I/O error is a fault. A full disk has its own report, and a sandboxed orchd may not be
-/// allowed to write to the engine's directory.
-async fn probe(directory: &Path) -> Result<(), String> {
-    let owned = directory.to_owned();
-    match tokio::task::spawn_blocking(move || write_block(&owned)).await {
-        Ok(Err(error)) if error.raw_os_error() == Some(Errno::EIO as i32) => Err(format!(
-            "disk failed: cannot write to {}: {error}",
-            directory.display()
-        )),
-        Ok(_) | Err(_) => Ok(()),
-    }
+async fn probe(directory: &Path, was_writable: &mut bool) -> Result<(), String> {
+    let (owned, known) = (directory.to_owned(), *was_writable);
+    let writing = tokio::task::spawn_blocking(move || match write_block(&owned) {
+        Err(error) if is_fault(&error, &owned, known) => Err(error),
+        result => Ok(result.is_ok()),
+    });
+    let written = writing.await.unwrap_or(Ok(false));
+    let shown = directory.display();
+    *was_writable |=
+        written.map_err(|error| format!("disk failed: cannot write to {shown}: {error}"))?;
+    Ok(())
+}
+
+/// A file system turns read-only after errors. But a sandboxed orchd may never have been allowed
+/// to write to the engine's directory, and a full disk has its own report.
+fn is_fault(error: &io::Error, directory: &Path, was_writable: bool) -> bool {
+    let is_read_only_for_all = || {
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let metadata = directory.metadata();
+        metadata.is_ok_and(|metadata| has_read_only_superblock(&mounts, metadata.dev()))
+    };
+    let code = error.raw_os_error().map(Errno::from_raw);
+    code == Some(Errno::EIO)
+        || (code == Some(Errno::EROFS) && (was_writable || is_read_only_for_all()))
+}
+
+/// The third field of a line in `mountinfo` is the device, and the last has the superblock's
+/// options.
+fn has_read_only_superblock(mountinfo: &str, device: u64) -> bool {
+    let device = format!("{}:{}", major(device), minor(device));
+    mountinfo
+        .lines()
+        .filter(|line| line.split(' ').nth(2) == Some(device.as_str()))
+        .filter_map(|line| line.rsplit(' ').next())
+        .flat_map(|options| options.split(','))
+        .any(|option| matches!(option, "ro" | "emergency_ro"))
 }
 
 fn write_block(directory: &Path) -> io::Result<()> {
@@ -63,6 +92,15 @@ fn write_block(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_only_mount_of_a_writable_file_system_is_not_a_failed_disk() {
+        let mounts = "30 1 8:1 / /sandboxed ro - ext4 /dev/sda1 rw,errors=remount-ro\n\
+                      31 1 8:2 / /failed rw - ext4 /dev/sda2 ro,errors=remount-ro\n";
+        let has_failed =
+            |minor| has_read_only_superblock(mounts, nix::sys::stat::makedev(8, minor));
+        assert_eq!([1, 2].map(has_failed), [false, true]);
+    }
 
     #[test]
     fn disk_probe_succeeds_and_leaves_no_file() {

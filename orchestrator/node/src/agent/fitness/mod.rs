@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_core::fitness::FitnessReport;
+use orch_core::objects::node::StorageFault;
 use orchd_link::ManagerClient;
 use orchd_link::reported::Reported;
 use tokio::sync::watch;
@@ -61,6 +62,7 @@ pub(super) fn monitor(
     let report = Report {
         statuses: [host.clone(), own_address.subscribe(), tunnels.subscribe()],
         loops: loops.statuses(),
+        engine_disk: engine_disk.subscribe(),
         reported: client.reported(),
         client: client.clone(),
         logged: None,
@@ -125,6 +127,7 @@ impl Periodic for Summary {
 struct Report {
     /// Of the host, its address and its tunnels.
     statuses: [watch::Receiver<Status>; 3],
+    engine_disk: watch::Receiver<Status>,
     loops: watch::Receiver<loops::Statuses>,
     reported: Reported<FitnessReport>,
     client: ManagerClient,
@@ -137,11 +140,13 @@ impl Periodic for Report {
     async fn round(&mut self) {
         let statuses = self.statuses.each_ref();
         let [host, address, tunnels] = statuses.map(|status| status.borrow().clone());
+        let storage = storage_fault(&host, &self.engine_disk.borrow());
         let internal = loops::fault(&self.loops.borrow(), tokio::time::Instant::now());
         let host = host.or_worse(internal.map_or(Status::Passing, Status::Failing));
         let Some(report) = conclusion(host.or_worse(address), tunnels) else {
             return;
         };
+        let report = FitnessReport { storage, ..report };
         let cause = report.fault.as_ref().map(|fault| fault.cause.clone());
         match &cause {
             _ if cause == self.logged => {}
@@ -182,11 +187,19 @@ impl Periodic for FallbackReport {
         };
         let report = FitnessReport {
             fault: Some(fault),
-            isolated_for: None,
+            ..FitnessReport::default()
         };
         if let Err(error) = self.client.report_fitness(&report).await {
             tracing::debug!(%error, "cannot report this node's fitness");
         }
+    }
+}
+
+fn storage_fault(host: &Status, engine_disk: &Status) -> Option<StorageFault> {
+    match (host, engine_disk) {
+        (Status::Failing(_), Status::Failing(_)) => Some(StorageFault::Disk),
+        (Status::Failing(_), Status::Passing | Status::Unknown) => Some(StorageFault::Engine),
+        (Status::Passing | Status::Unknown, _) => None,
     }
 }
 
@@ -196,6 +209,7 @@ fn conclusion(host: Status, tunnels: Status) -> Option<FitnessReport> {
     (is_certain && host != Status::Unknown).then(|| FitnessReport {
         fault: host.fault(),
         isolated_for: tunnels.fault().map(|fault| fault.age),
+        storage: None,
     })
 }
 

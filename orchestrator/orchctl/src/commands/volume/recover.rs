@@ -34,12 +34,18 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
     });
     let begun = Vec::from_iter(restoring);
     if plan.volumes.is_empty() && begun.is_empty() {
-        return explain_nothing_lost(node, &all);
+        return explain_nothing_lost(node, &all, &plan);
     }
     for volume in &plan.volumes {
         output::line(&describe(volume))?;
     }
     let mut failures = Vec::from_iter(plan.volumes.iter().filter_map(obstacle));
+    let is_restoring = |volume: &String| begun.iter().any(|(name, _)| volume == *name);
+    let undecided = plan
+        .undecided
+        .iter()
+        .filter(|(name, _)| !is_restoring(name));
+    failures.extend(undecided.map(|(_, reason)| reason.clone()));
     let mut recoverable = Vec::from_iter(plan.volumes.iter().filter(|own| obstacle(own).is_none()));
     // A restore goes to the node where the other volumes of its tasks are by then.
     recoverable.sort_by_key(|volume| volume.copy.is_none());
@@ -127,7 +133,8 @@ async fn fetch_plan(client: &Client, node: Option<&str>) -> Result<VolumeRecover
     }
 }
 
-fn explain_nothing_lost(node: Option<&str>, all: &[Volume]) -> Result<()> {
+fn explain_nothing_lost(node: Option<&str>, all: &[Volume], plan: &VolumeRecovery) -> Result<()> {
+    fail_with(plan.undecided.values().cloned().collect())?;
     let Some(node) = node else {
         return Ok(output::line("No volume is lost.")?);
     };
