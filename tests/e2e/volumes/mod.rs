@@ -3,6 +3,7 @@
 mod automatic;
 mod backups;
 mod captures;
+mod failed_nodes;
 pub mod moves;
 mod records;
 mod rehearsal;

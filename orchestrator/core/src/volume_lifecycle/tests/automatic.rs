@@ -1,5 +1,7 @@
 //! Leases and automatic recovery.
 
+mod faults;
+
 use std::collections::BTreeMap;
 
 use super::backups::{save, with_backups};
