@@ -115,6 +115,7 @@ impl Pass {
                 .for_each(|until| alarms.add(&wait.service, until));
         }
         orchestrate::reap(&mut tx, scope);
+        cluster_backup::note_new_volumes(&mut tx, state);
         if *scope == Scope::All {
             artifacts::replicate(&mut tx);
         }

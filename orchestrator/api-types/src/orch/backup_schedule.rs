@@ -51,6 +51,51 @@ pub struct SwarmSnapshot {
     pub missing: Vec<String>,
 }
 
+/// An element of `GET /orch/swarm/backup-schedule/snapshots`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ListedSwarmSnapshot {
+    /// restic's ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// When the state was read.
+    pub taken_at: String,
+    /// The ID of its writer; empty if that is unknown.
+    pub writer: String,
+    /// The name of the manager that took it.
+    pub manager: String,
+    /// `schedule`, `command` or `new-volume`.
+    pub purpose: String,
+    /// Whether it has all images and files.
+    pub complete: bool,
+    /// Whose it is.
+    pub owner: SwarmSnapshotOwner,
+}
+
+/// Whose a snapshot is, as seen from the swarm that lists it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SwarmSnapshotOwner {
+    /// Its retention applies to it.
+    Own,
+    /// It is from an earlier schedule, or from before a restore.
+    Inherited,
+    /// It is from another copy of the swarm, which may be running.
+    OtherCopy,
+    /// It is from a swarm with another ID.
+    #[default]
+    #[serde(other)]
+    OtherSwarm,
+}
+
+/// The body of `POST /orch/swarm/backup-schedule/prune`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct PruneSwarmSnapshots {
+    /// Their whole IDs.
+    pub snapshots: Vec<String>,
+}
+
 /// `POST /orch/swarm/restore-snapshot`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -29,7 +29,8 @@ pub use access::{
 pub use address::{Address, AddressSpec};
 pub use artifact::{Artifact, ArtifactCopy, CopyState, NodeVolume, Pushed, StackVolumes};
 pub use backup_schedule::{
-    BackupSchedule, BackupScheduleSpec, Rehearsal, RestoredSwarm, StoppedService, SwarmSnapshot,
+    BackupSchedule, BackupScheduleSpec, ListedSwarmSnapshot, PruneSwarmSnapshots, Rehearsal,
+    RestoredSwarm, StoppedService, SwarmSnapshot, SwarmSnapshotOwner,
 };
 pub use cluster::{
     Backup, CheckResult, EncryptionSwitched, InForce, NodeVersion, PageLink, Replaced, Versions,

@@ -2,6 +2,7 @@
 //! `orch_core::cluster_backup` decides when one is taken, and which one is restored.
 
 mod blobs;
+pub mod catalog;
 pub mod restore;
 pub mod save;
 mod staging;

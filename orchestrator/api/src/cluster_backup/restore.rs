@@ -110,8 +110,19 @@ fn choose<'a>(all: &'a [Snapshot], wanted: Option<&str>) -> Result<&'a Snapshot>
     };
     let lines = rivals.iter().map(|rival| {
         let (id, time) = (&rival.id, rfc3339(rival.taken_at));
+        let writer = match (&rival.writer, &rival.predecessor) {
+            (Some(writer), Some(from)) => {
+                format!(
+                    "writer {:.12}, restored from {:.12}",
+                    writer.as_str(),
+                    from.as_str()
+                )
+            }
+            (Some(writer), None) => format!("writer {:.12}, the original", writer.as_str()),
+            (None, _) => format!("scheduled or restored at {:.19}Z", rfc3339(rival.series)),
+        };
         format!(
-            "\n  {id:.8}  {time:.19}Z  {}, by {}",
+            "\n  {id:.8}  {time:.19}Z  {}, by {} ({writer})",
             rival.cluster, rival.manager
         )
     });

@@ -20,7 +20,7 @@ use super::staging::Staging;
 use crate::context::Api;
 
 /// How long retention waits for the backup of another cluster. The next backup tries again.
-const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause before an outcome is written again.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -95,7 +95,7 @@ async fn carry_out(api: &Api, manager: &Control, job: &Job) {
     }
 }
 
-fn describe(error: &anyhow::Error, repository: &Repository) -> String {
+pub(super) fn describe(error: &anyhow::Error, repository: &Repository) -> String {
     separation::without_settings(&format!("{error:#}"), repository)
 }
 
@@ -114,9 +114,14 @@ async fn save(
         staged: staging.blobs(),
     };
     let missing = cluster_backup::missing(&state, &collector.collect(&state).await?);
+    let writer = state.cluster().context("there is no swarm")?.writer();
     let mut snapshot = Snapshot {
         id: String::new(),
-        cluster: host(&state.cluster().context("there is no swarm")?.id),
+        cluster: host(&writer.cluster),
+        writer: Some(writer.id().clone()),
+        predecessor: writer.line().nth_back(1).cloned(),
+        sequence: Some(state.version()),
+        purpose: job.purpose,
         series: job.series,
         taken_at,
         manager: orchd_node::host::name(),
@@ -134,11 +139,18 @@ async fn save(
     snapshot.id = saving.await?;
     drop(staging);
     let retention = apply_retention(&restic, job, &snapshot).await;
+    let mut retention_error = retention.err().map(|error| describe(&error, repository));
+    // Without rules, the repository may well be append-only.
+    if job.settings.keep.is_empty()
+        && let Some(error) = retention_error.take()
+    {
+        tracing::info!(error, "the swarm's earlier backups for new volumes remain");
+    }
     Ok(SavedCluster {
         snapshot: snapshot.id,
         taken_at,
         missing,
-        retention_error: retention.err().map(|error| describe(&error, repository)),
+        retention_error,
     })
 }
 

@@ -21,6 +21,7 @@ use orchd_cluster::rpc::control::Control;
 use tokio::time::timeout;
 
 use crate::access::caller::Caller;
+use crate::cluster_backup::catalog::Catalog;
 use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
@@ -38,6 +39,20 @@ pub fn routes() -> Router<Api> {
             get(inspect).post(set).delete(remove),
         )
         .route("/orch/swarm/backup-schedule/run", post(run))
+        .route("/orch/swarm/backup-schedule/snapshots", get(snapshots))
+        .route("/orch/swarm/backup-schedule/prune", post(prune))
+}
+
+async fn snapshots(
+    State(api): State<Api>,
+) -> Result<Json<Vec<orch::ListedSwarmSnapshot>>, ApiError> {
+    Ok(Json(Catalog::read(&api).await?.render()))
+}
+
+async fn prune(State(api): State<Api>, JsonBody(body): JsonBody) -> Result<(), ApiError> {
+    let request: orch::PruneSwarmSnapshots = serde_json::from_value(body)
+        .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?;
+    Catalog::read(&api).await?.remove(&request.snapshots).await
 }
 
 async fn inspect(State(api): State<Api>) -> Result<Json<orch::BackupSchedule>, ApiError> {

@@ -3,10 +3,13 @@
 //! The state names the attempt that the leader has to make, so a new leader repeats an unfinished
 //! one, and no other manager writes to the repository.
 
+mod new_volumes;
 pub mod separation;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use new_volumes::note_new_volumes;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use std::time::Duration;
 use crate::artifacts;
 use crate::ids::BackupId;
 use crate::objects::artifact::Digest;
-use crate::objects::backup_schedule::{Attempt, BackupSettings, Outcome, SavedCluster};
+use crate::objects::backup_schedule::{Attempt, BackupSettings, Outcome, Purpose, SavedCluster};
 use crate::objects::timetable::Timetable;
 use crate::objects::{BackupSchedule, Repository};
 use crate::store::{State, Tx};
@@ -34,6 +37,8 @@ pub struct Job {
     pub settings: BackupSettings,
     /// See [`BackupSchedule::series`].
     pub series: Timestamp,
+    /// Why it is taken.
+    pub purpose: Purpose,
     /// Whether the cluster has never saved to this repository. Only then may it be created.
     pub is_new_repository: bool,
 }
@@ -56,6 +61,7 @@ pub fn job(state: &State) -> Option<Job> {
         id: attempt.id.clone(),
         settings: settings.clone(),
         series: record.series,
+        purpose: attempt.purpose,
         is_new_repository: record.settings.as_ref().and_then(place) != place(settings),
     })
 }
@@ -100,10 +106,14 @@ pub(crate) fn follow_schedule(tx: &mut Tx<'_>) -> Option<Timestamp> {
     // The planned time also moves forward if it is from before the clock was set back.
     record.next_at = record.next_at.into_iter().chain(next).min();
     if record.attempt.is_none() && record.next_at.is_some_and(|at| at <= now) {
-        record.attempt = Some(attempt(tx, None));
+        begin(&mut record, attempt(tx, Purpose::Schedule));
         record.next_at = next;
     }
-    let wake_at = record.next_at.filter(|at| *at > now);
+    if new_volumes::advance(tx, &mut record) {
+        begin(&mut record, attempt(tx, Purpose::NewVolume));
+    }
+    let times = [record.next_at, record.extra.map(|extra| extra.due_at)];
+    let wake_at = times.into_iter().flatten().filter(|at| *at > now).min();
     if record != old {
         tx.put(record);
     }
@@ -111,12 +121,29 @@ pub(crate) fn follow_schedule(tx: &mut Tx<'_>) -> Option<Timestamp> {
 }
 
 /// An attempt that begins now.
-pub(crate) fn attempt(tx: &mut Tx<'_>, new_settings: Option<BackupSettings>) -> Attempt {
+pub(crate) fn attempt(tx: &mut Tx<'_>, purpose: Purpose) -> Attempt {
     Attempt {
         id: BackupId::from_random(tx.random()),
         began_at: tx.now(),
-        new_settings,
+        new_settings: None,
+        purpose,
     }
+}
+
+/// Replaces the attempt in progress. New settings may fail, so what was due stays due with them.
+pub(crate) fn begin(record: &mut BackupSchedule, attempt: Attempt) {
+    let canceled = record.attempt.take();
+    match canceled.filter(|canceled| canceled.new_settings.is_none()) {
+        Some(canceled) if canceled.purpose == Purpose::NewVolume => {
+            new_volumes::plan(record, canceled.began_at);
+        }
+        Some(canceled) => record.next_at = Some(canceled.began_at),
+        None => {}
+    }
+    if attempt.new_settings.is_none() {
+        record.extra = None;
+    }
+    record.attempt = Some(attempt);
 }
 
 /// Records the end of an attempt, unless another one has replaced it.
@@ -132,7 +159,18 @@ pub fn finish(tx: &mut Tx<'_>, id: &BackupId, result: Result<SavedCluster, Strin
         error: result.as_ref().err().cloned(),
     });
     match (result, attempt.new_settings) {
+        // The scheduled time stays.
+        (Ok(saved), _) if attempt.purpose == Purpose::NewVolume => {
+            (record.last, record.error) = (Some(saved), None);
+        }
+        (Err(error), _) if attempt.purpose == Purpose::NewVolume => {
+            new_volumes::plan(&mut record, tx.now() + RETRY_DELAY);
+            record.error = Some(error);
+        }
         (Ok(saved), new_settings) => {
+            if new_settings.is_some() {
+                new_volumes::lift_limit(&mut record, tx.now());
+            }
             let taken_at = saved.taken_at;
             (record.last, record.error) = (Some(saved), None);
             record.settings = new_settings.or(record.settings);
@@ -157,6 +195,7 @@ pub(crate) fn begin_series(tx: &mut Tx<'_>) {
             series: tx.now(),
             next_at: next_time(tx, &record, tx.now()),
             attempt: None,
+            extra: None,
             ..record
         });
     }

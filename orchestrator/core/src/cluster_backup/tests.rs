@@ -1,5 +1,8 @@
 //! Tests of when the cluster is backed up, who learns the settings, and which snapshot is restored.
 
+mod new_volumes;
+mod writers;
+
 use super::snapshots::{NoChoice, Snapshot, choose, expired, last_complete};
 use super::*;
 use crate::consensus::Group;
@@ -288,6 +291,10 @@ fn snapshot(cluster: &str, series: u64, taken_at: u64) -> Snapshot {
         taken_at: Timestamp::from_nanos(taken_at),
         manager: String::new(),
         is_complete: taken_at < 3,
+        writer: None,
+        predecessor: None,
+        sequence: None,
+        purpose: Purpose::Schedule,
     }
 }
 
@@ -300,14 +307,24 @@ fn newest_snapshot_is_chosen_only_if_no_other_cluster_can_be_meant() {
         ("unknown ID", vec![], Some("b"), "none"),
         ("short ID", vec![], Some("a"), "a3 or a1"),
         ("two clusters", vec![snapshot("b", 0, 2)], None, "a3 or b2"),
-        ("restored later", vec![snapshot("a", 4, 5)], None, "a5"),
+        (
+            "restored later",
+            vec![snapshot("a", 4, 5)],
+            None,
+            "a3 or a5",
+        ),
         (
             "rehearsal runs",
             vec![snapshot("a", 2, 4)],
             None,
             "a3 or a4",
         ),
-        ("rehearsal has ended", vec![snapshot("a", 1, 2)], None, "a3"),
+        (
+            "rehearsal has ended",
+            vec![snapshot("a", 1, 2)],
+            None,
+            "a3 or a2",
+        ),
     ] {
         let all = [original.to_vec(), more].concat();
         let chosen = match choose(&all, wanted) {

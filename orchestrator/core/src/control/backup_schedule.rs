@@ -10,7 +10,7 @@ use crate::artifacts;
 use crate::cluster_backup::{self, separation};
 use crate::ids::{BackupId, NodeId};
 use crate::objects::artifact::Digest;
-use crate::objects::backup_schedule::{BackupSettings, SavedCluster};
+use crate::objects::backup_schedule::{Attempt, BackupSettings, Purpose, SavedCluster};
 use crate::objects::timetable::Timetable;
 use crate::objects::{BackupSchedule, Meta, Repository};
 use crate::store::{ObjectKey, Tx};
@@ -62,14 +62,12 @@ pub(super) fn run(
             return Ok(None);
         }
     };
-    let attempt = cluster_backup::attempt(tx, new_settings);
+    let attempt = Attempt {
+        new_settings,
+        ..cluster_backup::attempt(tx, Purpose::Command)
+    };
     let id = attempt.id.clone();
-    // If new settings fail, the scheduled backup that they have canceled is still due.
-    if let Some(canceled) = record.attempt.replace(attempt)
-        && canceled.new_settings.is_none()
-    {
-        record.next_at = Some(canceled.began_at);
-    }
+    cluster_backup::begin(&mut record, attempt);
     tx.put(record);
     Ok(Some(id))
 }
@@ -102,6 +100,8 @@ fn new_record(tx: &Tx<'_>) -> Result<BackupSchedule, ControlError> {
         outcome: None,
         last: None,
         error: None,
+        extra: None,
+        last_extra_at: None,
     })
 }
 

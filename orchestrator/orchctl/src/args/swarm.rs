@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
+use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::system::FormatOnly;
 use crate::flags::{ExternalCa, GoDuration};
@@ -223,6 +224,24 @@ pub enum BackupScheduleCommand {
     Show(FormatOnly),
     /// Take a backup now
     Run,
+    /// List the snapshots in the repository
+    Snapshots {
+        /// Format output using 'table', 'table TEMPLATE', 'json' or a Go TEMPLATE
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Only display IDs
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Remove the inherited snapshots, to which retention does not apply
+    PruneSnapshots {
+        /// Remove those of this writer instead, even if it is another copy of the swarm
+        #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+        writer: Option<String>,
+        /// Do not prompt for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Remove the schedule; the snapshots stay in the repository
     #[command(alias = "remove")]
     Rm,

@@ -24,8 +24,8 @@ pub use access::{AUDIT, TOKENS, audit_row, remote_api, token_rows};
 pub use address::{ADDRESSES, address_rows};
 pub use artifact::{IMAGES, image_rows};
 pub use backup_schedule::{
-    AFTER_RESTORE, STILL_LOCKED, backup_schedule, keep_repository_file, missing_artifacts,
-    short_snapshot, swarm_snapshot,
+    AFTER_RESTORE, STILL_LOCKED, SWARM_SNAPSHOTS, backup_schedule, keep_repository_file,
+    missing_artifacts, short_snapshot, swarm_snapshot, swarm_snapshot_rows,
 };
 pub use ban::{ban_listing, ban_rows};
 pub use context::{CONTEXTS, context_rows};

@@ -156,6 +156,8 @@ pub(super) const ROUTES: &[Route] = &[
     read("GET /orch/swarm/backup-schedule", Admin, "backup-schedule.inspect"),
     change("POST /orch/swarm/backup-schedule", Admin, "backup-schedule.set"),
     change("POST /orch/swarm/backup-schedule/run", Admin, "backup-schedule.run"),
+    read("GET /orch/swarm/backup-schedule/snapshots", Admin, "backup-schedule.inspect"),
+    change("POST /orch/swarm/backup-schedule/prune", Admin, "backup-schedule.prune"),
     change("DELETE /orch/swarm/backup-schedule", Admin, "backup-schedule.remove"),
     read("GET /orch/receivers", Admin, "notify.list"),
     change("POST /orch/receivers", Admin, "notify.add"),

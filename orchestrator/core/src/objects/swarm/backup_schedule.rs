@@ -31,6 +31,44 @@ pub struct BackupSchedule {
     pub last: Option<SavedCluster>,
     /// Why the last attempt with these settings has failed.
     pub error: Option<String>,
+    /// Set while a volume is newer than the last backup. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extra: Option<ExtraBackup>,
+    /// When the last backup for new volumes began. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_extra_at: Option<Timestamp>,
+}
+
+/// A backup for new volumes that has yet to begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtraBackup {
+    /// When it begins, unless a deployment is in progress.
+    pub due_at: Timestamp,
+    /// How often it has waited for one.
+    pub delays: u32,
+}
+
+/// Why a backup is taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// Its time has come.
+    #[default]
+    Schedule,
+    /// A user has asked for it.
+    Command,
+    /// The cluster tracks a volume that the last backup does not know.
+    NewVolume,
+}
+
+impl Purpose {
+    /// Its name in tags and for users.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Schedule => "schedule",
+            Self::Command => "command",
+            Self::NewVolume => "new-volume",
+        }
+    }
 }
 
 /// What an admin sets.
@@ -53,6 +91,9 @@ pub struct Attempt {
     pub began_at: Timestamp,
     /// The settings that it tries. They take effect if it succeeds.
     pub new_settings: Option<BackupSettings>,
+    /// Why it is taken.
+    #[serde(default)]
+    pub purpose: Purpose,
 }
 
 /// The end of an [`Attempt`].

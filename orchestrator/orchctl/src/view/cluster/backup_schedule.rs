@@ -4,8 +4,12 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use orch_api_types::orch::{BackupSchedule, SwarmSnapshot};
+use orch_api_types::orch::{
+    BackupSchedule, ListedSwarmSnapshot, SwarmSnapshot, SwarmSnapshotOwner,
+};
+use orch_api_types::text::printable;
 
+use crate::format::{Column, Listing, Row};
 use crate::view::schedule::local_time;
 use crate::view::volume::ago;
 
@@ -15,6 +19,47 @@ pub const AFTER_RESTORE: &str =
 /// For a restored swarm with autolock.
 pub const STILL_LOCKED: &str = "This swarm has autolock: after a restart, this manager needs the \
      key that \"orchctl swarm unlock-key\" shows.\n";
+
+/// The columns of `swarm backup-schedule snapshots`.
+pub const SWARM_SNAPSHOTS: Listing = Listing {
+    columns: &[
+        Column::new("ID", "ID"),
+        Column::new("Time", "TIME"),
+        Column::new("Writer", "WRITER"),
+        Column::new("Manager", "MANAGER"),
+        Column::new("Purpose", "PURPOSE"),
+        Column::new("Status", "STATUS"),
+    ],
+    table: "{{.ID}}\t{{.Time}}\t{{.Writer}}\t{{.Manager}}\t{{.Purpose}}\t{{.Status}}",
+    quiet: "{{.ID}}",
+    raw: "id: {{.ID}}\nwriter: {{.Writer}}\n",
+};
+
+/// One row for each snapshot.
+pub fn swarm_snapshot_rows(snapshots: &[ListedSwarmSnapshot]) -> Vec<Row> {
+    let row = |snapshot: &ListedSwarmSnapshot| {
+        let owner = match snapshot.owner {
+            SwarmSnapshotOwner::Own => "own",
+            SwarmSnapshotOwner::Inherited => "inherited",
+            SwarmSnapshotOwner::OtherCopy => "other copy",
+            SwarmSnapshotOwner::OtherSwarm => "other swarm",
+        };
+        let flaw = if snapshot.complete {
+            ""
+        } else {
+            ", incomplete"
+        };
+        vec![
+            format!("{:.8}", snapshot.id),
+            format!("{:.19}Z", snapshot.taken_at),
+            format!("{:.12}", snapshot.writer),
+            printable(&snapshot.manager),
+            snapshot.purpose.clone(),
+            format!("{owner}{flaw}"),
+        ]
+    };
+    snapshots.iter().map(row).collect()
+}
 
 /// A snapshot's ID as restic shows it.
 pub fn short_snapshot(snapshot: &SwarmSnapshot) -> &str {
