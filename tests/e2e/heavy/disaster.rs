@@ -164,7 +164,8 @@ impl Disaster<'_> {
         )?;
         follower.run(&format!("{SCHEDULE} run; {SCHEDULE} run"))?;
         follower.says(&format!("{SCHEDULE} show"), &["ok", "@daily", "last=2"])?;
-        leader.says(&format!("{} snapshots", self.restic()), &["2 snapshots"])
+        // Recent backups by command are spared.
+        leader.says(&format!("{} snapshots", self.restic()), &["3 snapshots"])
     }
 
     fn repository_is_its_own(&self) -> Result<()> {
@@ -314,9 +315,9 @@ impl Disaster<'_> {
         });
         self.stage
             .holds("the new worker has spare copies", copied)?;
-        // Retention spares the two snapshots of the lost cluster.
+        // Retention spares the snapshots of the lost cluster.
         manager.run(&format!("{SCHEDULE} run"))?;
-        manager.says(&format!("{} snapshots", self.restic()), &["3 snapshots"])?;
+        manager.says(&format!("{SCHEDULE} snapshots"), &["inherited", "own"])?;
         manager.manager.kill(Daemon::Orchd)?;
         lab::start(manager.manager, Daemon::Orchd)?;
         manager.will_say(

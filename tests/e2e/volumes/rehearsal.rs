@@ -7,6 +7,8 @@ use orch_lab::lab::{self, Daemon, Options};
 use super::Operator;
 use crate::harness::in_lab_with_faults;
 
+const SCHEDULE: &str = "orchctl swarm backup-schedule";
+
 #[test]
 fn rehearsal_brings_data_back_and_leaves_its_original_alone() -> Result<()> {
     let options = Options {
@@ -36,11 +38,37 @@ fn rehearsal_brings_data_back_and_leaves_its_original_alone() -> Result<()> {
         is_isolated(&original, &copy)?;
         copy.run("orchctl service start -q db agent nightly")?;
         copy.says("orchctl exec db cat /data/rows", &["saved"])?;
-        original.says("orchctl service ps db", &["Running"])
+        original.says("orchctl service ps db", &["Running"])?;
+        copy.run("orchctl swarm leave --force")?;
+        original.run("orchctl swarm leave --force")?;
+        second_writer_needs_a_choice(&copy, &original, &from_repository)
     })
 }
 
+/// A restore without the flag backs up to the same repository.
+fn second_writer_needs_a_choice(
+    copy: &Operator<'_>,
+    empty: &Operator<'_>,
+    restore: &str,
+) -> Result<()> {
+    let prune = format!("{SCHEDULE} prune-snapshots -y");
+    copy.run(restore)?;
+    copy.says(&format!("! {prune}"), &["no complete snapshot of its own"])?;
+    copy.run(&format!("{SCHEDULE} run"))?;
+    empty.says(
+        &format!("! {restore}"),
+        &["--snapshot", "the original", "restored from"],
+    )?;
+    copy.says(&prune, &["inherited", "Removed snapshots: 2"])?;
+    copy.says(&format!("{SCHEDULE} snapshots"), &["own"])
+}
+
 fn deploy(original: &Operator<'_>, offsite: &str) -> Result<()> {
+    original.run(&format!(
+        "cd {offsite}; printf 'RESTIC_REPOSITORY={offsite}/swarm\\nRESTIC_PASSWORD=own' >swarm.env
+         {SCHEDULE} set --repository-file swarm.env --schedule @yearly
+         orchctl notify add pager http://127.0.0.1:9/pager"
+    ))?;
     original.add_repository(&format!("{offsite}/volumes"), "")?;
     original.run(
         "orchctl service create -q --name db --init --mount src=db,dst=/data \
@@ -52,11 +80,9 @@ fn deploy(original: &Operator<'_>, offsite: &str) -> Result<()> {
     )?;
     inside(original.owner("db")?, "db", "echo saved >rows")?;
     original.run("orchctl volume backup db")?;
+    original.will_say(&format!("{SCHEDULE} snapshots"), &["new-volume"])?;
     original.run(&format!(
-        "cd {offsite}; printf 'RESTIC_REPOSITORY={offsite}/swarm\\nRESTIC_PASSWORD=own' >swarm.env
-         orchctl swarm backup-schedule set --repository-file swarm.env --schedule @yearly
-         orchctl notify add pager http://127.0.0.1:9/pager
-         orchctl swarm backup --quiet file >key"
+        "cd {offsite}; orchctl swarm backup --quiet file >key"
     ))?;
     Ok(())
 }
@@ -69,5 +95,5 @@ fn is_isolated(original: &Operator<'_>, copy: &Operator<'_>) -> Result<()> {
     ensure!(known.contains("is a rehearsal") && known.contains("Nodes: 1"));
     ensure!(!known.contains(&original.manager.address()) && !known.contains("pager"));
     copy.run("test -z \"$(orchctl node ps -q --filter desired-state=running)\"")?;
-    copy.says("! orchctl swarm backup-schedule run", &["is a rehearsal"])
+    copy.says(&format!("! {SCHEDULE} run"), &["is a rehearsal"])
 }
