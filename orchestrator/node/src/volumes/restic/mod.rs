@@ -325,10 +325,17 @@ impl Restic {
         while let Some(lock) = exit.lock() {
             self.progress.awaited_lock.send_replace(Some(lock));
             // It removes only stale locks: old ones, and those of this host's dead processes.
-            self.attempt(&Run::new(&["unlock"], Timeouts::QUERY))
-                .await?;
+            let unlock = Run::new(&["unlock"], Timeouts::QUERY);
+            let unlocked = self.attempt(&unlock).await?;
             exit = self.attempt(run).await?;
-            if exit.lock().is_none() || Instant::now() >= deadline {
+            let Some(lock) = exit.lock() else {
+                break;
+            };
+            if Instant::now() >= deadline {
+                // Not earlier, because it also fails if another node removes the same lock.
+                unlocked
+                    .check()
+                    .with_context(|| format!("{lock}, and stale locks cannot be removed"))?;
                 break;
             }
             sleep(LOCK_RETRY_DELAY).await;

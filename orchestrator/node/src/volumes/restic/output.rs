@@ -44,15 +44,15 @@ const NOT_FOUND: [&str; 11] = [
     "ContainerNotFound",
 ];
 /// How restic begins a line about something that it skips.
-const SKIPPED: [&str; 2] = ["ignoring error for ", "unable to remove <"];
+const SKIPPED: [&str; 2] = ["ignoring error for ", "unable to remove "];
 /// What restic says of a key that does not belong to `config`.
 const STRAY_KEY: [&str; 3] = [
     "repository already contains keys",
     "config cannot be loaded: ciphertext verification failed",
     "is damaged: ciphertext verification failed",
 ];
-const STRAY_KEY_ADVICE: &str = ". If the repository has no files in \"snapshots\" and \"data\", its \
-                                creation was interrupted: delete \"keys\" and \"config\" there";
+const STRAY_KEY_ADVICE: &str = ". If the repository has no files in \"snapshots\" and \"data\", \
+    its creation was interrupted: delete \"keys\" and \"config\" there";
 
 /// A line that `--json` causes.
 #[derive(Debug, Default, Deserialize)]
@@ -145,9 +145,12 @@ impl Errors {
 
     /// restic's own words for what went wrong, as one line.
     pub(super) fn cause(&self) -> String {
-        let lines = self.messages.lines();
-        let lines = Vec::from_iter(lines.filter(|line| FailedRequest::parse(line).is_none()));
-        let mut parts = match lines.iter().find(|line| line.contains("Fatal:")) {
+        // A stack trace may follow the error.
+        let is_message = |line: &&str| !line.starts_with("github.com/");
+        let lines = self.messages.lines().take_while(is_message);
+        let mut lines = Vec::from_iter(lines.filter(|line| FailedRequest::parse(line).is_none()));
+        lines.dedup();
+        let mut parts = match self.messages.lines().find(|line| line.contains("Fatal:")) {
             Some(fatal) => vec![
                 sandbox::summary(fatal),
                 self.skipped.clone().unwrap_or_default(),
