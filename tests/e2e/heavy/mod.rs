@@ -8,6 +8,7 @@ mod old_rsync;
 mod patroni;
 mod policy;
 mod repository;
+mod restic;
 mod s3;
 mod sentinel;
 mod transfer;
