@@ -15,9 +15,10 @@ impl Restic {
     pub async fn verify(&self, id: &str) -> Result<u64> {
         // `dump` ends its archive at a directory that it cannot read, and exits with 0.
         let listed = self.count(&["ls", "--json", id], Format::Nodes).await?;
-        // `ls` of 0.18.0 crashes at such a directory, and `stats` names the cause.
+        // `ls` of 0.18.0 crashes at such a directory, and this mode of `stats` names the cause.
         if listed.errors.mentions("panic:") {
-            self.count(&["stats", id], Format::Text).await?.check()?;
+            let arguments = ["stats", "--mode", "raw-data", id];
+            self.count(&arguments, Format::Text).await?.check()?;
         }
         listed.check()?;
         let wanted = listed.contents;
