@@ -61,7 +61,7 @@ fn engine_dies(operator: &Operator<'_>, host: Host) -> Result<()> {
         host.cmd("touch")?.arg(format!("{directory}/quit")).ok()?;
     }
     eventually_says(operator, "orchctl exec auto cat /data/rows", &["saved"])?;
-    operator.says("orchctl why", &["service manual", "n3 is unfit"])?;
+    operator.says("orchctl why", &["manual is down", "n3 is unfit"])?;
     operator.says("orchctl volume recover n3 -y", &["restored on n2"])?;
     operator.says("orchctl exec manual cat /data/rows", &["saved"])
 }
