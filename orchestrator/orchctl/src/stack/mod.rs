@@ -20,6 +20,7 @@ mod complete;
 mod container;
 mod declared;
 mod deploy;
+mod extension;
 mod mounts;
 mod security;
 mod service;
@@ -35,6 +36,7 @@ use orch_compose::{Diagnostic, Document, Fields, Node};
 
 pub use complete::complete;
 pub use declared::{Network, StoredFile};
+pub use extension::ignored_extensions;
 pub use service::{Condition, Service};
 
 /// Label of everything that belongs to a stack.

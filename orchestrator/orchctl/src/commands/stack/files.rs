@@ -83,7 +83,11 @@ pub fn load(files: &ComposeFiles, variables: &Variables, interpolate: bool) -> R
         interpolate,
     };
     let document = orch_compose::load(&sources, options)?;
-    for warning in &document.warnings {
+    let files = sources
+        .iter()
+        .filter_map(|source| orch_compose::parse(*source).ok());
+    let ignored = Vec::from_iter(files.flat_map(|file| crate::stack::ignored_extensions(&file)));
+    for warning in document.warnings.iter().chain(&ignored) {
         output::diagnostic(&warning.to_string());
     }
     for (name, place) in &document.unset {
