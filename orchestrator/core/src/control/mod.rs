@@ -6,6 +6,7 @@
 
 mod access;
 mod add_on;
+mod adoption;
 mod artifact;
 mod attachment;
 mod backup_schedule;
@@ -82,6 +83,6 @@ pub(crate) use sleep::begin_phase;
 pub use task::report_tasks;
 pub use token::{Expiry, TokenCommand, TokenUpdate, find_token, is_use_due};
 pub use volume::{accept_volumes, revert_volumes};
-pub use volume_lifecycle::VolumeCommand;
+pub use volume_lifecycle::{VolumeCommand, check_volume_removal};
 
 pub use crate::refusal::{ControlError, MissingRight};

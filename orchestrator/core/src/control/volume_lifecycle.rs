@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::ControlError;
+use super::adoption::{companions, copy_to_adopt, is_adopted, replaced_by_restore};
 use crate::ids::{CopyId, NodeId};
 use crate::objects::lineage::Origin;
 use crate::objects::operation::Request;
@@ -139,32 +140,6 @@ fn find_idle(state: &State, name: &str) -> Result<Volume, ControlError> {
     }
 }
 
-/// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
-fn copy_to_adopt(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> Option<(CopyId, u64)> {
-    let current = volume
-        .current
-        .iter()
-        .filter(|own| own.place.node == node.id);
-    let current = current.map(|own| (&own.id, volume.lineage().map_or(0, |at| at.generation)));
-    let old = volume.old_copies.iter().rev();
-    let old = old.filter(|old| old.place.node == node.id && old.fate != Fate::Deleted);
-    let mut listed = old.map(|old| (&old.id, old.generation)).chain(current);
-    let on_disk = node.disk_volume(&volume.name);
-    let in_place = on_disk
-        .and_then(|disk| disk.in_place())
-        .map(|copy| &copy.id);
-    let is_owner = volume.owner() == Some(&node.id);
-    let (id, generation) = match chosen.or(in_place) {
-        Some(wanted) => listed.find(|(id, _)| *id == wanted)?,
-        None if is_owner || on_disk.is_some_and(|disk| disk.has_unmarked_data) => return None,
-        None => listed.next()?,
-    };
-    let reported = on_disk.and_then(|disk| disk.copy(id));
-    let is_gone = is_owner && node.reports_copies() && reported.is_none();
-    let generation = generation.max(reported.map_or(0, |copy| copy.generation()));
-    (!is_gone).then(|| (id.clone(), generation))
-}
-
 fn adopt(
     tx: &mut Tx<'_>,
     name: &String,
@@ -173,18 +148,34 @@ fn adopt(
 ) -> Result<(), ControlError> {
     track_copies(tx, name);
     volume_lifecycle::abort_stuck(tx, name);
-    let (mut volume, node) = (find_idle(tx, name)?, super::node::get(tx, node)?);
+    let (volume, node) = (find_idle(tx, name)?, super::node::get(tx, node)?);
+    let copy = copy.or_else(|| replaced_by_restore(&volume, &node));
+    if is_adopted(&volume, &node, copy.as_ref()) {
+        return Ok(());
+    }
+    let companions = companions(tx, &volume, &node, copy.as_ref())?;
+    switch_copy(tx, name, &node, copy)?;
+    for (name, copy) in companions {
+        switch_copy(tx, &name, &node, Some(copy))?;
+    }
+    Ok(())
+}
+
+/// Makes a copy on a node the current one of a single volume.
+fn switch_copy(
+    tx: &mut Tx<'_>,
+    name: &String,
+    node: &Node,
+    copy: Option<CopyId>,
+) -> Result<(), ControlError> {
+    let mut volume = find_idle(tx, name)?;
     let is_owner = volume.owner() == Some(&node.id);
     let former = volume.current.as_ref().filter(|_| is_owner);
     let former = former.map(|current| current.id.clone());
-    let is_usable = is_owner && volume.is_present() && !volume.is_unverified;
-    if is_usable && (copy.is_none() || copy == former) {
-        return Ok(());
-    }
     let timeline = CopyId::from_random(tx.random());
-    let (id, generation, status) = match copy_to_adopt(&volume, &node, copy.as_ref()) {
+    let (id, generation, status) = match copy_to_adopt(&volume, node, copy.as_ref()) {
         Some((id, generation)) => (id, generation, CopyStatus::Recalled),
-        None if copy.is_none() && has_data(&node, name) => {
+        None if copy.is_none() && has_data(node, name) => {
             (timeline.clone(), 0, CopyStatus::Adopted)
         }
         None => {
@@ -201,7 +192,7 @@ fn adopt(
         return Err(ControlError::FailedPrecondition(reason));
     }
     let is_same_copy = former.as_ref() == Some(&id);
-    let mut next = CurrentCopy::new(id.clone(), VolumeCopy::on(&node), status);
+    let mut next = CurrentCopy::new(id.clone(), VolumeCopy::on(node), status);
     next = next.beginning(timeline, Origin::Existing, tx.now());
     next.lineage
         .iter_mut()
@@ -278,16 +269,25 @@ fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
     Ok(())
 }
 
-fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
-    let busy = tx
-        .volume(&name)
-        .and_then(|volume| volume_lifecycle::busy(tx, volume));
-    let users = volume_lifecycle::users_by_volume(tx, [name.as_str()]).remove(&name);
+/// Checks that the cluster has no use for a volume.
+///
+/// # Errors
+///
+/// When a service mounts it, or an operation is in progress.
+pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlError> {
+    let record = state.volume_by_name(name);
+    let busy = record.and_then(|volume| volume_lifecycle::busy(state, volume));
+    let users = volume_lifecycle::users_by_volume(state, [name]).remove(name);
     let users = users.map(|users| Vec::from_iter(users).join(", "));
     let in_use = users.map(|users| format!("volume {name} is in use by {users}"));
     if let Some(reason) = busy.or(in_use) {
         return Err(ControlError::FailedPrecondition(reason));
     }
+    Ok(())
+}
+
+fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
+    check_volume_removal(tx, &name)?;
     volume_binding::drop_claims(tx, &name);
     tx.remove(ObjectKey::Volume(name));
     Ok(())

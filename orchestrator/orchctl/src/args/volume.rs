@@ -77,7 +77,7 @@ pub enum VolumeCommand {
         /// The node with the copy
         #[arg(long, value_name = "NODE")]
         node: String,
-        /// The ID of an old copy on that node [default: the newest]
+        /// The ID of an old copy on that node [default: its last one, or the one before a restore]
         #[arg(long, value_name = "ID")]
         copy: Option<String>,
         /// The volume
