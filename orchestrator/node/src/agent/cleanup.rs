@@ -30,12 +30,14 @@ pub async fn cleanup(options: &Options, node: Option<&NodeId>) -> anyhow::Result
         Some(node) => remove_containers(&engine, &node).await,
         None => Ok(()),
     };
+    let holders = engine.remove_holders().await;
     let networks = remove_networks(&engine).await;
     let data_plane = DataPlane::sweep(&options.bpf_dir).await;
     let files = Files::below(&options.run_dir).remove();
     // Everything was tried before the first error is returned.
     data_plane.context("cannot remove the data plane")?;
     containers.context("cannot remove the containers of this node's tasks")?;
+    holders.context("cannot remove the container that holds sleeping stacks' volumes")?;
     networks.context("cannot remove the cluster's networks from the engine")?;
     files.context("cannot remove the secrets and configs of tasks")?;
     durable::remove(&folder).with_context(|| format!("cannot remove {}", folder.display()))

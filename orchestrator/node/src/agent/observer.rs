@@ -128,6 +128,8 @@ impl Watcher {
 
     /// Lists everything, then follows events and requests.
     async fn follow(&mut self, away: &mut bool) -> Result<(), Stop> {
+        // A task that is missing from the list counts as ended, and its successor starts.
+        self.engine.stop_forgotten(&self.node).await?;
         // The events begin before the list: some may be repeated, but none is missed.
         let mut events = self
             .engine

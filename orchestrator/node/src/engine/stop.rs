@@ -20,7 +20,7 @@ use super::{CALL_TIMEOUT, Engine, EngineError};
 
 /// Time between the stop signal and SIGKILL when the spec names none, on engines without an option
 /// for it (`default-stop-timeout`, since 29.7).
-const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+pub(super) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// The longest value of that option that counts here. The engine does not report the value.
 const LONGEST_DEFAULT: Duration = Duration::from_secs(3600);
 /// The minor version of the API since which a stop can name its signal.

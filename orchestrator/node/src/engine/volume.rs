@@ -14,6 +14,7 @@ use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};
 
 use super::container::labels;
 use super::error::found;
+use super::holder::is_holder;
 use super::values::unsorted;
 use super::{CALL_TIMEOUT, Engine, EngineError};
 
@@ -35,13 +36,15 @@ pub struct EngineVolume {
     pub has_options: bool,
 }
 
-/// A container whose process runs, and has a volume.
+/// A container that has a volume.
 #[derive(Debug, Clone)]
 pub struct VolumeUser {
     /// Its ID.
     pub id: String,
     /// Its name.
     pub name: String,
+    /// Whether it has a process, or is about to be restarted.
+    pub is_running: bool,
     /// Whether it is frozen.
     pub is_paused: bool,
     /// The node and the task whose container it is.
@@ -122,15 +125,26 @@ impl Engine {
         Ok(EngineVolume::of(&created.map_err(self.error())?))
     }
 
-    /// The running containers that mount a volume, whoever has started them.
+    /// The running containers that mount a volume, whoever has started them, except for the holder.
     pub async fn volume_users(&self, name: &str) -> Result<Vec<VolumeUser>, EngineError> {
+        let mut users = self.volume_containers(name).await?;
+        users.retain(|user| user.is_running);
+        Ok(users)
+    }
+
+    /// The same with those that do not run.
+    pub async fn volume_containers(&self, name: &str) -> Result<Vec<VolumeUser>, EngineError> {
+        use ContainerSummaryStateEnum::{PAUSED, RESTARTING, RUNNING};
         let filters = HashMap::from([("volume", vec![name])]);
-        let options = ListContainersOptionsBuilder::new().filters(&filters);
+        let options = ListContainersOptionsBuilder::new()
+            .all(true)
+            .filters(&filters);
         let docker = self.docker(CALL_TIMEOUT)?;
         let listed = docker.list_containers(Some(options.build())).await;
         let users = listed
             .map_err(self.error())?
             .into_iter()
+            .filter(|found| !found.labels.as_ref().is_some_and(is_holder))
             .filter_map(|found| {
                 let label = |key| found.labels.as_ref()?.get(key);
                 let node = label(labels::NODE_ID).and_then(|id| NodeId::parse(id).ok());
@@ -139,7 +153,8 @@ impl Engine {
                     task: node.zip(task),
                     name: found.names?.first()?.trim_start_matches('/').to_owned(),
                     id: found.id?,
-                    is_paused: found.state == Some(ContainerSummaryStateEnum::PAUSED),
+                    is_running: matches!(found.state, Some(RUNNING | PAUSED | RESTARTING)),
+                    is_paused: found.state == Some(PAUSED),
                 })
             });
         Ok(users.collect())
