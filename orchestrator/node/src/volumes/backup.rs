@@ -294,6 +294,7 @@ impl Worker {
         let Chosen { snapshot, note } = chosen.map_err(|error| anyhow!(error))?;
         let description = restic.dump(&snapshot.id, &format!("/{MARKER}")).await?;
         let labels = serde_json::from_str::<Description>(&description)?.labels;
+        let labels = orch_core::objects::ownership::labels_of_copy(labels, &choice.volume, name);
         let id = &self.operation.id;
         let source = StagingSource::Snapshot(snapshot.id.clone());
         let layout = self.volumes.make_room(name, &labels, id, source).await?;

@@ -63,7 +63,10 @@ pub fn is_anonymous_of(volume: &str, project: &str, service: &str) -> bool {
     let mut parts = rest.split('_');
     let digest = parts.next().and_then(|slug| slug.rsplit('-').next());
     digest.is_some_and(|digest| digest.len() == 8 && is_hexadecimal(digest))
-        && parts.all(is_hexadecimal)
+        && parts
+            .next_back()
+            .is_some_and(|slot| slot.parse::<u64>().is_ok())
+        && parts.all(|generation| generation.len() > 8 && is_hexadecimal(generation))
 }
 
 /// Whether, by their names alone, the volume `inner` may be that of a path inside that of `outer`.

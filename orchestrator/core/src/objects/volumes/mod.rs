@@ -3,5 +3,6 @@
 pub(super) mod claim;
 pub mod lease;
 pub mod operation;
+pub mod ownership;
 pub mod repository;
 pub mod volume;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use orch_api_types::orch::StackVolumes;
+use orch_api_types::orch::{NodeVolume, StackVolumes};
 
 use super::tool::Tool;
 use super::{Cluster, host, lifecycle, removed};
@@ -15,6 +15,7 @@ use crate::commands::{fail_with, image};
 use crate::model::Service;
 use crate::progress::sleep;
 use crate::project::{ANONYMOUS, Project, is_anonymous_of};
+use crate::stack::NAMESPACE;
 use crate::{input, output};
 
 pub async fn down(
@@ -33,6 +34,10 @@ pub async fn down(
     if let Some(project) = &project {
         if args.volumes {
             volumes = anonymous_volumes(cluster, &name, &args.services).await?;
+            if args.services.is_empty() {
+                let names = Vec::from_iter(project.services.keys().cloned());
+                volumes.extend(anonymous_volumes(cluster, &name, &names).await?);
+            }
             let declared = project
                 .volumes()
                 .filter(|(_, is_external)| !is_external && args.services.is_empty());
@@ -153,20 +158,44 @@ fn volumes_path(project: &str) -> String {
     format!("/orch/stacks/{}/volumes", segment(project))
 }
 
+/// The project's volumes, and those that were restored under a name with its prefix.
+async fn volumes_and_copies(cluster: &Cluster, project: &str) -> Result<StackVolumes> {
+    let call = cluster.client.get(&volumes_path(project));
+    Ok(call.query("copies", "1").json().await?)
+}
+
+/// Whether a volume is an anonymous one of these services, or if none is named, of any that the
+/// project has had. Its labels are not enough: copies under other names may have them too.
+fn is_anonymous(volume: &NodeVolume, project: &str, services: &[String]) -> bool {
+    let is_of = |service: &str| is_anonymous_of(&volume.name, project, service);
+    if !volume.labels.contains_key(ANONYMOUS) {
+        return false;
+    } else if !services.is_empty() {
+        return services.iter().any(|service| is_of(service));
+    }
+    let rest = volume.name.get(project.len() + 1..).unwrap_or_default();
+    volume
+        .labels
+        .get(NAMESPACE)
+        .is_some_and(|owner| owner == project)
+        && rest.match_indices('_').any(|(end, _)| is_of(&rest[..end]))
+}
+
 /// The volumes that a declared name stands for: itself, or one for each replica.
 async fn of_all_replicas(cluster: &Cluster, project: &str, name: &str) -> Result<Vec<String>> {
-    let Some((prefix, suffix)) = name.split_once("{{.Task.Slot}}") else {
+    if !name.contains("{{.Task.Slot}}") {
         return Ok(vec![name.to_owned()]);
-    };
-    let slot = |name: &str| {
-        name.strip_prefix(prefix)?
-            .strip_suffix(suffix)?
-            .parse::<u64>()
-            .ok()
-    };
-    let found: StackVolumes = cluster.client.get(&volumes_path(project)).json().await?;
+    }
+    let found = volumes_and_copies(cluster, project).await?;
     let names = found.volumes.into_iter().map(|volume| volume.name);
-    Ok(names.filter(|name| slot(name).is_some()).collect())
+    Ok(names.filter(|found| is_of_replica(found, name)).collect())
+}
+
+/// Whether a volume has the name that a template gives to some replica.
+pub fn is_of_replica(volume: &str, template: &str) -> bool {
+    let parts = template.split_once("{{.Task.Slot}}");
+    let slot = parts.and_then(|(prefix, suffix)| volume.strip_prefix(prefix)?.strip_suffix(suffix));
+    slot.is_some_and(|slot| slot.parse::<u64>().is_ok())
 }
 
 /// The anonymous volumes of these services; those of the whole project, if none is named.
@@ -175,17 +204,11 @@ async fn anonymous_volumes(
     project: &str,
     services: &[String],
 ) -> Result<BTreeSet<String>> {
-    let found: StackVolumes = cluster.client.get(&volumes_path(project)).json().await?;
-    let is_chosen = |name: &str| {
-        services.is_empty()
-            || services
-                .iter()
-                .any(|service| is_anonymous_of(name, project, service))
-    };
+    let found = volumes_and_copies(cluster, project).await?;
     let anonymous = found
         .volumes
         .into_iter()
-        .filter(|volume| volume.labels.contains_key(ANONYMOUS));
+        .filter(|volume| is_anonymous(volume, project, services));
     let deployed = cluster.services(project).await?.into_iter();
     let specs = deployed
         .map(|(name, service)| (name, service.spec))
@@ -195,7 +218,6 @@ async fn anonymous_volumes(
     adopted.retain(|_, owner| services.is_empty() || services.contains(owner));
     Ok(anonymous
         .map(|volume| volume.name)
-        .filter(|name| is_chosen(name))
         .chain(adopted.into_keys())
         .collect())
 }
@@ -251,4 +273,33 @@ pub async fn remove_volumes(
             .iter()
             .map(|error| format!("volumes may be left on {error}")),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_with_the_labels_of_an_anonymous_volume_is_none() {
+        let labels = [(ANONYMOUS, "file"), (NAMESPACE, "main")];
+        for (name, expected) in [
+            ("main_db_anon-127f700f_1", true),
+            ("main_old_db_anon-127f700f_19b7e2c41aa_12", true),
+            ("keepsafe", false),
+            ("main_keepsafe", false),
+            ("main_db_20260101", false),
+            ("main_db_anon-127f700f_1_bad", false),
+            ("main_db_anon-127f700f_1_20260101", false),
+            ("br_db_anon-127f700f_1", false),
+        ] {
+            let volume = NodeVolume {
+                name: name.to_owned(),
+                labels: labels
+                    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                    .into(),
+                ..NodeVolume::default()
+            };
+            assert_eq!(is_anonymous(&volume, "main", &[]), expected, "{name}");
+        }
+    }
 }

@@ -16,6 +16,7 @@ use crate::commands::stack::started::task::until_stopped;
 use crate::commands::stack::{KEPT, objects, remove_one};
 use crate::commands::{fail_with, image, warn};
 use crate::model::Service;
+use crate::project::PROJECT;
 use crate::stack::{NAMESPACE, full_name};
 use crate::{input, output, view};
 
@@ -71,13 +72,19 @@ async fn list(client: &Client, args: &StackPrune) -> Result<Vec<Candidate>> {
         let (mut volumes, mut images) = (BTreeSet::new(), BTreeSet::new());
         if args.volumes {
             let path = format!("/stacks/{}/volumes", segment(name));
-            let found: StackVolumes = client.get_orch(&path).query("prefixed", "1").json().await?;
+            let call = client.get_orch(&path).query("prefixed", "1");
+            let mut found: StackVolumes = call.query("copies", "1").json().await?;
             warn(&found.errors);
             // Without labels, a node has not responded. Its data would be left without a stack.
             if found.volumes.iter().any(|copy| copy.labels.is_empty()) {
                 output::line("  is kept until the nodes of its volumes respond")?;
                 continue;
             }
+            // A restored copy is the stack's only if that uses it.
+            found.volumes.retain(|copy| {
+                let owners = [NAMESPACE, PROJECT].map(|label| copy.labels.get(label));
+                owners.contains(&Some(name)) || services.mounts(&copy.name)
+            });
             volumes.extend(found.volumes.into_iter().map(|copy| copy.name));
             volumes.retain(|volume| services.owns_volume(volume));
         }
@@ -175,6 +182,12 @@ impl Services {
 
     fn is_own_name(&self, name: &str) -> bool {
         name.starts_with(&full_name(&self.stack, ""))
+    }
+
+    fn mounts(&self, name: &str) -> bool {
+        let specs = self.own.iter();
+        let mut mounts = specs.flat_map(|spec| &spec.task_template.container_spec.mounts);
+        mounts.any(|mount| mount.source == name || down::is_of_replica(name, &mount.source))
     }
 
     fn owns_volume(&self, name: &str) -> bool {
