@@ -4,6 +4,7 @@
 pub mod capture;
 pub mod deletion;
 pub mod failed_logs;
+pub mod holder;
 pub mod holdings;
 #[cfg(test)]
 mod tests;

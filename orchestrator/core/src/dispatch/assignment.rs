@@ -18,8 +18,8 @@ use crate::objects::node::Role;
 use crate::objects::options::primary::PrimaryCheck;
 use crate::objects::task::ContainerSpec;
 use crate::objects::{
-    ImageRef, Network, Operation, PullPolicy, RegistryCredentials, Service, StoredFile, Task,
-    Volume,
+    ImageRef, Level, Network, Operation, PullPolicy, RegistryCredentials, Service, StoredFile,
+    Task, Volume,
 };
 use crate::store::State;
 use crate::task_state::TaskState;
@@ -66,6 +66,10 @@ pub struct Assignment {
     /// The operations of which the node is the source or the worker.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<CopyId, Arc<Operation>>,
+    /// Whether the node may run a [volume holder](crate::agent::holder). Level 6, because an older
+    /// orchd would take that for a user's container after a downgrade.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_hold_volumes: bool,
     /// The routes and keys of the HTTP proxy, if the node has a task of it.
     #[serde(default, skip_serializing_if = "ProxyConfig::is_empty")]
     pub http: Arc<ProxyConfig>,
@@ -105,6 +109,7 @@ differences! {
         artifacts: BTreeMap<Digest, AssignedArtifact>,
         volumes: BTreeMap<String, Arc<Volume>>,
         operations: BTreeMap<CopyId, Arc<Operation>>,
+        may_hold_volumes: bool,
         http: Arc<ProxyConfig>,
         heartbeat_period: Duration,
         role: Role,
@@ -404,6 +409,7 @@ pub(super) fn assemble<'a>(
         artifacts: assigned_artifacts(state, node, &tasks),
         volumes,
         operations,
+        may_hold_volumes: state.level() >= Level::SIXTH,
         credentials: credentials.collect(),
         pull_policies: pull_policies.collect(),
         primary_checks: live()

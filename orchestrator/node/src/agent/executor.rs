@@ -85,6 +85,9 @@ impl Executor {
             (Action::Start, Some(task), Some(id)) => self.start(task, id, assignment).await,
             (Action::Stop, task, Some(id)) => {
                 let grace = task.and_then(|task| task.spec.container.stop_grace_period);
+                if let Some(task) = task {
+                    self.volumes.hold_before_sleep(task).await;
+                }
                 self.engine.stop_container(id, grace).await?;
                 if let Some(task) = task {
                     self.volumes.report_first_writes(task).await;

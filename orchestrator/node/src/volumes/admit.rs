@@ -14,7 +14,7 @@ use orch_core::objects::{SlotId, Task, Volume};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Layout, Volumes, on_disk};
-use crate::engine::{EngineError, EngineVolume, SpecError};
+use crate::engine::{EngineError, EngineVolume, SpecError, VolumeUser};
 
 const FORGOTTEN_TASK_POLL: Duration = Duration::from_millis(250);
 
@@ -26,6 +26,8 @@ pub(super) enum Readiness {
     NotCreated,
     /// The leader has yet to compare the record with the disks.
     Unverified,
+    /// Tasks that are being stopped still have the copy that it replaces.
+    Draining,
     Refused(String),
 }
 
@@ -94,9 +96,15 @@ impl Volumes {
         }
         for volume in &volumes {
             self.await_forgotten_tasks(task, &volume.name).await?;
+            if let Some(reason) = self.engine.forgotten_writer(&volume.name).await? {
+                return Err(refusal(volume, reason));
+            }
         }
         for volume in volumes {
-            match self.check(volume).await? {
+            match self.check_when_drained(task, volume).await? {
+                (Readiness::Draining, _) => {
+                    return Err(refusal(volume, "an earlier task uses it".to_owned()));
+                }
                 (Readiness::Ready, permit) => permits.push(permit),
                 (Readiness::Refused(reason), _) => return Err(refusal(volume, reason)),
                 (Readiness::Unverified, _) => {
@@ -107,7 +115,34 @@ impl Volumes {
                 }
             }
         }
+        self.holding.created.notify_one();
         Ok(permits)
+    }
+
+    async fn check_when_drained(
+        &self,
+        task: &Task,
+        volume: &Volume,
+    ) -> Result<(Readiness, OwnedSemaphorePermit), EngineError> {
+        loop {
+            let (readiness, permit) = self.check(volume).await?;
+            if readiness != Readiness::Draining || !is_wanted(task, &self.assignment()) {
+                return Ok((readiness, permit));
+            }
+            drop(permit);
+            tokio::time::sleep(FORGOTTEN_TASK_POLL).await;
+        }
+    }
+
+    /// Whether a container is that of a task of this node that has ended or has to.
+    pub(super) fn is_dismissed(&self, container: &VolumeUser) -> bool {
+        let assignment = self.assignment();
+        container.task.as_ref().is_some_and(|(node, id)| {
+            let mut known = assignment.tasks.iter().filter(|task| task.id == *id);
+            *node == self.node
+                && !assignment.unreadable.contains_key(id)
+                && known.all(|task| !task.is_wanted() || task.status.state.is_terminal())
+        })
     }
 
     /// A restored cluster does not know the tasks that were created since its backup. This node
@@ -190,10 +225,13 @@ impl Volumes {
             (Admission::Create, _) | (_, None) => return Ok((Readiness::NotCreated, permit)),
             (_, Some(layout)) => layout,
         };
-        if matches!(step, Admission::Clear | Admission::Install)
-            && let Some(reason) = self.obstacle_to_swap(found).await?
-        {
-            return Ok((Readiness::Refused(reason), permit));
+        if matches!(step, Admission::Clear | Admission::Install) {
+            let users = self.engine.volume_users(&volume.name).await?;
+            if users.iter().any(|user| self.is_dismissed(user)) {
+                return Ok((Readiness::Draining, permit));
+            } else if let Some(reason) = self.obstacle_to_swap(found).await? {
+                return Ok((Readiness::Refused(reason), permit));
+            }
         }
         let current = current.clone();
         let changing = tokio::task::spawn_blocking(move || {
@@ -220,6 +258,7 @@ impl Volumes {
         let in_use = users
             .first()
             .map(|user| format!("container {} uses it", user.name));
+        let in_use = in_use.or(self.engine.forgotten_writer(&volume.name).await?);
         Ok(in_use.or_else(|| volume.has_options.then(|| HAS_OPTIONS.to_owned())))
     }
 }

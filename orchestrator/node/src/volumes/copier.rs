@@ -433,6 +433,7 @@ impl Volumes {
             Some(found) => found,
             None => self.engine.create_volume(name, labels).await?,
         };
+        self.holding.created.notify_one();
         let (host, id) = (crate::host::name(), operation.clone());
         let layout = Layout::of(&found).filter(|_| !found.has_options);
         let layout = layout.with_context(|| format!("on {host}, {HAS_OPTIONS}"))?;

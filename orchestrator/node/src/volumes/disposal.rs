@@ -134,6 +134,7 @@ impl Volumes {
         if self.is_tracked(name) || !on_disk(move || Ok(layout.is_vacant())).await? {
             return Ok(true);
         }
+        let _released = self.let_go(&[name.to_owned()].into()).await?;
         // The engine refuses while a container of the task history has the volume.
         Ok(self.engine.remove_volume(name).await.is_ok())
     }

@@ -117,7 +117,10 @@ impl Volumes {
                 Readiness::Refused(why) if !is_final && current.fault.as_ref() != Some(&why) => {
                     Some(CopyEvent::Faulty(why))
                 }
-                Readiness::Refused(_) | Readiness::NotCreated | Readiness::Unverified => None,
+                Readiness::Refused(_)
+                | Readiness::NotCreated
+                | Readiness::Unverified
+                | Readiness::Draining => None,
             };
             events.extend(own.map(|own| (current.id.clone(), own)));
         }

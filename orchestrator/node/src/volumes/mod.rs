@@ -8,6 +8,8 @@
 //! | `admit` | checks a volume before a task uses it |
 //! | `keeper` | carries out the records, and reports where the disk differs |
 //! | `disposal` | deletes copies, on fresh evidence |
+//! | `holder` | keeps the engine from pruning the volumes of stacks that sleep |
+//! | `removal` | removes whole volumes for a user |
 //! | `worker` | runs this node's operations, and reports their progress |
 //! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |
 //! | `scan` | finds the files that may have changed since an earlier pass |
@@ -27,6 +29,7 @@ mod copier;
 mod digest;
 mod disposal;
 mod freeze;
+mod holder;
 mod hook;
 mod inventory;
 mod keeper;
@@ -38,6 +41,7 @@ mod protocol;
 #[cfg(test)]
 mod released;
 mod remap;
+mod removal;
 mod report;
 pub mod restic;
 mod retention;
@@ -102,6 +106,7 @@ pub struct Volumes {
     /// Has one permit.
     sweeping: Arc<Semaphore>,
     restore_sources: disposal::RestoreSources,
+    holding: Arc<holder::Holding>,
 }
 
 impl Volumes {
@@ -131,6 +136,7 @@ impl Volumes {
             reported_at: watch::Sender::new(Instant::now()),
             sweeping: Arc::new(Semaphore::new(1)),
             restore_sources: Arc::default(),
+            holding: Arc::default(),
         }
     }
 
@@ -149,6 +155,9 @@ impl Volumes {
         });
         loops.keep("old copies", self.clone(), async |volumes| {
             tokio::join!(volumes.sweep(), volumes.watch_captures());
+        });
+        loops.keep("volume holder", self.clone(), async |volumes| {
+            volumes.hold().await
         });
         loops.keep("volume sizes", self.clone(), async |volumes| {
             volumes.measure().await

@@ -261,6 +261,9 @@ impl Volumes {
         let replicas = assignment.tasks.iter();
         let replicas = replicas.filter(|task| task.slot().is_some_and(|of| of.number().is_some()));
         let names = Vec::from_iter(replicas.filter_map(|of| orch_core::agent::container_name(of)));
+        if let Some(reason) = self.engine.forgotten_writer(name).await? {
+            bail!(reason);
+        }
         let mut users = self.engine.volume_users(name).await?.into_iter();
         match users.find(|user| is_final || !names.contains(&user.name)) {
             Some(user) => bail!("container {} uses it: stop that container", user.name),
