@@ -78,6 +78,9 @@ pub struct StackVolumes {
     /// The requested volumes whose current copy is lost, each with the ways out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<String, String>,
+    /// The volumes that a removal has left, because they only have the name of the tracked one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<NodeVolume>,
 }
 
 /// A volume on one node.

@@ -12,15 +12,17 @@ use axum::extract::State;
 use http::Method;
 use orch_api_types::orch::{NodeVolume, StackVolumes};
 use orch_content::unpack::Writes;
-use orch_core::control::{Command, VolumeCommand};
+use orch_core::control::{Command, VolumeCommand, check_volume_removal};
 use orch_core::objects::Node;
-use orch_core::objects::token::{OWNER_LABELS, stack_of};
+use orch_core::objects::ownership::{COPY_OF, has_inherited_labels, is_created_by, is_named_after};
+use orch_core::objects::token::stack_of;
 use orch_core::volume_binding::unavailability;
 use orch_core::volume_lifecycle::users_by_volume;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::volumes;
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
@@ -36,6 +38,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// not respond contributes all that are named like the stack's: its reports have no labels.
 /// With `report=1`, the nodes that have written volumes also send their next report at once.
 /// With `permitted=1`, names that the caller may not use are left out instead of refused.
+/// With `copies=1`, also those that were restored under a name with the stack's prefix.
 pub async fn list(
     State(api): State<Api>,
     caller: Caller,
@@ -57,7 +60,7 @@ pub async fn list(
     authorize(&manager, &caller, &stack, &params)?;
     let mut found = ask_all(manager, Method::GET, &stack, &params).await;
     found.volumes.retain(|copy| {
-        !copy.labels.is_empty()
+        is_created_by(&copy.labels, &stack)
             || caller
                 .actor()
                 .authorize_volume(&state, &stack, &copy.name)
@@ -81,7 +84,8 @@ pub async fn remove(
 ) -> Result<Json<StackVolumes>, ApiError> {
     let manager = api.manager()?;
     authorize(&manager, &caller, &stack, &params)?;
-    let kept = spare_shared(&manager, &stack, &mut params);
+    let mut kept = spare_shared(&manager, &stack, &mut params);
+    kept.extend(spare_mounted(&manager, &mut params).await?);
     for name in names(&params) {
         if manager.state().volume_by_name(name).is_some() {
             caller
@@ -117,6 +121,22 @@ fn spare_shared(manager: &Control, stack: &str, params: &mut Params) -> Vec<Stri
     errors
 }
 
+/// The same for the volumes that a container has on some node, so that they keep their record and
+/// all copies. Fails if the cluster still needs one of the tracked volumes.
+async fn spare_mounted(manager: &Control, params: &mut Params) -> Result<Vec<String>, ApiError> {
+    let (state, mut free) = (manager.state(), Vec::from_iter(names(params)));
+    for name in &free {
+        if state.volume_by_name(name).is_some() {
+            check_volume_removal(&state, name)?;
+        }
+    }
+    let obstacles = volumes::obstacles_to_removal(manager, params.text("names")).await;
+    free.retain(|name| !obstacles.contains_key(*name));
+    let free = free.join(",");
+    params.set("names", &free);
+    Ok(obstacles.into_values().collect())
+}
+
 fn authorize(
     manager: &Control,
     caller: &Caller,
@@ -135,10 +155,11 @@ fn names(params: &Params) -> BTreeSet<&str> {
 async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
-        "{}?names={}&report={}",
+        "{}?names={}&report={}&copies={}",
         NODE_PATH.replace("{stack}", &encode(stack)),
         encode(params.text("names")),
-        encode(params.text("report"))
+        encode(params.text("report")),
+        encode(params.text("copies"))
     );
     let timeout = if method == Method::GET {
         LIST_TIMEOUT
@@ -203,13 +224,13 @@ fn reported<'a>(
         })
 }
 
-fn belongs_to(volume: &EngineVolume, stack: &str) -> bool {
-    OWNER_LABELS.iter().any(|label| {
-        volume
-            .labels
-            .get(*label)
-            .is_some_and(|owner| owner == stack)
-    })
+/// Whether a volume was made from one with another name, and a stack may take it for its own.
+async fn is_copy(volume: &EngineVolume, stack: &str) -> bool {
+    let (name, labels) = (&volume.name, &volume.labels);
+    labels.contains_key(COPY_OF)
+        || (is_named_after(name, stack)
+            && matches!(volumes::inventory(volume).await,
+                Ok(Some(disk)) if has_inherited_labels(name, labels, &disk)))
 }
 
 /// Responds to `GET` at [`NODE_PATH`].
@@ -220,7 +241,11 @@ pub async fn list_here(
 ) -> Result<Json<StackVolumes>, ApiError> {
     let (names, mut found) = (names(&params), StackVolumes::default());
     for volume in api.engine().volumes().await.map_err(io::Error::other)? {
-        if belongs_to(&volume, &stack) || names.contains(volume.name.as_str()) {
+        let may_be_copy = params.text("copies") == "1" && is_named_after(&volume.name, &stack);
+        if is_created_by(&volume.labels, &stack)
+            || names.contains(volume.name.as_str())
+            || (may_be_copy && is_copy(&volume, &stack).await)
+        {
             let writes = volume.writes().await;
             found.volumes.push(NodeVolume {
                 name: volume.name,
@@ -244,23 +269,23 @@ pub async fn remove_here(
     Path(stack): Path,
     params: Params,
 ) -> Result<Json<StackVolumes>, ApiError> {
-    let (names, engine, mut removed) = (names(&params), api.engine(), StackVolumes::default());
-    for volume in engine.volumes().await.map_err(io::Error::other)? {
+    let (names, mut own) = (names(&params), BTreeSet::new());
+    for volume in api.engine().volumes().await.map_err(io::Error::other)? {
         // One that a project has adopted from Docker Compose has no owner.
-        let is_anonymous =
-            volume.name.len() == 64 && volume.name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if (is_anonymous || belongs_to(&volume, &stack)) && names.contains(volume.name.as_str()) {
-            match engine.remove_volume(&volume.name).await {
-                Ok(()) => removed.volumes.push(NodeVolume {
-                    name: volume.name,
-                    ..NodeVolume::default()
-                }),
-                Err(error) => removed.errors.push(error.to_string()),
-            }
+        let is_own = volume.is_anonymous() || is_created_by(&volume.labels, &stack);
+        if names.contains(volume.name.as_str()) && (is_own || is_copy(&volume, &stack).await) {
+            own.insert(volume.name);
         }
     }
-    if let Some(volumes) = api.daemon.volumes().filter(|_| !removed.volumes.is_empty()) {
-        volumes.flush_report().await;
+    let mut removed = StackVolumes::default();
+    for (name, result) in volumes::remove_here(&api, own).await? {
+        match result {
+            Ok(()) => removed.volumes.push(NodeVolume {
+                name,
+                ..NodeVolume::default()
+            }),
+            Err(error) => removed.errors.push(format!("volume {name}: {error}")),
+        }
     }
     Ok(Json(removed))
 }

@@ -3,6 +3,7 @@
 mod claims;
 mod here;
 mod recovery;
+mod removal;
 pub mod snapshots;
 
 use std::collections::BTreeMap;
@@ -11,19 +12,20 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use http::{Method, StatusCode};
-use orch_api_types::orch::{self, NodeVolume, StackVolumes};
+use http::Method;
+use orch_api_types::orch;
 use orch_core::control::{Command, VolumeCommand, find_live_node, find_node};
 use orch_core::ids::CopyId;
 use orch_core::objects::Level;
 use orch_core::volume_lifecycle::{self, Departure, RestoreRequest};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use claims::switches;
-pub use here::{node_routes, refuse_removal};
+pub use here::{inventory, node_routes, refuse_removal, remove_here};
+pub use removal::obstacles_to_removal;
 
+use self::here::{node_path, not_found};
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::convert::volume as convert;
@@ -32,7 +34,6 @@ use crate::peers::call;
 use crate::wire::extract::{Params, Path};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
-const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub fn routes() -> Router<Api> {
     let mut router = Router::new()
@@ -42,7 +43,7 @@ pub fn routes() -> Router<Api> {
         .route("/orch/volume-snapshots", get(snapshots::list))
         .route("/orch/volume-recovery", get(recovery::plan))
         .route("/orch/volumes", get(list))
-        .route("/orch/volumes/{name}", get(inspect).delete(remove));
+        .route("/orch/volumes/{name}", get(inspect).delete(removal::remove));
     for action in ACTIONS {
         let handler = move |api, caller, name, params| act(api, caller, name, params, action);
         router = router.route(
@@ -168,18 +169,6 @@ fn visible(
     own
 }
 
-fn not_found(name: &str) -> ApiError {
-    ApiError::new(StatusCode::NOT_FOUND, format!("volume {name} not found"))
-}
-
-fn node_path(name: &str) -> String {
-    format!(
-        "{}?name={}",
-        here::PATH,
-        utf8_percent_encode(name, NON_ALPHANUMERIC)
-    )
-}
-
 /// An empty `name` stands for all.
 pub async fn collect(
     manager: &Control,
@@ -221,52 +210,6 @@ pub async fn collect(
     }
     all.retain(|name, volume| !volume.copies.is_empty() || state.volume(name).is_some());
     (all, errors)
-}
-
-/// `DELETE /orch/volumes/{name}`: deletes it on all nodes. With `old=true`, only its old copies.
-async fn remove(
-    State(api): State<Api>,
-    caller: Caller,
-    Path(name): Path,
-    params: Params,
-) -> Result<Json<StackVolumes>, ApiError> {
-    let (manager, mut removed) = (api.manager()?, StackVolumes::default());
-    if params.truth("old")? {
-        caller
-            .run(
-                &manager,
-                Command::Volume(VolumeCommand::RemoveOldCopies(name)),
-            )
-            .await?;
-        return Ok(Json(removed));
-    }
-    let had_record = manager.state().volume(&name).is_some();
-    caller
-        .run(
-            &manager,
-            Command::Volume(VolumeCommand::Remove(name.clone())),
-        )
-        .await?;
-    for (node, response) in
-        call::all(&manager, Method::DELETE, &node_path(&name), REMOVE_TIMEOUT).await
-    {
-        match response {
-            Ok(false) => {}
-            Ok(true) => removed.volumes.push(NodeVolume {
-                name: name.clone(),
-                node: node.name().to_owned(),
-                ..NodeVolume::default()
-            }),
-            Err(_) if !node.may_serve() && !node.has_volume(&name) => {}
-            Err(error) => removed
-                .errors
-                .push(format!("node {}: {error}", node.name())),
-        }
-    }
-    match had_record || removed != StackVolumes::default() {
-        true => Ok(Json(removed)),
-        false => Err(not_found(&name)),
-    }
 }
 
 /// `GET /orch/nodes/{id}/volumes/warnings`: the data that a drain would leave behind, or with

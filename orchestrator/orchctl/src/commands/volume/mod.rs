@@ -1,5 +1,6 @@
 //! `volume ...`
 
+mod adopt;
 mod operation;
 mod recover;
 mod restarts;
@@ -52,9 +53,7 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Cancel { names } => for_each(&names, "cancel").await,
         VolumeCommand::Forget { names } => for_each(&names, "forget").await,
         VolumeCommand::Adopt { node, copy, name } => {
-            let call = act(client, &name, "adopt").query("node", &node);
-            call.query("copy", &copy.unwrap_or_default()).done().await?;
-            Ok(output::line(&name)?)
+            adopt::run(client, &name, &node, copy.as_deref()).await
         }
         VolumeCommand::Rm { old_copies, names } => {
             each(&names, async |name| remove(client, name, old_copies).await).await
@@ -125,6 +124,15 @@ async fn list(client: &Client, format: Option<&str>, quiet: bool) -> Result<()> 
 async fn remove(client: &Client, name: &str, old_copies: bool) -> Result<String> {
     let call = client.delete(&format!("/orch/volumes/{}", segment(name)));
     let removed: StackVolumes = call.query("old", &old_copies.to_string()).json().await?;
+    for copy in &removed.volumes {
+        output::diagnostic(&format!("Removed volume {name} on {}", copy.node));
+    }
+    for other in &removed.kept {
+        output::diagnostic(&format!(
+            "Kept an unrelated volume {name} on {}. To delete that too, run this command again.",
+            other.node
+        ));
+    }
     let errors = removed.errors.iter();
     fail_with(
         errors
