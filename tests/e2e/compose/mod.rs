@@ -2,6 +2,7 @@
 //! files and data behave well when nodes come and go.
 
 mod branches;
+mod copies;
 mod data;
 mod first_write;
 mod generated;

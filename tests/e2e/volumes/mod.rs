@@ -4,6 +4,7 @@ mod automatic;
 mod backups;
 mod captures;
 mod failed_nodes;
+mod guards;
 mod hooks;
 pub mod moves;
 mod records;

@@ -1,10 +1,13 @@
 //! Tracked volumes in the cluster under test. Its nodes copy only when a test lets them.
 
 mod admission;
+mod adoption;
 mod automatic;
 mod backups;
 mod history;
+mod holder;
 mod moves;
+mod ownership;
 mod pairs;
 mod rebuild;
 mod recovery;
