@@ -124,9 +124,12 @@ impl Binding {
             let (name, here) = placed.next()?;
             let (other, there) = placed.find(|(_, place)| place.node != here.node)?;
             let (here, there) = (&here.hostname, &there.hostname);
+            let (first, second) = (state.volume(name)?, state.volume(other)?);
+            let command = rejoin(first, second).or_else(|| rejoin(second, first));
+            let command = command.unwrap_or_else(|| format!("move {other} --to {here}"));
             Some(format!(
                 "{name}: it is on {here}, and volume {other} is on {there}. Run \"orchctl volume \
-                 move {other} --to {here}\""
+                 {command}\""
             ))
         })
     }
@@ -170,6 +173,23 @@ impl Binding {
             tx.put(volume);
         }
     }
+}
+
+/// The command that completes or undoes an `adopt` that has left another volume behind. A move
+/// would combine data from different times.
+fn rejoin(adopted: &Volume, left: &Volume) -> Option<String> {
+    let timeline = adopted.timeline()?;
+    if timeline.origin != Origin::Existing || left.timeline()?.began_at > timeline.began_at {
+        return None;
+    }
+    let replaced = (adopted.old_copies.iter())
+        .find(|old| old.since == timeline.began_at && Some(&old.place.node) == left.owner())?;
+    let beside = (left.old_copies.iter()).find(|old| Some(&old.place.node) == adopted.owner());
+    let (volume, copy) = beside.map_or((adopted, replaced), |copy| (left, copy));
+    Some(format!(
+        "adopt {} --node {}",
+        volume.name, copy.place.hostname
+    ))
 }
 
 /// Says how to choose a copy, with the ages of those that the nodes have.

@@ -149,8 +149,14 @@ impl Cluster {
     }
 
     fn choose(&mut self, name: String, command: VolumeCommand) -> Result<(), Violation> {
+        let before = orch_core::volume_binding::Group::of(&self.state, [&name]);
         let is_accepted = self.command(command)?;
         self.history.of(&name).is_replaced |= is_accepted;
+        // `adopt` takes the other volumes of the group along.
+        for old in before.volumes() {
+            let timeline = self.state.volume(&old.name).and_then(|new| new.timeline());
+            self.history.of(&old.name).is_replaced |= is_accepted && timeline != old.timeline();
+        }
         Ok(())
     }
 

@@ -118,3 +118,16 @@ fn recover_adopts_only_the_copies_that_it_names() {
     assert_eq!(current(&bench), before);
     assert_eq!(bench.serving(&id).node, Some(bench.node(0)));
 }
+
+#[test]
+fn hint_for_a_group_that_adopt_has_split_does_not_mix_times() {
+    let (mut bench, id) = Bench::tracking(with_volume(db("move"), "wal"));
+    let before = current(&bench);
+    bench.move_to("data", 1).unwrap();
+    bench.copy_all();
+    bench.lose(1);
+    adopt(&mut bench, "data", Some(&before[0])).unwrap();
+    bench.find(1, Finding::Reachable);
+    bench.run_for(60);
+    assert_says(&bench.pending_reason(&id), &["volume adopt wal --node n1"]);
+}
