@@ -140,6 +140,21 @@ fn restores_on(state: &State, node: &NodeId) -> usize {
     restores.filter(|restore| restore.worker == *node).count()
 }
 
+/// By node: how many volumes of the other replicas of a group's services it is restoring. Those
+/// replicas may be unable to share a node.
+fn sibling_restores(state: &State, group: &Group) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for service in group.services(state) {
+        for volume in state.volumes_of(&service.id) {
+            let operation = volume.operation.as_ref().and_then(|id| state.operation(id));
+            if let Some(restore) = operation.filter(|own| own.kind() == OperationKind::Restore) {
+                *counts.entry(restore.worker.clone()).or_default() += 1;
+            }
+        }
+    }
+    counts
+}
+
 /// Whether another replica of one of the group's services is being moved, or has yet to start.
 fn other_slot_is_moving(state: &State, group: &Group) -> bool {
     let own = group.tasks(state);
@@ -212,7 +227,8 @@ pub(super) fn choose(
     let mut reasons = Vec::new();
     let mut targets = targets(tx, group);
     // The ranking does not count tasks that wait for their restores, as all do after a disaster.
-    targets.sort_by_key(|(node, _)| restores_on(tx, node));
+    let siblings = sibling_restores(tx, group);
+    targets.sort_by_key(|(node, _)| (siblings.get(node), restores_on(tx, node)));
     for (node, obstacle) in targets.into_iter().filter(|(id, _)| allowed(id)) {
         let Some(obstacle) = obstacle else {
             return Ok(node);

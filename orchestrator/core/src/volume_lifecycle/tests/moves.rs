@@ -442,3 +442,36 @@ fn files_that_a_drained_task_writes_as_it_stops_move_before_the_next_one_starts(
     assert_ne!(bench.owner("data"), old.node);
     assert_eq!(bench.serving(&id).node, bench.owner("data"));
 }
+
+#[test]
+fn replicas_are_restored_on_different_nodes_even_if_one_is_busier() {
+    let (mut bench, _) = super::backups::with_backups(&[]);
+    let set_others = |bench: &mut Bench, availability| {
+        for index in [1, 2] {
+            bench.update_node(index, |spec| spec.availability = availability);
+        }
+    };
+    set_others(&mut bench, Availability::Pause);
+    let spec = with_volume(service_spec("kv", 2), "kv-{{.Task.Slot}}");
+    bench.create(with_labels(spec, &[("orch.volumes.backup.to", "offsite")]));
+    bench.copy_all();
+    set_others(&mut bench, Availability::Active);
+    bench.lose(0);
+
+    let request = |name: &str| crate::volume_lifecycle::RestoreRequest {
+        name: name.to_owned(),
+        ..Default::default()
+    };
+    for name in ["one", "two"] {
+        let mut other = request("data");
+        (other.new_name, other.node) = (Some(name.to_owned()), Some(bench.node(2)));
+        bench.command(VolumeCommand::Restore(other)).unwrap();
+    }
+    for name in ["kv-1", "kv-2"] {
+        let restore = VolumeCommand::Restore(request(name));
+        bench.command(restore).unwrap();
+    }
+    bench.copy_all();
+    assert_eq!(bench.owner("kv-1"), Some(bench.node(1)));
+    assert_eq!(bench.owner("kv-2"), Some(bench.node(2)));
+}
