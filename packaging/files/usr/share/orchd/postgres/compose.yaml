@@ -3,6 +3,8 @@
 #
 #   (umask 077; for name in postgres patroni; do openssl rand -hex 16 >$name.password; done)
 #   orchctl compose up --wait
+#
+# For backups and recovery, see "Replicated PostgreSQL" in the user guide.
 
 x-member: &member
   build: ./image
@@ -32,13 +34,15 @@ services:
       etcd: {condition: service_healthy}
     healthcheck:
       # An update continues only when the new standby replicates.
-      test: curl -fs http://127.0.0.1:8008/patroni | grep -qE '"(primary|streaming)"'
+      test: sh /opt/healthy.sh
       interval: 5s
       start_period: 10m
     deploy:
       <<: *deploy
       labels:
         orch.endpoint.primary: http://:8008/primary
+        # Below Patroni's retry_timeout, so that a slow backup causes no failover.
+        orch.volumes.backup.max-pause: 8s
 
   # It holds the leader lock. It has no authentication, so keep other services off its network.
   etcd:
@@ -47,6 +51,8 @@ services:
     hostname: "etcd-{{.Task.Slot}}"
     networks: [election]
     volumes: ["etcd:/data"]
+    # A member cannot rejoin with old data, and Patroni fills an empty etcd again.
+    x-orch: {backup: false}
     healthcheck:
       test: curl -fs http://127.0.0.1:2379/health
       interval: 5s

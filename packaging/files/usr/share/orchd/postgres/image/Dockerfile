@@ -6,6 +6,7 @@ RUN (id postgres || useradd --system --uid 999 --user-group --home /var/lib/post
       postgresql-17 patroni python3-etcd etcd-server etcd-client curl \
  && rm -rf /var/lib/apt/lists/* /var/lib/postgresql/17 \
  && install -d -o postgres -g postgres /data /run/postgresql
-COPY --chown=postgres patroni.yml start-etcd.sh start-patroni.sh /opt/
+COPY --chown=postgres patroni.yml healthy.sh members.py start-etcd.sh start-patroni.sh /opt/
+RUN install /opt/members.py /usr/local/bin/members
 ENV PATH=/usr/lib/postgresql/17/bin:$PATH LANG=C.UTF-8 PATRONICTL_CONFIG_FILE=/tmp/patroni.yml
 USER postgres

@@ -15,6 +15,8 @@ bootstrap:
     ttl: 20
     loop_wait: 1
     retry_timeout: 9
+    # How long WAL is kept for an absent member, up to max_slot_wal_keep_size.
+    member_slots_ttl: 30d
     postgresql:
       use_pg_rewind: true
       parameters:

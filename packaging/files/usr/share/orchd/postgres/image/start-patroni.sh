@@ -15,6 +15,11 @@ restapi:
       $password
 END
 
+# In the background, so that the task can be stopped while it waits.
+trap exit TERM
+members prepare &
+wait $!
+
 PATRONI_SUPERUSER_PASSWORD=$(cat /run/secrets/postgres-password)
 export PATRONI_SUPERUSER_USERNAME=postgres PATRONI_SUPERUSER_PASSWORD
 export PATRONI_REPLICATION_USERNAME=replicator PATRONI_REPLICATION_PASSWORD="$password"
