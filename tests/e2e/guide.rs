@@ -77,6 +77,8 @@ const MOVING: &str = "moving-from-swarm.md";
 const PRODUCTION: &str = "production.md";
 /// This page changes the current context, so it has its own cluster.
 pub const BRANCHES: &str = "branches.md";
+/// This page needs Patroni, so `cargo xtask test heavy` plays it.
+pub const POSTGRES: &str = "postgres.md";
 /// These pages are tested by the scenario in `schedules.rs`.
 pub const OF_SCHEDULES: [&str; 2] = ["scheduled-jobs.md", "rebalancing.md"];
 /// Words by which commands that only read are recognized. Such a command is repeated, because the
@@ -139,7 +141,12 @@ pub fn swarm_with_a_shop(stage: &Stage, reader: &Reader) -> Result<()> {
 
 /// Runs the commands of a page, from its top to its end.
 pub fn play(stage: &Stage, reader: &Reader, name: &str) -> Result<()> {
-    let page = Page::read(name)?;
+    play_page(stage, reader, &Page::read(name)?)?;
+    stage.holds(&format!("all commands of {name} work"), Ok(()))
+}
+
+/// Like [`play`], for a page or a section that is already parsed.
+pub fn play_page(stage: &Stage, reader: &Reader, page: &Page) -> Result<()> {
     for reason in &page.reasons {
         stage.holds(&format!("a block is not run: it {reason}"), Ok(()))?;
     }
@@ -159,7 +166,7 @@ pub fn play(stage: &Stage, reader: &Reader, name: &str) -> Result<()> {
         };
         printed += &stage.holds(&format!("{}$ {command}", step.place), output)?;
     }
-    stage.holds(&format!("all commands of {name} work"), Ok(()))
+    Ok(())
 }
 
 /// Runs a command, which must succeed and print the lines that the page shows. Returns its standard
@@ -183,7 +190,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     let played: BTreeSet<&str> = PAGES
         .into_iter()
         .chain(OF_SCHEDULES)
-        .chain([LOST_HOSTS, BACKUP, MOVING, PRODUCTION, BRANCHES])
+        .chain([LOST_HOSTS, BACKUP, MOVING, PRODUCTION, BRANCHES, POSTGRES])
         .collect();
     let mut typed = String::new();
     let mut sentences = String::new();

@@ -32,7 +32,8 @@ impl Page {
         Self::parse(&fs::read_to_string(path)?).with_context(|| name.to_owned())
     }
 
-    fn parse(text: &str) -> Result<Self> {
+    /// Parses a page, or a section of one.
+    pub fn parse(text: &str) -> Result<Self> {
         let prompt = Regex::new(r"^(n\d|client)\$ (.+)$")?;
         let mut page = Self::default();
         // The page is split at its code fences: even parts are text, and odd parts are blocks.

@@ -6,6 +6,7 @@ mod disaster;
 mod memory;
 mod old_rsync;
 mod patroni;
+mod patroni_guide;
 mod policy;
 mod repository;
 mod restic;
