@@ -108,6 +108,8 @@ pub mod volumes {
     pub const REPOSITORY: &str = "orch.volumes.backup.to";
     /// Which snapshots retention keeps.
     pub const KEEP: &str = "orch.volumes.backup.keep";
+    /// The schedule on which the newest snapshot is read back.
+    pub const VERIFY: &str = "orch.volumes.backup.verify";
     /// The command that runs in the task before a backup.
     pub const HOOK: &str = "orch.volumes.backup.hook";
     /// How long a backup may pause or stop the tasks.

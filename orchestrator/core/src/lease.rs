@@ -15,7 +15,6 @@ use crate::objects::net::Vni;
 use crate::objects::operation::VolumeReport;
 use crate::objects::{SlotId, Task, Volume};
 use crate::planted::{self, Fault};
-use crate::snapshots::{Listed, volume_tag};
 use crate::time::Timestamp;
 
 /// A node gives up one part in this many of a lease, in case its clock is slower than the leader's.
@@ -126,21 +125,4 @@ pub(crate) fn is_member(lease: &Lease, task: &Task) -> bool {
     lease.members.iter().any(|member| {
         task.service() == Some(&member.service) && member.slot.is_none_or(|own| own == *slot)
     })
-}
-
-/// Hides from retention the snapshots that are newer than the one that a recovery would restore.
-/// That one is then the last of its timeline, which is never deleted.
-pub fn hide_unrecorded(listed: &mut Vec<Listed>, volumes: &Volumes) {
-    for volume in volumes.values().filter(|volume| volume.lease.is_some()) {
-        let recorded = volume.backups.last.as_ref().and_then(|last| {
-            listed
-                .iter()
-                .find(|snapshot| snapshot.id.starts_with(&last.id))
-        });
-        let (time, tag) = (
-            recorded.map(|snapshot| snapshot.time),
-            volume_tag(&volume.name),
-        );
-        listed.retain(|snapshot| !snapshot.tags.contains(&tag) || Some(snapshot.time) <= time);
-    }
 }

@@ -16,7 +16,7 @@ use crate::dispatch::TaskReport;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::operation::{
-    CopyEvent, OperationEvent, OperationKind, Phase, Progress, VolumeReport,
+    CopyEvent, Goal, OperationEvent, OperationKind, Phase, Progress, VolumeReport,
 };
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
@@ -239,7 +239,10 @@ pub(crate) fn simulate_copies(tx: &mut Tx<'_>) {
     });
     let done = working.map(|operation| {
         let (id, phase) = (operation.id.clone(), operation.phase);
-        let event = OperationEvent::Done(Progress::default());
+        let event = match operation.goal() {
+            Some(Goal::Survey(_)) => OperationEvent::Surveyed(None),
+            Some(Goal::Verify) | None => OperationEvent::Done(Progress::default()),
+        };
         let report = VolumeReport::Operation { id, phase, event };
         (operation.worker.clone(), report)
     });

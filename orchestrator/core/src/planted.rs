@@ -76,11 +76,21 @@ pub enum Fault {
     AssumeLeaseEnforced,
     /// A node uses all of a lease, as if its clock were as fast as the leader's.
     IgnoreClockDrift,
+    /// A restored cluster writes to repositories as its original does.
+    KeepWriter,
+    /// Retention deletes a snapshot that a restore names.
+    ExpireNamedSnapshot,
+    /// `volume recover` looks only at volumes that have a record.
+    RecoverOnlyRecords,
+    /// A restore takes the newest of the snapshots that it could read.
+    TrustPartialListing,
+    /// The nodes' clocks decide which snapshot is the newest.
+    OrderSnapshotsByClock,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 40] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -116,6 +126,11 @@ impl Fault {
         Self::RenewRevokedLease,
         Self::AssumeLeaseEnforced,
         Self::IgnoreClockDrift,
+        Self::KeepWriter,
+        Self::ExpireNamedSnapshot,
+        Self::RecoverOnlyRecords,
+        Self::TrustPartialListing,
+        Self::OrderSnapshotsByClock,
     ];
 }
 

@@ -54,6 +54,7 @@ pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use sleep::{Sleep, SleepPhase};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
-    LostVolume, SurvivingCopy, Volume, VolumeBackup, VolumeChanged, VolumeCopy, VolumeLoss,
-    VolumeOperation, VolumeOutcome, VolumeRecovery, VolumeSnapshot, VolumeSnapshots, Volumes,
+    LostVolume, SkippedVolume, SurvivingCopy, VerifiedSnapshot, Volume, VolumeBackup,
+    VolumeChanged, VolumeCopy, VolumeLoss, VolumeOperation, VolumeOutcome, VolumeRecovery,
+    VolumeSnapshot, VolumeSnapshots, VolumeVerification, Volumes,
 };

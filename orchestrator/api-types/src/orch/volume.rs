@@ -56,6 +56,43 @@ pub struct Volume {
     /// What its data lacks, if that is from an automatic recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<VolumeLoss>,
+    /// Names the backup whose data its tasks have started without; otherwise empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub passed_over: String,
+    /// Set once a backup of it is verified, or is scheduled to be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VolumeVerification>,
+}
+
+/// The verifications of a volume's backups. Times are in RFC 3339.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VolumeVerification {
+    /// The one in progress.
+    pub running: Option<VolumeOperation>,
+    /// The operation of the last one that has had a result.
+    #[serde(rename = "LastID")]
+    pub last_id: String,
+    /// Why that one has failed; otherwise empty.
+    pub error: String,
+    /// The last successful one.
+    pub last_success: Option<VerifiedSnapshot>,
+    /// The next scheduled one.
+    pub next_at: Option<String>,
+}
+
+/// A snapshot that was read back completely. Times are in RFC 3339.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VerifiedSnapshot {
+    /// restic's ID.
+    pub snapshot: String,
+    /// The instant of its data.
+    pub taken_at: String,
+    /// When it was verified.
+    pub verified_at: String,
+    /// The bytes that were read.
+    pub bytes: u64,
 }
 
 /// The writes that an automatic recovery has given up. Times are in RFC 3339.
@@ -163,6 +200,9 @@ pub struct VolumeSnapshots {
     pub snapshots: Vec<VolumeSnapshot>,
     /// The secrets of the repositories that could not be read.
     pub unread_repositories: Vec<String>,
+    /// Why the user has to choose a snapshot, by volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub doubts: BTreeMap<String, String>,
     /// The repositories that could not be read.
     pub errors: Vec<String>,
 }
@@ -194,6 +234,18 @@ pub struct VolumeSnapshot {
     pub default: bool,
     /// For the default one: names another snapshot that may be the better choice; otherwise empty.
     pub note: String,
+    /// The ID of its writer: the cluster's own, until that is restored.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub writer: String,
+    /// `own`, `inherited`, `descendant`, `sibling` or `foreign`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relation: String,
+    /// `scheduled`, `first` or `command`; empty for a snapshot from before 0.6.0.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub purpose: String,
+    /// The other volumes of its backup, with their snapshots' IDs. An ID is empty if that is gone.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub companions: BTreeMap<String, String>,
 }
 
 /// `GET /orch/volume-recovery`.
@@ -211,6 +263,27 @@ pub struct VolumeRecovery {
     /// Why volumes on unfit nodes do not count as lost yet, by their names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub undecided: BTreeMap<String, String>,
+    /// The volumes whose backups are not in use, and are not restored either.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedVolume>,
+    /// Whether the cluster was ever restored, so that its state may lack volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
+    /// The secrets of the repositories in which it has looked for volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repositories: Vec<String>,
+}
+
+/// A volume in a repository that a recovery leaves to the user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SkippedVolume {
+    /// Its name.
+    pub name: String,
+    /// Why, and how to restore it.
+    pub reason: String,
+    /// Whether tasks may be running without its data.
+    pub needed: bool,
 }
 
 /// A volume that tasks cannot use, with its best source: a copy, a snapshot, or neither.
@@ -231,6 +304,15 @@ pub struct LostVolume {
     pub repository_unread: bool,
     /// A volume without any source that must be on the same node; otherwise empty.
     pub blocked_by: String,
+    /// Why the user has to choose its snapshot; otherwise empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub doubt: String,
+    /// Whether only a repository knows it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unrecorded: bool,
+    /// The other volumes to restore in the same step, with their snapshots' IDs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub companions: BTreeMap<String, String>,
 }
 
 /// A complete copy of a lost volume.

@@ -1,96 +1,63 @@
 //! Describes the snapshots in repositories, and marks those that a restore would take.
 
-use std::collections::BTreeSet;
-
 use orch_api_types::orch;
-use orch_core::objects::repository::Location;
-use orch_core::snapshots::{Chosen, Viewpoint, VolumeSnapshot};
+use orch_core::snapshots::{NoChoice, VolumeSnapshot};
 use orch_core::store::State;
-use orch_core::volume_lifecycle::default_repository;
+use orch_core::volume_lifecycle::defaults::{self, Contents, Pick};
 
 use super::scalar::rfc3339;
 
-/// The snapshots in the repository of a secret.
-pub struct Contents {
-    pub secret: String,
-    pub location: Location,
-    pub snapshots: Vec<VolumeSnapshot>,
-}
-
-/// The snapshots of one volume or of all, by volume and time. `from` is a restore's `--from`.
+/// The snapshots of one volume or of all, by volume and time.
 pub fn describe(
     state: &State,
     repositories: &[Contents],
     name: Option<&str>,
-    from: Option<&str>,
-) -> Vec<orch::VolumeSnapshot> {
-    let all = repositories.iter().flat_map(|contents| &contents.snapshots);
-    let mut names = BTreeSet::from_iter(all.map(|snapshot| snapshot.volume.as_str()));
+) -> orch::VolumeSnapshots {
+    let mut described = orch::VolumeSnapshots::default();
+    let mut names = defaults::volumes(repositories);
     names.retain(|listed| name.is_none_or(|name| name == *listed));
-    let volumes = names.into_iter();
-    volumes
-        .flat_map(|name| of_volume(state, repositories, name, from))
-        .collect()
-}
-
-fn of_volume(
-    state: &State,
-    repositories: &[Contents],
-    name: &str,
-    from: Option<&str>,
-) -> Vec<orch::VolumeSnapshot> {
-    let record = state.volume_by_name(name);
-    let viewpoint = Viewpoint {
-        volume: name,
-        cluster: state.cluster().map(|cluster| &cluster.id),
-        timeline: record.and_then(|record| record.timeline()),
-    };
-    let default = (from.map(str::to_owned)).or_else(|| default_repository(state, record?));
-    // Several secrets can describe one repository, as during a rotation.
-    let mut distinct = Vec::from_iter(repositories);
-    distinct.sort_by_key(|contents| Some(&contents.secret) != default.as_ref());
-    let mut locations = BTreeSet::new();
-    distinct.retain(|contents| locations.insert(contents.location));
-    let choices = distinct.iter().filter_map(|contents| {
-        let chosen = viewpoint.choose(&contents.snapshots, None).ok()?;
-        Some((&contents.secret, chosen))
-    });
-    let choices = Vec::from_iter(choices);
-    let newest = choices
-        .iter()
-        .max_by_key(|(_, chosen)| chosen.snapshot.time);
-    // The label may name a new repository that has no backup yet.
-    let labeled = (choices.iter()).find(|(secret, _)| Some(*secret) == default.as_ref());
-    let taken = labeled.or(newest);
-    let mut rows = Vec::new();
-    for Contents {
-        secret, snapshots, ..
-    } in distinct
-    {
-        for snapshot in snapshots.iter().filter(|listed| listed.volume == name) {
-            let mut row = row(snapshot, secret);
-            if let Some((_, chosen)) =
-                taken.filter(|(from, chosen)| *from == secret && chosen.snapshot == snapshot)
-            {
-                let elsewhere = newest.filter(|(_, other)| other.snapshot.time > snapshot.time);
-                let elsewhere = elsewhere.map(|(secret, other)| newer_elsewhere(secret, other));
-                let notes = Vec::from_iter(chosen.note.clone().into_iter().chain(elsewhere));
-                (row.default, row.note) = (true, notes.join("; "));
+    for name in names {
+        let pick = defaults::pick(state, repositories, name, None);
+        let mut rows = Vec::new();
+        for contents in defaults::distinct(state, repositories, name) {
+            for snapshot in contents.catalog.of(name) {
+                let row = match &pick {
+                    Ok(pick) if std::ptr::eq(pick.chosen.snapshot, snapshot) => picked(state, pick),
+                    Ok(_) | Err(_) => row(state, contents, snapshot),
+                };
+                rows.push((snapshot.time, row));
             }
-            rows.push((snapshot.time, row));
+        }
+        rows.sort_by_key(|(time, _)| *time);
+        described
+            .snapshots
+            .extend(rows.into_iter().map(|(_, row)| row));
+        if let Err(NoChoice::Doubt(reason)) = pick {
+            described.doubts.insert(name.clone(), reason);
         }
     }
-    rows.sort_by_key(|(time, _)| *time);
-    rows.into_iter().map(|(_, row)| row).collect()
+    described
 }
 
-fn newer_elsewhere(secret: &str, chosen: &Chosen<'_>) -> String {
-    let snapshot = chosen.snapshot.describe();
-    format!("another repository has the newer {snapshot}: to restore that, use --from {secret}")
+/// A snapshot that was chosen, with its notes.
+pub fn picked(state: &State, pick: &Pick<'_>) -> orch::VolumeSnapshot {
+    orch::VolumeSnapshot {
+        default: pick.chosen.is_default,
+        note: pick.chosen.notes.join("; "),
+        ..row(state, pick.contents, pick.chosen.snapshot)
+    }
 }
 
-fn row(snapshot: &VolumeSnapshot, secret: &str) -> orch::VolumeSnapshot {
+pub fn row(state: &State, contents: &Contents, snapshot: &VolumeSnapshot) -> orch::VolumeSnapshot {
     let timeline = snapshot.timeline.as_ref();
+    let relation = defaults::viewpoint(state, &snapshot.volume).relation(snapshot);
+    let companions = snapshot.companions.iter().map(|name| {
+        let id = contents
+            .catalog
+            .beside(snapshot, name)
+            .map(|other| other.id.clone());
+        (name.clone(), id.unwrap_or_default())
+    });
     orch::VolumeSnapshot {
         id: snapshot.id.clone(),
         volume: snapshot.volume.clone(),
@@ -100,8 +67,19 @@ fn row(snapshot: &VolumeSnapshot, secret: &str) -> orch::VolumeSnapshot {
         timeline: (timeline.iter().map(|timeline| timeline.id.to_string())).collect(),
         started_empty: timeline.is_some_and(|timeline| timeline.started_empty),
         complete: snapshot.is_complete,
-        repository: secret.to_owned(),
+        repository: contents.secret.clone(),
         default: false,
         note: String::new(),
+        writer: snapshot
+            .writer()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        relation: relation.as_str().to_owned(),
+        purpose: snapshot
+            .purpose
+            .iter()
+            .map(|purpose| purpose.as_str())
+            .collect(),
+        companions: companions.collect(),
     }
 }

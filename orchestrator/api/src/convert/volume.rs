@@ -6,10 +6,12 @@ use orch_api_types::orch;
 use orch_core::objects::disk::DiskCopy;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::volume::{CopyStatus, Fate, Outcome};
-use orch_core::objects::{Node, Volume};
+use orch_core::objects::{Node, Operation, Volume};
 use orch_core::store::State;
 use orch_core::volume_binding::{self, describe_operation};
-use orch_core::volume_lifecycle::{default_repository, pause_warning, users_by_volume};
+use orch_core::volume_lifecycle::{
+    default_repository, describe_passed_over, pause_warning, running_verification, users_by_volume,
+};
 
 use super::scalar::rfc3339;
 
@@ -114,19 +116,7 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
         problem: problem
             .or_else(|| Some(format!("its move has failed: {}", failed_move?.error)))
             .unwrap_or_default(),
-        operation: operation.map(|operation| {
-            let progress = operation.progress.clone().unwrap_or_default();
-            orch::VolumeOperation {
-                id: operation.id.to_string(),
-                kind: operation.kind().as_str().to_owned(),
-                volumes: operation.volumes.iter().cloned().collect(),
-                status: describe_operation(state, operation),
-                progress: progress.message,
-                downtime_milliseconds: progress
-                    .downtime
-                    .and_then(|of| of.as_millis().try_into().ok()),
-            }
-        }),
+        operation: operation.map(|operation| running(state, operation)),
         queued_operations: (volume.queue.iter())
             .map(|queued| orch::VolumeOperation {
                 id: queued.id.to_string(),
@@ -155,7 +145,47 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
             lost_until: rfc3339(loss.until),
         }),
         retention_error: backups.retention_error.clone().unwrap_or_default(),
+        passed_over: describe_passed_over(state, volume).unwrap_or_default(),
+        verification: verification(state, volume),
     }
+}
+
+fn running(state: &State, operation: &Operation) -> orch::VolumeOperation {
+    let progress = operation.progress.clone().unwrap_or_default();
+    orch::VolumeOperation {
+        id: operation.id.to_string(),
+        kind: operation.kind().as_str().to_owned(),
+        volumes: operation.volumes.iter().cloned().collect(),
+        status: describe_operation(state, operation),
+        progress: progress.message,
+        downtime_milliseconds: progress
+            .downtime
+            .and_then(|of| of.as_millis().try_into().ok()),
+    }
+}
+
+fn verification(state: &State, volume: &Volume) -> Option<orch::VolumeVerification> {
+    let (backups, operation) = (&volume.backups, running_verification(state, &volume.name));
+    let last = backups.verification.as_ref();
+    let described = orch::VolumeVerification {
+        running: operation.map(|operation| running(state, operation)),
+        last_id: last.map(|last| last.id.to_string()).unwrap_or_default(),
+        error: last.and_then(|last| last.error.clone()).unwrap_or_default(),
+        last_success: backups
+            .verified
+            .as_ref()
+            .map(|verified| orch::VerifiedSnapshot {
+                snapshot: verified.snapshot.id.clone(),
+                taken_at: rfc3339(verified.snapshot.time),
+                verified_at: rfc3339(verified.at),
+                bytes: verified.bytes,
+            }),
+        next_at: backups
+            .verification_plan
+            .as_ref()
+            .map(|plan| rfc3339(plan.next_at)),
+    };
+    (described != orch::VolumeVerification::default()).then_some(described)
 }
 
 fn outcome(outcome: &Outcome) -> orch::VolumeOutcome {

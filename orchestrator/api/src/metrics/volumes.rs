@@ -67,6 +67,12 @@ pub fn describe(state: &State, sheet: &mut Sheet) {
     gauge("orchd_volume_last_backup_timestamp_seconds", help, &|of| {
         Some(seconds(of.backups.last.as_ref()?.taken_at))
     });
+    let help = "When a backup of a volume was last read back completely.";
+    gauge(
+        "orchd_volume_last_verification_timestamp_seconds",
+        help,
+        &|volume| Some(seconds(volume.backups.verified.as_ref()?.at)),
+    );
     let help = "When the last complete backup is too old for the volume's schedule.";
     gauge(
         "orchd_volume_backup_deadline_timestamp_seconds",

@@ -38,6 +38,11 @@ fn part(state: &State, volume: orch::Volume) -> Value {
             "busy",
             format!("{}: {}", operation.status, operation.progress),
         )
+    } else if has(Kind::BackupPassedOver) {
+        ("data missing", "bad", volume.passed_over)
+    } else if has(Kind::VerificationFailed) {
+        let error = volume.verification.unwrap_or_default().error;
+        ("verification failed", "bad", error)
     } else if has(Kind::BackupFailed) {
         ("backup failed", "bad", volume.backup_error)
     } else if has(Kind::BackupOverdue) {
@@ -64,6 +69,7 @@ fn part(state: &State, volume: orch::Volume) -> Value {
         "services": volume.services,
         "size": record.and_then(|record| record.size).map(approximate_size),
         "repository": volume.backup_repository,
+        "verified": record.and_then(|record| Some(millis(record.backups.verified.as_ref()?.at))),
         "next": volume.next_backup,
         "backup": record.and_then(|of| Some(millis(of.backups.last.as_ref()?.taken_at))),
     })

@@ -37,6 +37,7 @@ pub fn router(api: Api) -> Router {
         .method_not_allowed_fallback(forward)
         .with_state(api.clone())
         .layer(from_fn_with_state(api.clone(), remote::divert))
+        .layer(from_fn_with_state(api.clone(), volumes::hold_exec))
         .layer(from_fn_with_state(api.execs.clone(), execs::track))
         .layer(from_fn_with_state(api.clone(), version::announce))
         .layer(from_fn(contain_panic))

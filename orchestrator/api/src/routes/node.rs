@@ -30,5 +30,7 @@ pub fn router(api: Api) -> Router {
         .merge(volumes::node_routes())
         .merge(bulk::source::routes());
     let track = from_fn_with_state(api.execs.clone(), execs::track);
-    router.fallback(remote::answer).with_state(api).layer(track)
+    let hold = from_fn_with_state(api.clone(), volumes::hold_exec);
+    let router = router.fallback(remote::answer).with_state(api);
+    router.layer(hold).layer(track)
 }

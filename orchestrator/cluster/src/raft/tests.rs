@@ -121,6 +121,7 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         removed_nodes: Default::default(),
         remote_api: None,
         forks: Vec::new(),
+        removed_volumes: Vec::new(),
         is_rehearsal: false,
         stopped_services: Default::default(),
         level: Default::default(),

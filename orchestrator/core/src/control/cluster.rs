@@ -103,6 +103,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         removed_nodes: BTreeMap::new(),
         remote_api: None,
         forks: Vec::new(),
+        removed_volumes: Vec::new(),
         is_rehearsal: false,
         stopped_services: BTreeSet::new(),
         level: Level::FIRST,

@@ -121,6 +121,10 @@ const FEATURES: &[Feature] = &[
     fifth("automatic recovery", |_, command| {
         has_label(command, volumes::RECOVER_MAX_LOSS)
     }),
+    sixth("verifying a backup", |_, command| {
+        matches!(command, Command::Volume(VolumeCommand::Verify(_)))
+            || has_label(command, volumes::VERIFY)
+    }),
     fifth("queueing an operation", |_, command| {
         matches!(command, Command::Volume(VolumeCommand::Enqueue(_)))
     }),
@@ -235,6 +239,15 @@ const fn fifth(name: &'static str, is_used: fn(&State, &Command) -> bool) -> Fea
     Feature {
         level: Level::FIFTH,
         version: "0.5.0",
+        ..fourth(name, is_used)
+    }
+}
+
+/// A feature of version 0.6.0.
+const fn sixth(name: &'static str, is_used: fn(&State, &Command) -> bool) -> Feature {
+    Feature {
+        level: Level::SIXTH,
+        version: "0.6.0",
         ..fourth(name, is_used)
     }
 }

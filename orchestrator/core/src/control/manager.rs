@@ -10,6 +10,7 @@ use crate::level::Level;
 use crate::objects::node::{Availability, ManagerStatus, NodeDescription, NodeState, Role};
 use crate::objects::writer::Fork;
 use crate::objects::{Cluster, Node};
+use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 
 /// Adds a manager with an empty log to the members that the raft group should have, with a new id
@@ -93,6 +94,7 @@ pub fn force_new_cluster(
     raft_id: u64,
     address: SocketAddr,
 ) -> Result<(), ControlError> {
+    begin_writer(tx);
     crate::volume_lifecycle::distrust_records(tx);
     let mut this = node::get(tx, id)?;
     let others: Vec<Node> = tx
@@ -111,7 +113,6 @@ pub fn force_new_cluster(
     tx.put(this);
     crate::artifacts::doubt_copies(tx);
     crate::cluster_backup::begin_series(tx);
-    begin_writer(tx);
     Ok(())
 }
 
@@ -120,7 +121,17 @@ fn begin_writer(tx: &mut Tx<'_>) {
     let Some(mut cluster) = tx.cluster().map(|cluster| Cluster::clone(cluster)) else {
         return;
     };
+    if planted::is(Fault::KeepWriter) {
+        return;
+    }
+    // The restore has already changed some objects, so their `updated_at` says nothing.
+    let deployments = tx.services().map(|service| service.meta.created_at);
+    let backups = tx
+        .volumes()
+        .filter_map(|volume| Some(volume.backups.last.as_ref()?.taken_at));
+    let state_at = deployments.chain(backups).max().unwrap_or_default();
     cluster.forks.push(Fork {
+        state_at,
         writer: ClusterId::from_random(tx.random()),
         at: tx.now(),
         version: tx.version(),

@@ -38,7 +38,11 @@ pub fn accept_volumes(
     id: &ServiceId,
     slot: Option<u64>,
 ) -> Result<(), ControlError> {
-    let (_, mut claims) = find(tx, id, slot)?;
+    let has_accepted = crate::volume_lifecycle::accept_without_backup(tx, id, slot);
+    let mut claims = match find(tx, id, slot) {
+        Err(_) if has_accepted => return Ok(()),
+        found => found?.1,
+    };
     claims.retain(|claim| claim.left_behind().next().is_some());
     for mut claim in claims {
         if let Some(task) = tx.task(&claim.task).cloned() {

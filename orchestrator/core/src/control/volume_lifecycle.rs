@@ -52,6 +52,8 @@ pub enum VolumeCommand {
     Remove(String),
     /// Begins a move, backup or restore when the operation before it has ended. Level 5.
     Enqueue(Request),
+    /// Reads its default snapshot back. Level 6.
+    Verify(String),
 }
 
 impl VolumeCommand {
@@ -69,6 +71,7 @@ impl VolumeCommand {
             | Self::Forget(_)
             | Self::RemoveOldCopies(_)
             | Self::Remove(_)
+            | Self::Verify(_)
             | Self::Enqueue(_) => self,
         }
     }
@@ -93,6 +96,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<Copy
             }
             volume_lifecycle::enqueue(tx, request).map(Some)
         }
+        VolumeCommand::Verify(name) => volume_lifecycle::verify(tx, &name).map(Some),
         VolumeCommand::Cancel(name) => volume_lifecycle::cancel(tx, &name).map(|()| None),
         VolumeCommand::Adopt { name, node, copy } => adopt(tx, &name, &node, copy).map(|()| None),
         VolumeCommand::Forget(name) => forget(tx, &name).map(|()| None),
@@ -103,7 +107,12 @@ pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<Copy
 
 /// Both become arguments of programs and parts of paths.
 fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
-    for name in request.new_name.iter().chain([&request.name]) {
+    if request.new_name.is_some() && !request.companions.is_empty() {
+        let reason = "only a single volume can be restored under another name";
+        return Err(ControlError::invalid(reason));
+    }
+    let names = request.new_name.iter().chain([&request.name]);
+    for name in names.chain(request.companions.keys()) {
         let is_valid = (2..=MAX_NAME_LEN).contains(&name.len())
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name
@@ -117,7 +126,8 @@ fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
     }
     let is_id =
         |id: &str| (8..=64).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_hexdigit());
-    match request.snapshot.as_deref().filter(|id| !is_id(id)) {
+    let mut ids = request.snapshot.iter().chain(request.companions.values());
+    match ids.find(|id| !is_id(id)) {
         Some(id) => Err(ControlError::invalid(format!(
             "invalid snapshot {id:?}: give an ID as \"restic snapshots\" shows it"
         ))),
@@ -289,6 +299,7 @@ pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlErro
 fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
     check_volume_removal(tx, &name)?;
     volume_binding::drop_claims(tx, &name);
+    volume_lifecycle::note_removal(tx, &name);
     tx.remove(ObjectKey::Volume(name));
     Ok(())
 }

@@ -175,6 +175,7 @@ fn report(bench: &mut Bench, index: usize, kind: usize) {
     };
     let names = operation.volumes.iter().cloned();
     let event = match kind {
+        0 | 2 if operation.goal().is_some() => OperationEvent::Surveyed(None),
         0 => OperationEvent::Saved {
             snapshots: names.map(|name| (name, "0123abcd".to_owned())).collect(),
             message: String::new(),

@@ -12,7 +12,7 @@ use crate::orchestrate::hindrance;
 use crate::store::State;
 use crate::time::Timestamp;
 use crate::volume_binding::{describe_switch, switches, unavailability};
-use crate::volume_lifecycle::{backup_deadline, recovery_gap};
+use crate::volume_lifecycle::{backup_deadline, describe_passed_over, recovery_gap};
 
 /// How long a task may take to come up. Large images and migrations need minutes.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
@@ -202,6 +202,11 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
             .retention_error
             .is_some()
             .then(|| new(Kind::RetentionFailed).at_once()),
+        describe_passed_over(state, volume)
+            .map(|detail| Problem::new(Kind::BackupPassedOver, &volume.name, detail).at_once()),
+        (backups.verification.iter())
+            .find(|last| last.error.is_some())
+            .map(|_| new(Kind::VerificationFailed).at_once()),
     ];
     let users = volume
         .users
@@ -213,8 +218,13 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
         .copied()
         .flatten()
         .filter(|_| stacks.len() == 1);
-    // Only the next backup ends these, and a volume without services gets none.
-    let awaits_backup = |kind| matches!(kind, Kind::BackupFailed | Kind::RetentionFailed);
+    // Only the next attempt ends these, and a volume without services gets none.
+    let awaits_backup = |kind| {
+        matches!(
+            kind,
+            Kind::BackupFailed | Kind::RetentionFailed | Kind::VerificationFailed
+        )
+    };
     found
         .into_iter()
         .flatten()

@@ -25,7 +25,11 @@ pub(super) fn changed_volumes(before: &State, state: &State) -> Vec<Unit> {
     }
     for change in state.changed_operations(before) {
         let changed = change.any().filter(|_| !change.is_alike(is_same_operation));
-        names.extend(changed.into_iter().flat_map(|operation| &operation.volumes));
+        names.extend(
+            changed
+                .into_iter()
+                .flat_map(|operation| operation.subjects()),
+        );
     }
     let claims = state
         .changed_claims(before)
@@ -78,7 +82,7 @@ fn add_neighbors(units: &mut Vec<Unit>, state: &State, unit: &Unit) {
             units.extend(state.tasks_mounting(name).map(|task| Unit::of(task)));
             let together = state
                 .operations_of(name)
-                .flat_map(|operation| &operation.volumes);
+                .flat_map(|operation| operation.subjects());
             units.extend(together.cloned().map(Unit::Volume));
         }
         Unit::Container(_) | Unit::FloatingIps => {}

@@ -1,18 +1,69 @@
 //! Chooses the snapshot of a restore.
+//!
+//! A cluster's own snapshots come first, then its predecessor's, and so on. Among those of one
+//! writer, the sequence number decides. Timelines and clocks decide only between snapshots without
+//! one. Whatever might be newer than the chosen snapshot is named in a note.
 
+use std::collections::BTreeMap;
+
+use super::catalog::Catalog;
 use super::tags::VolumeSnapshot;
-use crate::ids::ClusterId;
+use crate::objects::backups::Anchor;
 use crate::objects::lineage::{Origin, Timeline};
+use crate::objects::operation::{Fetched, SnapshotChoice};
+use crate::objects::writer::Writer;
+use crate::planted::{self, Fault};
+use crate::time::Timestamp;
 
 /// What the cluster knows of the volume whose snapshot is chosen.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Viewpoint<'a> {
     /// The volume's name.
     pub volume: &'a str,
     /// `None` if a leader of 0.4.0 has begun the restore.
-    pub cluster: Option<&'a ClusterId>,
+    pub writer: Option<Writer>,
     /// That of its current copy, if there is one.
     pub timeline: Option<&'a Timeline>,
+    /// That of its record.
+    pub anchor: Option<&'a Anchor>,
+}
+
+/// Who has made a snapshot, as a cluster sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Relation {
+    /// The cluster, since its last restore.
+    Own,
+    /// A cluster that it was restored from.
+    Inherited,
+    /// A cluster that was restored from it.
+    Descendant,
+    /// Another cluster that was restored from one of its predecessors.
+    Sibling,
+    /// An unrelated cluster, or not orchd.
+    Foreign,
+}
+
+impl Relation {
+    /// Its name for users.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Own => "own",
+            Self::Inherited => "inherited",
+            Self::Descendant => "descendant",
+            Self::Sibling => "sibling",
+            Self::Foreign => "foreign",
+        }
+    }
+
+    const fn author(self) -> &'static str {
+        match self {
+            Self::Own => "this cluster",
+            Self::Inherited => "the cluster that this one was restored from",
+            Self::Descendant => "a restored copy of this cluster",
+            Self::Sibling => "another restored copy of the same cluster",
+            Self::Foreign => "another cluster",
+        }
+    }
 }
 
 /// The snapshot that a restore takes.
@@ -20,25 +71,194 @@ pub struct Viewpoint<'a> {
 pub struct Chosen<'a> {
     /// The snapshot.
     pub snapshot: &'a VolumeSnapshot,
-    /// Names another one that the user may have meant.
-    pub note: Option<String>,
+    /// What the user should know, such as another snapshot that may have been meant.
+    pub notes: Vec<String>,
+    /// Whether a restore takes it without being given an ID.
+    pub is_default: bool,
+}
+
+impl Chosen<'_> {
+    /// What the worker of a restore reports.
+    pub fn report(&self) -> Fetched {
+        Fetched {
+            snapshot: self.snapshot.summary(),
+            is_default: self.is_default,
+        }
+    }
+}
+
+/// Why no snapshot is chosen.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoChoice {
+    /// There is none.
+    #[error("{0}")]
+    Missing(String),
+    /// The user has to choose.
+    #[error("{0}")]
+    Doubt(String),
+}
+
+/// The highest one is the default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// `None` for a writer that is neither this one nor a predecessor.
+    generation: Option<usize>,
+    sequence: u64,
+    is_of_timeline: bool,
+    is_origin: bool,
+    time: Timestamp,
+}
+
+/// Names a snapshot that the user can restore instead.
+pub(super) fn offer(reason: &str, other: &VolumeSnapshot) -> String {
+    let (described, id) = (other.describe(), &other.id);
+    format!("{reason} {described}: to restore that, use --snapshot {id:.8}")
+}
+
+impl<'a> From<&'a SnapshotChoice> for Viewpoint<'a> {
+    fn from(choice: &'a SnapshotChoice) -> Self {
+        let first = choice.cluster.clone().map(Writer::first);
+        Self {
+            volume: &choice.volume,
+            writer: choice.writer.clone().or(first),
+            timeline: choice.timeline.as_ref(),
+            anchor: choice.anchor.as_ref(),
+        }
+    }
 }
 
 impl Viewpoint<'_> {
-    /// The snapshot whose ID begins with `id`, or else the default one. `all` is oldest first.
+    /// The snapshot whose ID begins with `id`, or else the default one.
     pub fn choose<'a>(
         &self,
-        all: &'a [VolumeSnapshot],
+        catalog: &'a Catalog,
         id: Option<&str>,
-    ) -> Result<Chosen<'a>, String> {
-        let name = self.volume;
-        let own = Vec::from_iter(all.iter().filter(|snapshot| snapshot.volume == name));
-        let default = self.default(&own).map(|snapshot| Chosen {
-            snapshot,
-            note: self.note(snapshot, &own),
-        });
+    ) -> Result<Chosen<'a>, NoChoice> {
+        let (name, default) = (self.volume, self.default(catalog));
         let Some(id) = id.map(str::to_ascii_lowercase) else {
-            return default.ok_or_else(|| match own.last() {
+            return default;
+        };
+        let all = catalog.of(name).iter();
+        let snapshot = match Vec::from_iter(all.filter(|own| own.id.starts_with(&id)))[..] {
+            [snapshot] => snapshot,
+            [] => {
+                return Err(NoChoice::Missing(format!(
+                    "the repository has no {}snapshot {id} of volume {name}: see \"orchctl volume \
+                     snapshots {name}\"",
+                    catalog.gap().map_or("", |_| "readable ")
+                )));
+            }
+            _ => {
+                return Err(NoChoice::Doubt(format!(
+                    "several snapshots of volume {name} begin with {id}: give more digits"
+                )));
+            }
+        };
+        if let Some(default) = default.ok().filter(|default| default.snapshot == snapshot) {
+            return Ok(default);
+        }
+        let mut notes = Vec::from_iter(self.note_on_author(snapshot));
+        if !snapshot.is_complete {
+            notes.push("its backup did not finish, so it may lack files".to_owned());
+        }
+        Ok(Chosen {
+            snapshot,
+            notes,
+            is_default: false,
+        })
+    }
+
+    /// The default snapshot, unless that only stands in for a newer one that has vanished.
+    pub fn choose_for_verification<'a>(
+        &self,
+        catalog: &'a Catalog,
+    ) -> Result<&'a VolumeSnapshot, NoChoice> {
+        let snapshot = self.default(catalog)?.snapshot;
+        self.note_on_loss(snapshot)
+            .map_or(Ok(snapshot), |loss| Err(NoChoice::Missing(loss)))
+    }
+
+    /// Who has made a snapshot.
+    pub fn relation(&self, snapshot: &VolumeSnapshot) -> Relation {
+        let Some((own, other)) = self.writer.as_ref().zip(snapshot.writer()) else {
+            return Relation::Foreign;
+        };
+        if other == own.id() {
+            Relation::Own
+        } else if own.generation_of(other).is_some() {
+            Relation::Inherited
+        } else if snapshot.cluster.as_ref() != Some(&own.cluster) {
+            Relation::Foreign
+        } else if own.forks.is_empty() || snapshot.predecessors.contains(own.id()) {
+            Relation::Descendant
+        } else {
+            Relation::Sibling
+        }
+    }
+
+    /// The best complete snapshot, even if there is a doubt about it.
+    pub fn best<'a>(&self, catalog: &'a Catalog) -> Option<&'a VolumeSnapshot> {
+        self.best_of(catalog.of(self.volume).iter())
+    }
+
+    /// The best backup from before the current timeline. `None` if another writer has saved that
+    /// timeline: the cluster has then taken over a volume with its data.
+    pub fn earlier<'a>(&self, catalog: &'a Catalog) -> Option<&'a VolumeSnapshot> {
+        let all = catalog.of(self.volume).iter();
+        let (current, mut others): (Vec<_>, Vec<_>) = all.partition(|own| self.is_of_timeline(own));
+        if current
+            .iter()
+            .any(|own| self.relation(own) != Relation::Own)
+        {
+            return None;
+        }
+        others.retain(|other| self.relation(other) != Relation::Descendant);
+        self.best_of(others.into_iter())
+    }
+
+    fn best_of<'a>(
+        &self,
+        snapshots: impl Iterator<Item = &'a VolumeSnapshot>,
+    ) -> Option<&'a VolumeSnapshot> {
+        self.newest_by_writer(snapshots)
+            .into_iter()
+            .max_by_key(|snapshot| {
+                let rank = self.rank(snapshot);
+                // Sequence numbers of unrelated writers cannot be compared.
+                let sequence = rank.generation.map_or(0, |_| rank.sequence);
+                let is_related = self.relation(snapshot) != Relation::Foreign;
+                (
+                    rank.generation.is_some() || is_related,
+                    Rank { sequence, ..rank },
+                )
+            })
+    }
+
+    fn newest_by_writer<'a>(
+        &self,
+        snapshots: impl Iterator<Item = &'a VolumeSnapshot>,
+    ) -> Vec<&'a VolumeSnapshot> {
+        let mut newest = BTreeMap::new();
+        for snapshot in snapshots.filter(|snapshot| snapshot.is_complete) {
+            let known = newest.entry(snapshot.writer()).or_insert(snapshot);
+            if self.rank(snapshot) >= self.rank(known) {
+                *known = snapshot;
+            }
+        }
+        newest.into_values().collect()
+    }
+
+    fn default<'a>(&self, catalog: &'a Catalog) -> Result<Chosen<'a>, NoChoice> {
+        let (name, all) = (self.volume, catalog.of(self.volume));
+        if let Some(gap) = catalog.gap()
+            && !planted::is(Fault::TrustPartialListing)
+        {
+            return Err(NoChoice::Doubt(format!(
+                "{gap}. To restore a readable snapshot of volume {name}, use --snapshot"
+            )));
+        }
+        let Some(snapshot) = self.best(catalog) else {
+            return Err(NoChoice::Missing(match all.last() {
                 None => format!("the repository has no snapshot of volume {name}"),
                 Some(last) => format!(
                     "the repository has no complete snapshot of volume {name}: to restore {}, \
@@ -46,40 +266,76 @@ impl Viewpoint<'_> {
                     last.describe(),
                     last.id
                 ),
-            });
+            }));
         };
-        let matching = own.into_iter();
-        match Vec::from_iter(matching.filter(|snapshot| snapshot.id.starts_with(&id)))[..] {
-            [] => Err(format!(
-                "the repository has no snapshot {id} of volume {name}: see \"orchctl volume \
-                 snapshots {name}\""
-            )),
-            [snapshot] => {
-                let note = (!snapshot.is_complete)
-                    .then(|| "its backup did not finish, so it may lack files".to_owned());
-                let default = default.filter(|default| default.snapshot == snapshot);
-                Ok(default.unwrap_or(Chosen { snapshot, note }))
-            }
-            _ => Err(format!(
-                "several snapshots of volume {name} begin with {id}: give more digits"
-            )),
+        let newest = self.newest_by_writer(all.iter());
+        if self.is_in_doubt(snapshot, &newest) {
+            return Err(NoChoice::Doubt(self.describe_doubt(&newest)));
+        }
+        Ok(Chosen {
+            snapshot,
+            notes: self.notes(snapshot, all),
+            is_default: true,
+        })
+    }
+
+    /// Nothing in a repository says whether a restored cluster was a rehearsal or the successor.
+    fn is_in_doubt(&self, best: &VolumeSnapshot, newest: &[&VolumeSnapshot]) -> bool {
+        let mut others = newest.iter().filter(|other| other.id != best.id);
+        if self.rank(best).generation.is_none() {
+            return self.relation(best) != Relation::Foreign
+                || others.any(|other| other.cluster == best.cluster);
+        }
+        !self.counts_as_own(best)
+            && others
+                .any(|other| self.relation(other) == Relation::Sibling && other.time >= best.time)
+    }
+
+    fn counts_as_own(&self, snapshot: &VolumeSnapshot) -> bool {
+        self.rank(snapshot).generation == self.writer.as_ref().map(|own| own.forks.len())
+    }
+
+    fn describe_doubt(&self, newest: &[&VolumeSnapshot]) -> String {
+        let candidates = newest.iter().map(|snapshot| {
+            let writer = snapshot.writer().map_or("unknown", |id| id.as_str());
+            let author = self.relation(snapshot).author();
+            format!("{} by writer {writer:.12} ({author})", snapshot.describe())
+        });
+        format!(
+            "volume {} has backups of a restored cluster, which may have been a rehearsal. Choose \
+             with \"volume restore --snapshot ID\" or \"volume recover --writer ID\": {}",
+            self.volume,
+            Vec::from_iter(candidates).join("; ")
+        )
+    }
+
+    fn rank(&self, snapshot: &VolumeSnapshot) -> Rank {
+        let anchor = self
+            .anchor
+            .filter(|anchor| snapshot.id.starts_with(&anchor.snapshot));
+        let Some((anchor, writer)) = anchor.zip(self.writer.as_ref()) else {
+            return self.rank_as_made(snapshot);
+        };
+        Rank {
+            generation: writer.generation_of(&anchor.position.writer),
+            sequence: anchor.position.sequence,
+            ..self.rank_as_made(snapshot)
         }
     }
 
-    fn default<'a>(&self, own: &[&'a VolumeSnapshot]) -> Option<&'a VolumeSnapshot> {
-        let complete = own.iter().rev().copied();
-        let complete = complete.filter(|snapshot| snapshot.is_complete);
-        let newest = |holds: fn(&Self, &VolumeSnapshot) -> bool| {
-            complete.clone().find(|snapshot| holds(self, snapshot))
-        };
-        newest(|view, snapshot| view.is_of_timeline(snapshot) || view.is_ahead(snapshot))
-            .or_else(|| newest(Self::is_origin))
-            .or_else(|| newest(Self::is_of_cluster))
-            .or_else(|| complete.clone().next())
+    fn rank_as_made(&self, snapshot: &VolumeSnapshot) -> Rank {
+        let writers = self.writer.as_ref().zip(snapshot.writer());
+        Rank {
+            generation: writers.and_then(|(own, other)| own.generation_of(other)),
+            sequence: snapshot.sequence(),
+            is_of_timeline: self.is_of_timeline(snapshot) || self.is_ahead(snapshot),
+            is_origin: self.is_origin(snapshot),
+            time: snapshot.time,
+        }
     }
 
     fn is_of_cluster(&self, snapshot: &VolumeSnapshot) -> bool {
-        self.cluster.is_some() && snapshot.cluster.as_ref() == self.cluster
+        matches!(self.relation(snapshot), Relation::Own | Relation::Inherited)
     }
 
     /// A node of 0.4.0 records no timeline, so the time decides for its snapshots.
@@ -123,27 +379,65 @@ impl Viewpoint<'_> {
         }
     }
 
-    fn note(&self, chosen: &VolumeSnapshot, own: &[&VolumeSnapshot]) -> Option<String> {
-        let (newer, older): (Vec<&VolumeSnapshot>, Vec<_>) =
-            own.iter().rev().partition(|other| other.time > chosen.time);
-        let replaced = older.iter().find(|other| {
-            self.started_empty(chosen) && other.is_complete && !self.share_timeline(chosen, other)
-        });
-        let foreign = (newer.iter()).find(|other| {
-            other.is_complete && other.cluster != chosen.cluster && !self.is_of_cluster(other)
-        });
-        let unfinished = newer.iter().find(|other| !other.is_complete);
-        let alternatives = [
-            ("this copy started empty, and an earlier one has", replaced),
-            ("another cluster has the newer", foreign),
-            ("an unfinished backup has left the newer", unfinished),
-        ];
-        let notes = alternatives.into_iter().filter_map(|(reason, other)| {
-            let (described, id) = (other?.describe(), &other?.id);
-            Some(format!(
-                "{reason} {described}: to restore that, use --snapshot {id:.8}"
-            ))
-        });
-        Some(Vec::from_iter(notes).join("; ")).filter(|note| !note.is_empty())
+    fn note_on_author(&self, snapshot: &VolumeSnapshot) -> Option<String> {
+        let is_strange = self.writer.is_some() && !self.is_of_cluster(snapshot);
+        is_strange.then(|| format!("it was made by {}", self.relation(snapshot).author()))
+    }
+
+    /// Says so if the record knows a later backup than the default one.
+    fn note_on_loss(&self, default: &VolumeSnapshot) -> Option<String> {
+        let anchor = self.anchor.filter(|anchor| !anchor.is_restore)?;
+        let generation = self.writer.as_ref()?.generation_of(&anchor.position.writer);
+        let rank = self.rank(default);
+        ((rank.generation, rank.sequence) < (generation, anchor.position.sequence)).then(|| {
+            format!(
+                "its last backup, snapshot {:.8}, is missing or incomplete in this repository",
+                anchor.snapshot
+            )
+        })
+    }
+
+    /// Why the user may have meant `other`, as the beginning of a sentence.
+    fn reason_for(&self, other: &VolumeSnapshot, chosen: &VolumeSnapshot) -> Option<String> {
+        let (relation, is_later) = (self.relation(other), other.time > chosen.time);
+        let has_same_writer = other.writer() == chosen.writer();
+        let is_newer = match has_same_writer {
+            true => other.order() > chosen.order(),
+            false => {
+                is_later
+                    || self.rank_as_made(other).generation > self.rank_as_made(chosen).generation
+            }
+        };
+        let author = relation.author();
+        Some(match (other.is_complete, is_newer) {
+            (false, true) => "an unfinished backup has left the newer".to_owned(),
+            (false, false) => return None,
+            (true, true) if has_same_writer => "a replaced copy has the newer".to_owned(),
+            (true, true) => format!("{author} has the newer"),
+            _ if relation == Relation::Sibling && !self.counts_as_own(chosen) => {
+                format!("{author} has")
+            }
+            _ if is_later => "a clock was wrong, because an earlier backup is".to_owned(),
+            _ if self.started_empty(chosen)
+                && relation != Relation::Descendant
+                && !self.share_timeline(chosen, other) =>
+            {
+                "this copy started empty, and an earlier one has".to_owned()
+            }
+            _ => return None,
+        })
+    }
+
+    /// Offers the latest snapshot for each reason.
+    fn notes(&self, chosen: &VolumeSnapshot, all: &[VolumeSnapshot]) -> Vec<String> {
+        let others = all.iter().filter(|other| other.id != chosen.id);
+        let reasons = others.filter_map(|other| Some((self.reason_for(other, chosen)?, other)));
+        let mut latest = BTreeMap::new();
+        latest.extend(reasons);
+        let offers = latest
+            .into_iter()
+            .map(|(reason, other)| offer(&reason, other));
+        let facts = [self.note_on_author(chosen), self.note_on_loss(chosen)];
+        facts.into_iter().flatten().chain(offers).collect()
     }
 }

@@ -3,15 +3,21 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `tags` | how snapshots are tagged, and which ones are complete |
+//! | `catalog` | the snapshots of a repository, and those that could not be read |
 //! | `choice` | the snapshot that a restore takes |
+//! | `together` | the snapshots of volumes that were saved at one instant |
 //! | `retention` | the snapshots that are deleted |
 
+mod catalog;
 mod choice;
 mod retention;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod together;
 
-pub use choice::{Chosen, Viewpoint};
-pub use retention::{Rules, expired, kept_by, kept_in_order, recent_by_command};
+pub use catalog::Catalog;
+pub use choice::{Chosen, NoChoice, Relation, Viewpoint};
+pub use retention::{Retention, Rules, kept_by, kept_in_order, recent_by_command};
 pub use tags::{Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag};
+pub use together::choose_all;

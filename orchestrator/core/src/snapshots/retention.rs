@@ -4,8 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::tags::{Listed, VolumeSnapshot, utc};
-use crate::ids::ClusterId;
+use super::catalog::Catalog;
+use super::tags::{VolumeSnapshot, utc};
+use crate::ids::{ClusterId, CopyId};
+use crate::objects::Volume;
+use crate::objects::backups::Purpose;
 use crate::time::Timestamp;
 
 /// The number of snapshots to keep, by restic's name of the period.
@@ -72,39 +75,65 @@ pub fn kept_in_order(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
     kept
 }
 
-/// The IDs of a cluster's snapshots that the rules of their volumes do not keep, and of the
-/// receipts that only they need. `listed` has all snapshots of the repository.
-pub fn expired(
-    listed: &[Listed],
-    cluster: &ClusterId,
-    rules_by_volume: &BTreeMap<String, Rules>,
-) -> Vec<String> {
-    let all = VolumeSnapshot::all(listed);
-    let mut doomed = BTreeSet::new();
-    for (volume, rules) in rules_by_volume {
-        let own = Vec::from_iter(all.iter().filter(|snapshot| {
-            snapshot.volume == *volume && snapshot.cluster.as_ref() == Some(cluster)
-        }));
+/// What a backup asks retention to do for one of its volumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Retention {
+    /// The backup's operation.
+    pub operation: CopyId,
+    /// The service's rules.
+    pub rules: Rules,
+    /// The beginning of the ID of the snapshot that it has made.
+    pub latest: String,
+    /// The backup's time by the leader's or the node's clock, whichever is earlier.
+    pub now: Timestamp,
+}
+
+impl Retention {
+    /// Whether the record shows the end of the backup, and no restore needs the snapshots.
+    pub fn is_due(&self, record: &Volume) -> bool {
+        record.operation.as_ref() != Some(&self.operation) && !record.backups.is_being_read
+    }
+
+    /// The snapshots of a volume by this writer that nothing keeps.
+    pub fn expired<'a>(
+        &self,
+        catalog: &'a Catalog,
+        writer: &ClusterId,
+        record: &Volume,
+    ) -> Vec<&'a VolumeSnapshot> {
+        if !self.is_due(record) || catalog.gap().is_some() {
+            return Vec::new();
+        }
+        let mut own = Vec::from_iter(catalog.of(&record.name));
+        own.retain(|snapshot| snapshot.writer() == Some(writer));
+        own.sort_by_key(|snapshot| snapshot.order());
+        // Later backups have their own turn, with a record that knows them.
+        let latest = own
+            .iter()
+            .position(|snapshot| snapshot.id.starts_with(&self.latest));
+        own.truncate(latest.map_or(0, |position| position + 1));
         let complete = Vec::from_iter(own.iter().copied().filter(|snapshot| snapshot.is_complete));
         // An incomplete snapshot displaces no complete one. It is not deleted early either,
         // because it may only have lost its receipt.
-        let kept = &kept(rules, &complete) | &kept(rules, &own);
-        let ids = own.iter().map(|snapshot| snapshot.id.as_str());
-        doomed.extend(ids.filter(|id| !kept.contains(id)));
+        let mut kept = &kept(&self.rules, &complete) | &kept(&self.rules, &own);
+        let purposes = complete
+            .iter()
+            .map(|snapshot| (snapshot.time, snapshot.purpose == Some(Purpose::Command)));
+        let recent = recent_by_command(&Vec::from_iter(purposes), self.now);
+        kept.extend(
+            recent
+                .into_iter()
+                .map(|position| complete[position].id.as_str()),
+        );
+        own.retain(|snapshot| {
+            !kept.contains(snapshot.id.as_str())
+                && !record
+                    .backups
+                    .pinned()
+                    .any(|id| snapshot.id.starts_with(id))
+        });
+        own
     }
-    let (mut released, mut needed) = (BTreeSet::new(), BTreeSet::new());
-    for snapshot in &all {
-        match doomed.contains(snapshot.id.as_str()) {
-            true => released.extend(snapshot.backup.as_deref()),
-            false => needed.extend(snapshot.backup.as_deref()),
-        }
-    }
-    let unneeded = &released - &needed;
-    let receipts = listed.iter();
-    let receipts =
-        receipts.filter(|receipt| receipt.confirms().is_some_and(|id| unneeded.contains(id)));
-    doomed.extend(receipts.map(|receipt| receipt.id.as_str()));
-    doomed.into_iter().map(str::to_owned).collect()
 }
 
 /// What the rules keep of snapshots that are oldest first, and the last one of each timeline.
@@ -115,7 +144,7 @@ fn kept<'a>(rules: &Rules, snapshots: &[&'a VolumeSnapshot]) -> BTreeSet<&'a str
         let timeline = snapshot.timeline.as_ref().map(|timeline| &timeline.id);
         last_by_timeline.insert(timeline, index);
     }
-    let positions = kept_by(rules, &times).into_iter();
+    let positions = kept_in_order(rules, &times).into_iter();
     let positions = positions.chain(last_by_timeline.into_values());
     positions
         .map(|index| snapshots[index].id.as_str())

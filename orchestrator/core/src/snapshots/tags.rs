@@ -4,12 +4,16 @@
 //! exclusive lock. So a backup ends with a *receipt*: a tiny snapshot, written when those of all
 //! its volumes have succeeded. A snapshot whose backup has no receipt is not complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, CopyId};
+use crate::objects::backups::{FoundSnapshot, Purpose};
 use crate::objects::lineage::{Origin, Timeline};
+use crate::objects::operation::Stamp;
+use crate::objects::writer::Position;
+use crate::planted::{self, Fault};
 use crate::time::Timestamp;
 
 /// The tag of receipts.
@@ -23,6 +27,13 @@ const TIMELINE_BEGAN: &str = "timeline-began";
 const STARTED_EMPTY: &str = "started-empty";
 /// A receipt has `size.VOLUME=BYTES` for each volume.
 const SIZE: &str = "size";
+const PURPOSE: &str = "purpose";
+const SEQUENCE: &str = "sequence";
+/// These two are left out for a cluster's first writer, whose ID is the cluster's.
+const CLUSTER: &str = "cluster";
+const PREDECESSOR: &str = "predecessor";
+/// The predecessors that a snapshot names. To an earlier one, its writer looks like a sibling.
+const MAX_PREDECESSORS: usize = 8;
 
 /// Any snapshot, as restic lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +53,28 @@ pub struct Listed {
 impl Listed {
     /// The value of the tag `KEY=VALUE`.
     pub fn value(&self, key: &str) -> Option<&str> {
-        let mut tags = self.tags.iter();
-        tags.find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
+        self.values(key).next()
+    }
+
+    fn values<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> {
+        let tags = self.tags.iter();
+        tags.filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// The volumes that a receipt confirms.
+    fn confirmed_volumes(&self) -> impl Iterator<Item = &str> {
+        self.tags.iter().filter_map(|tag| {
+            let (volume, _) = tag.strip_prefix(SIZE)?.strip_prefix('.')?.split_once('=')?;
+            Some(volume)
+        })
+    }
+
+    fn position(&self) -> Option<Position> {
+        let sequence = self.value(SEQUENCE).and_then(|text| text.parse().ok());
+        Some(Position {
+            writer: ClusterId::parse(self.host.strip_prefix(HOST_PREFIX)?).ok()?,
+            sequence: sequence.unwrap_or(0),
+        })
     }
 
     fn has_tag(&self, tag: &str) -> bool {
@@ -64,9 +95,10 @@ impl Listed {
     }
 }
 
-/// The host name in a cluster's snapshots, which thus depend on no node.
-pub fn host(cluster: &ClusterId) -> String {
-    format!("{HOST_PREFIX}{cluster}")
+/// The host name in a writer's snapshots, which thus depend on no node. orchd 0.5.0 takes the ID
+/// for a cluster's, and so keeps writers apart too.
+pub fn host(writer: &ClusterId) -> String {
+    format!("{HOST_PREFIX}{writer}")
 }
 
 /// The tag of a volume's snapshots.
@@ -79,6 +111,8 @@ pub fn volume_tag(name: &str) -> String {
 pub struct Upload {
     /// Random, and not the operation's: that begins again when orchd restarts.
     pub id: CopyId,
+    /// From the leader.
+    pub stamp: Option<Stamp>,
 }
 
 impl Upload {
@@ -89,6 +123,15 @@ impl Upload {
             tags.push(format!("{TIMELINE}={}", timeline.id));
             tags.push(format!("{TIMELINE_BEGAN}={}", timeline.began_at.as_nanos()));
             tags.extend((timeline.origin == Origin::Empty).then(|| STARTED_EMPTY.to_owned()));
+        }
+        if let Some(stamp) = &self.stamp {
+            tags.push(format!("{PURPOSE}={}", stamp.purpose.as_str()));
+            tags.push(format!("{SEQUENCE}={}", stamp.sequence));
+            if !stamp.writer.forks.is_empty() {
+                tags.push(format!("{CLUSTER}={}", stamp.writer.cluster));
+            }
+            let predecessors = stamp.writer.line().rev().skip(1).take(MAX_PREDECESSORS);
+            tags.extend(predecessors.map(|id| format!("{PREDECESSOR}={id}")));
         }
         tags
     }
@@ -131,10 +174,18 @@ pub struct VolumeSnapshot {
     pub size: Option<u64>,
     /// Whether its backup has saved all files of all its volumes.
     pub is_complete: bool,
+    /// Who has made it, and when. `None` if that was not orchd.
+    pub position: Option<Position>,
+    /// The writers from which its own descends.
+    pub predecessors: Vec<ClusterId>,
+    /// `None` before 0.6.0.
+    pub purpose: Option<Purpose>,
+    /// The other volumes that its backup has saved, even if their snapshots are gone.
+    pub companions: BTreeSet<String>,
 }
 
 impl VolumeSnapshot {
-    /// The snapshots of volumes in a list that also has the receipts, oldest first.
+    /// The snapshots of volumes in a list that also has the receipts, by their times.
     pub fn all(listed: &[Listed]) -> Vec<Self> {
         let receipts = listed.iter();
         let receipts = receipts.filter_map(|receipt| Some((receipt.confirms()?, receipt)));
@@ -143,7 +194,14 @@ impl VolumeSnapshot {
             let (volume, backup) = (snapshot.value(VOLUME)?, snapshot.value(BACKUP));
             let receipt = backup.and_then(|id| receipts.get(id));
             let size = receipt.and_then(|receipt| receipt.value(&format!("{SIZE}.{volume}")));
-            let cluster = snapshot.host.strip_prefix(HOST_PREFIX);
+            let cluster = snapshot
+                .value(CLUSTER)
+                .or(snapshot.host.strip_prefix(HOST_PREFIX));
+            let saved = receipt
+                .into_iter()
+                .flat_map(|receipt| receipt.confirmed_volumes());
+            let companions = saved.filter(|other| *other != volume);
+            let predecessors = snapshot.values(PREDECESSOR);
             Some(Self {
                 id: snapshot.id.clone(),
                 volume: volume.to_owned(),
@@ -153,11 +211,45 @@ impl VolumeSnapshot {
                 backup: backup.map(str::to_owned),
                 size: size.and_then(|text| text.parse().ok()).or(snapshot.size),
                 is_complete: backup.is_none() || receipt.is_some(),
+                position: snapshot.position(),
+                predecessors: predecessors
+                    .filter_map(|id| ClusterId::parse(id).ok())
+                    .collect(),
+                purpose: snapshot.value(PURPOSE).and_then(Purpose::parse),
+                companions: companions.map(str::to_owned).collect(),
             })
         };
         let mut all = Vec::from_iter(listed.iter().filter_map(parse));
         all.sort_by(|a, b| (a.time, &a.id).cmp(&(b.time, &b.id)));
         all
+    }
+
+    /// The ID of its writer.
+    pub fn writer(&self) -> Option<&ClusterId> {
+        Some(&self.position.as_ref()?.writer)
+    }
+
+    /// See [`Position::sequence`].
+    pub fn sequence(&self) -> u64 {
+        match &self.position {
+            Some(position) if !planted::is(Fault::OrderSnapshotsByClock) => position.sequence,
+            Some(_) | None => 0,
+        }
+    }
+
+    /// Sorts the snapshots of one writer in the order in which they were made.
+    pub fn order(&self) -> (u64, Timestamp) {
+        (self.sequence(), self.time)
+    }
+
+    /// What the leader needs to know of it.
+    pub fn summary(&self) -> FoundSnapshot {
+        FoundSnapshot {
+            id: self.id.clone(),
+            time: self.time,
+            cluster: self.cluster.clone(),
+            position: self.position.clone(),
+        }
     }
 
     /// `snapshot 1a2b3c4d of 2026-01-02 03:04:05 UTC`.

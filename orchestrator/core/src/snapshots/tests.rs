@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::ids::{ClusterId, CopyId};
+use crate::objects::Volume;
+use crate::objects::backups::Purpose;
 use crate::objects::lineage::{Origin, Timeline};
+use crate::objects::operation::Stamp;
+use crate::objects::writer::{Fork, Writer};
 use crate::time::Timestamp;
 
 const OWN: u128 = 1;
@@ -42,6 +46,7 @@ impl Repository {
     fn upload(time: u64) -> Upload {
         Upload {
             id: CopyId::from_random(time.into()),
+            stamp: None,
         }
     }
 
@@ -61,22 +66,162 @@ impl Repository {
 
     /// The ID, followed by those that the note offers.
     fn choose(&self, timeline: Option<&Timeline>, id: Option<&str>) -> Result<String, String> {
-        let (all, cluster) = (VolumeSnapshot::all(&self.0), ClusterId::from_random(OWN));
+        self.choose_as(&[OWN], timeline, id)
+    }
+
+    fn choose_as(
+        &self,
+        line: &[u128],
+        timeline: Option<&Timeline>,
+        id: Option<&str>,
+    ) -> Result<String, String> {
+        let catalog = Catalog::new(&self.0, Vec::new());
         let viewpoint = Viewpoint {
             volume: "db",
-            cluster: Some(&cluster),
+            writer: Some(writer(line)),
             timeline,
+            anchor: None,
         };
-        let Chosen { snapshot, note } = viewpoint.choose(&all, id)?;
-        let note = note.unwrap_or_default();
+        let chosen = viewpoint
+            .choose(&catalog, id)
+            .map_err(|error| error.to_string())?;
+        let (snapshot, note) = (chosen.snapshot, chosen.notes.join("; "));
         let offered = note.split("--snapshot ").skip(1).map(|rest| &rest[..5]);
         Ok(Vec::from_iter([snapshot.id.as_str()].into_iter().chain(offered)).join(" "))
     }
 
     fn expired(&self, period: &str, count: u32) -> String {
-        let rules = BTreeMap::from([("db".to_owned(), Rules::from([(period.to_owned(), count)]))]);
-        expired(&self.0, &ClusterId::from_random(OWN), &rules).join(" ")
+        let latest = VolumeSnapshot::all(&self.0)
+            .into_iter()
+            .filter(|own| own.is_complete && own.writer() == Some(&ClusterId::from_random(OWN)));
+        let latest = latest.max_by_key(VolumeSnapshot::order).unwrap();
+        let retention = Retention {
+            operation: CopyId::from_random(0),
+            rules: Rules::from([(period.to_owned(), count)]),
+            latest: latest.id,
+            now: latest.time,
+        };
+        let (catalog, record) = (
+            Catalog::new(&self.0, Vec::new()),
+            Volume::named("db".to_owned()),
+        );
+        let expired = retention.expired(&catalog, &ClusterId::from_random(OWN), &record);
+        catalog.with_receipts(&expired).join(" ")
     }
+
+    /// A backup of level 6, which is made after all earlier ones, whatever its `time` says.
+    fn stamped(self, line: &[u128], time: u64, purpose: Purpose) -> Self {
+        let upload = Upload {
+            stamp: Some(Stamp {
+                writer: writer(line),
+                sequence: self.0.len() as u64 + 1,
+                purpose,
+            }),
+            ..Self::upload(time)
+        };
+        let id = *line.last().unwrap();
+        self.add(
+            "db",
+            id,
+            time,
+            upload.tags("db", Some(&timeline(0, Origin::Existing))),
+        )
+        .add("receipt", id, time, upload.receipt_tags(&BTreeMap::new()))
+    }
+
+    fn by(self, line: &[u128], time: u64) -> Self {
+        self.stamped(line, time, Purpose::Scheduled)
+    }
+}
+
+/// The last writer of a line that begins with a cluster's first.
+fn writer(line: &[u128]) -> Writer {
+    let forks = line[1..].iter().map(|id| Fork {
+        writer: ClusterId::from_random(*id),
+        at: hour(0),
+        version: 0,
+        state_at: hour(0),
+    });
+    Writer {
+        cluster: ClusterId::from_random(line[0]),
+        forks: forks.collect(),
+    }
+}
+
+#[test]
+fn cluster_takes_its_own_or_its_predecessors_newest_and_leaves_doubts_to_the_user() {
+    let [first, copy, other, next, stranger]: [&[u128]; 5] =
+        [&[OWN], &[OWN, 3], &[OWN, 4], &[OWN, 3, 5], &[OTHER]];
+    let none = Repository::default;
+    let two = || none().by(first, 1).by(first, 2);
+    let upgraded = none().saved(OWN, 900, &timeline(0, Origin::Existing));
+    #[rustfmt::skip]
+    let cases = [
+        ("a rehearsal", two().by(copy, 3), first, Some("db002 db003")),
+        ("only a rehearsal", none().by(copy, 3), first, None),
+        ("the predecessor's", two(), copy, Some("db002")),
+        ("its own", two().by(copy, 3).by(first, 4), copy, Some("db003 db004")),
+        ("the nearest predecessor's", two().by(copy, 3), next, Some("db003")),
+        ("a descendant's", two().by(next, 3), copy, Some("db002 db003")),
+        ("a newer sibling", two().by(other, 3), copy, None),
+        ("an older sibling", two().by(other, 3).by(first, 4), copy, Some("db004 db003")),
+        ("a sibling beside its own", two().by(copy, 3).by(other, 4), copy, Some("db003 db004")),
+        ("a new cluster", two(), stranger, Some("db002")),
+        ("a new cluster and two writers", two().by(copy, 3), stranger, None),
+        ("a clock ahead", two().by(first, 900).by(first, 3), first, Some("db003 db900")),
+        ("a clock behind", two().by(first, 0), first, Some("db000 db002")),
+        ("a clock ahead in 0.5.0", upgraded.by(first, 3), first, Some("db003 db900")),
+    ];
+    for (case, repository, line, expected) in cases {
+        match (repository.choose_as(line, None, None), expected) {
+            (Err(doubt), None) => assert!(doubt.contains("--writer"), "{case}: {doubt}"),
+            (chosen, _) => assert_eq!(chosen.ok().as_deref(), expected, "{case}"),
+        }
+    }
+}
+
+#[test]
+fn partial_listing_has_no_default_but_serves_an_id() {
+    let catalog = Catalog::new(
+        &Repository::default().by(&[OWN], 1).0,
+        vec!["db002".to_owned()],
+    );
+    let viewpoint = Viewpoint {
+        volume: "db",
+        writer: Some(writer(&[OWN])),
+        timeline: None,
+        anchor: None,
+    };
+    let error = viewpoint.choose(&catalog, None).unwrap_err().to_string();
+    assert!(error.contains("db002 cannot be read"), "{error}");
+    assert!(
+        !viewpoint
+            .choose(&catalog, Some("db001"))
+            .unwrap()
+            .is_default
+    );
+}
+
+#[test]
+fn retention_follows_the_sequence_and_spares_other_writers_and_recent_commands() {
+    let (own, none) = (&[OWN], Repository::default);
+    let commands =
+        |count| (1..=count).fold(none(), |all, time| all.stamped(own, time, Purpose::Command));
+    let upgraded = none().saved(OWN, 1, &timeline(0, Origin::Existing));
+    #[rustfmt::skip]
+    let cases = [
+        ("a rehearsal", none().by(&[OWN, 3], 1).by(&[OWN, 3], 2).by(own, 3), ""),
+        ("0.5.0", upgraded.by(own, 2), "db001 receipt001"),
+        ("a clock ahead", none().by(own, 900).by(own, 2), "db900 receipt900"),
+        ("ten commands", commands(10).by(own, 6 * DAY), ""),
+        ("eleven commands", commands(11), "db001 receipt001"),
+        ("a command of last week", commands(1).by(own, 8 * DAY), "db001 receipt001"),
+    ];
+    for (case, repository, expected) in cases {
+        assert_eq!(repository.expired("last", 1), expected, "{case}");
+    }
+    let days = none().by(own, DAY).by(own, 2 * DAY).by(own, 3 * DAY);
+    assert_eq!(days.by(own, 0).expired("daily", 3), "db024 receipt024");
 }
 
 #[test]
@@ -94,8 +239,8 @@ fn restore_takes_the_newest_complete_snapshot_of_the_lineage() {
         ("no record", two().saved(OWN, 21, adopted), None, "db021"),
         ("an old record", two().saved(OWN, 21, adopted), Some(first), "db021"),
         ("a late backup of a replaced copy",
-            two().saved(OWN, 21, adopted).saved(OWN, 22, first), Some(adopted), "db021"),
-        ("not saved since a restore", two(), Some(restored), "db001"),
+            two().saved(OWN, 21, adopted).saved(OWN, 22, first), Some(adopted), "db021 db022"),
+        ("not saved since a restore", two(), Some(restored), "db001 db002"),
         ("saved since a restore", two().saved(OWN, 31, restored), Some(restored), "db031"),
         ("not saved since forget", two(), Some(emptied), "db002"),
         ("saved since forget", two().saved(OWN, 11, emptied), Some(emptied), "db011 db002"),
@@ -104,7 +249,8 @@ fn restore_takes_the_newest_complete_snapshot_of_the_lineage() {
         ("a new cluster", foreign(), Some(emptied), "db001"),
         ("deployed too early", foreign().saved(OWN, 11, emptied), Some(emptied), "db011 db001"),
         ("another cluster's", two().saved(OTHER, 21, adopted), Some(first), "db002 db021"),
-        ("copies taken over", foreign().saved(OTHER, 21, adopted), Some(first), "db001"),
+        ("copies taken over", foreign().saved(OTHER, 21, adopted), Some(first),
+            "db001 db021"),
         ("moved to a node of 0.4.0", two().saved_by_0_4(OWN, 3), Some(first), "db003"),
         ("only 0.4.0", none().saved_by_0_4(OWN, 1).saved_by_0_4(OTHER, 2), None, "db001 db002"),
     ];

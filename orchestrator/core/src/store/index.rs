@@ -306,7 +306,7 @@ impl Index {
     /// Follows an operation that was added, replaced or removed.
     pub fn operation(&mut self, old: Option<&Operation>, new: Option<&Operation>) {
         follow(&mut self.operations, (old, new), |operation| {
-            let names = operation.volumes.iter();
+            let names = operation.subjects().into_iter();
             names.map(|name| (name.clone(), operation.id.clone()))
         });
         follow(&mut self.working, (old, new), |operation| {

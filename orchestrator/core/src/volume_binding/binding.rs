@@ -288,6 +288,7 @@ pub fn describe_operation(state: &State, operation: &Operation) -> String {
         OperationKind::Move => format!("moving to {node}"),
         OperationKind::Backup => "backing up".to_owned(),
         OperationKind::Restore => format!("restoring on {node}"),
+        OperationKind::Check => format!("reading its repository on {node}"),
     };
     match operation.phase {
         Phase::Preparing | Phase::Uploading => what,

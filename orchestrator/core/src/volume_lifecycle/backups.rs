@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::new_secrets::check_backup_target;
 use super::repositories::{self, is_being_created};
-use super::{Need, Waits, busy, change, find, moves, operations, tracking, unreadable};
+use super::{Need, Waits, busy, change, find, history, moves, operations, tracking, unreadable};
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
+use crate::objects::backups::Purpose;
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
 use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY};
@@ -16,6 +17,7 @@ use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
 use crate::planted::{self, Fault};
 use crate::refusal::ControlError;
+use crate::scope::{Scope, Unit};
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
 use crate::volume_binding::{Group, unavailability};
@@ -50,7 +52,7 @@ fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a A
 }
 
 /// The method of the first user with a repository, or else of the first one with other options.
-fn method(state: &State, volume: &Volume) -> BackupMethod {
+pub(super) fn method(state: &State, volume: &Volume) -> BackupMethod {
     let options = users(state, volume).map(|service| &service.spec.options().volumes);
     let methods = options.map(|options| options.method.clone());
     let rank = |method: &BackupMethod| {
@@ -62,9 +64,16 @@ fn method(state: &State, volume: &Volume) -> BackupMethod {
     methods.min_by_key(rank).unwrap_or_default()
 }
 
-/// The first schedule of a volume's users, with its text.
-fn schedule<'a>(state: &'a State, volume: &'a Volume) -> Option<(&'a String, Timetable)> {
-    let text = users(state, volume).find_map(|service| service.spec.labels.get(BACKUP))?;
+/// The first schedule that a volume's users have in a label, with its text. A rehearsal has none.
+pub(super) fn schedule<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    label: &str,
+) -> Option<(&'a String, Timetable)> {
+    if state.is_rehearsal() {
+        return None;
+    }
+    let text = users(state, volume).find_map(|service| service.spec.labels.get(label))?;
     Some((text, Timetable::parse(text).ok()?))
 }
 
@@ -74,9 +83,13 @@ fn next_time(state: &State, timetable: &Timetable, after: Timestamp) -> Option<T
 
 /// The time from which the last successful backup of a volume with a schedule is too old.
 pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
-    let (_, timetable) = schedule(state, volume)?;
+    let (_, timetable) = schedule(state, volume, BACKUP)?;
     let last = volume.backups.last.as_ref().map(|last| last.taken_at);
-    let since = last.unwrap_or(volume.backups.plan.as_ref()?.since);
+    let scheduled_at = volume.backups.plan.as_ref()?.since;
+    let since = match history::restored_at(volume) {
+        Some(restored_at) => restored_at.max(scheduled_at),
+        None => last.unwrap_or(scheduled_at),
+    };
     let due = next_time(state, &timetable, since)?;
     let next = next_time(state, &timetable, due);
     Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
@@ -85,7 +98,7 @@ pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
 /// Says so if scheduled backups freeze a volume's tasks for too much of the time.
 pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
     let pause = volume.backups.pause?;
-    let (_, timetable) = schedule(state, volume)?;
+    let (_, timetable) = schedule(state, volume, BACKUP)?;
     let next = volume.backups.plan.as_ref()?.next_at;
     let interval = next_time(state, &timetable, next)?.since(next);
     (pause > interval / 100 * MAX_PAUSE_PERCENT).then(|| {
@@ -100,7 +113,9 @@ pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
 /// Begins a backup that is due. One that was missed, as while the node was down, is made up once.
 pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits) {
     let now = tx.now();
-    change(tx, name, |state, volume| plan(state, volume, now));
+    change(tx, name, |state, volume| {
+        volume.backups.plan = plan(state, volume, BACKUP, volume.backups.plan.as_ref(), now);
+    });
     let Some(volume) = tx.volume(name).cloned() else {
         return;
     };
@@ -108,18 +123,25 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits)
     let method = method(tx, &volume);
     let is_ready = is_due(&volume)
         && unreadable(tx, &volume).is_none()
-        && !Group::of(tx, [name]).has_requests();
+        && is_settled(tx, &Group::of(tx, [name]));
     if is_ready && is_being_created(tx, &method.repository) {
         waits.needs.push(Need::Repository);
     } else if is_ready {
         // An automatic recovery needs backups of one instant.
         let together = companions(tx, &volume, |other| is_due(other) || other.lease.is_some());
         let id = CopyId::from_random(tx.random());
-        let error = begin_backup(tx, id, &volume, &together, method).err();
+        let order = Order {
+            volume: &volume,
+            names: &together,
+            method,
+            purpose: Purpose::Scheduled,
+        };
+        let error = begin_backup(tx, id, order).err();
         for name in &together {
             change(tx, name, |state, volume| {
                 volume.backups.error = error.clone().or(volume.backups.error.take());
-                let next = schedule(state, volume).and_then(|(_, of)| next_time(state, &of, now));
+                let next =
+                    schedule(state, volume, BACKUP).and_then(|(_, of)| next_time(state, &of, now));
                 volume.backups.plan = (volume.backups.plan.take().zip(next))
                     .map(|(plan, next_at)| BackupPlan { next_at, ..plan });
             });
@@ -131,10 +153,24 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits)
     }
 }
 
+/// Whether a backup that begins now delays no user's request, and leaves out no volume that is just
+/// being restored or moved.
+pub(super) fn is_settled(state: &State, group: &Group) -> bool {
+    let mut operations = operations::of_group(state, group).into_iter();
+    !group.has_requests()
+        && !group.volumes().any(|volume| volume.is_installing())
+        && operations.all(|operation| !matches!(operation.work, Work::Restore(_)))
+}
+
 /// A planned time also moves forward if it is from before the clock was set back.
-fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
-    let known = volume.backups.plan.as_ref();
-    volume.backups.plan = schedule(state, volume).and_then(|(text, timetable)| {
+pub(super) fn plan(
+    state: &State,
+    volume: &Volume,
+    label: &str,
+    known: Option<&BackupPlan>,
+    now: Timestamp,
+) -> Option<BackupPlan> {
+    schedule(state, volume, label).and_then(|(text, timetable)| {
         let next = next_time(state, &timetable, now)?;
         let kept = known.filter(|plan| plan.schedule == *text);
         Some(BackupPlan {
@@ -142,11 +178,11 @@ fn plan(state: &State, volume: &mut Volume, now: Timestamp) {
             since: known.map_or(now, |plan| plan.since),
             next_at: kept.map_or(next, |plan| plan.next_at.min(next)),
         })
-    });
+    })
 }
 
 /// Whether a volume's data is outside of the engine, where orchd does not read it.
-fn has_driver_options(state: &State, volume: &Volume) -> bool {
+pub(super) fn has_driver_options(state: &State, volume: &Volume) -> bool {
     volume.users.iter().any(|user| {
         let service = state.service(&user.service).into_iter();
         let mut mounts =
@@ -156,7 +192,11 @@ fn has_driver_options(state: &State, volume: &Volume) -> bool {
 }
 
 /// A volume, and those of its group that are saved in the same way.
-fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) -> BTreeSet<String> {
+pub(super) fn companions(
+    state: &State,
+    volume: &Volume,
+    only: impl Fn(&Volume) -> bool,
+) -> BTreeSet<String> {
     let (group, own) = (Group::of(state, [&volume.name]), method(state, volume));
     let together = group.volumes().filter(|other| {
         other.owner() == volume.owner()
@@ -169,22 +209,36 @@ fn companions(state: &State, volume: &Volume, only: impl Fn(&Volume) -> bool) ->
     together.map(|other| other.name.clone()).collect()
 }
 
-fn begin_backup(
-    tx: &mut Tx<'_>,
-    id: CopyId,
-    volume: &Volume,
-    names: &BTreeSet<String>,
-    method: BackupMethod,
-) -> Result<(), String> {
+/// A backup that is about to begin.
+pub(super) struct Order<'a> {
+    pub volume: &'a Volume,
+    /// The volume and its companions.
+    pub names: &'a BTreeSet<String>,
+    pub method: BackupMethod,
+    pub purpose: Purpose,
+}
+
+pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Result<(), String> {
+    let Order {
+        volume,
+        names,
+        method,
+        purpose,
+    } = order;
+    if tx.is_rehearsal() {
+        return Err("this cluster is a rehearsal, which writes to no repository".to_owned());
+    }
     if has_driver_options(tx, volume) {
         return Err("it has driver options, so its data is outside of the engine".to_owned());
     }
     let secret = find_repository(tx, &method.repository)?;
+    let stamp = history::stamp(tx, purpose).ok_or("there is no cluster")?;
     let backup = Backup {
         must_exist: repositories::is_known(tx, &secret),
         secret,
         hooks: hooks(tx, names)?,
-        cluster: tx.cluster().ok_or("there is no cluster")?.id.clone(),
+        writer: stamp.writer.id().clone(),
+        stamp: Some(stamp),
         method,
     };
     let owner = volume.owner().ok_or("it has no node")?;
@@ -219,7 +273,10 @@ pub(super) fn back_up(
 ) -> Result<(), ControlError> {
     let volume = find(tx, name)?;
     let mut method = method(tx, &volume);
-    method.repository = repository.unwrap_or(method.repository);
+    if let Some(other) = repository.filter(|other| *other != method.repository) {
+        // The service's rules are for its own repository.
+        (method.repository, method.keep) = (other, BTreeMap::new());
+    }
     let refusal = if method.repository.is_empty() {
         Some(format!(
             "name a repository with --to, or with the label {REPOSITORY}"
@@ -230,12 +287,77 @@ pub(super) fn back_up(
         unreadable(tx, &volume).or_else(|| check_backup_target(tx, &method.repository).err())
     };
     let together = companions(tx, &volume, |_| true);
+    let order = Order {
+        volume: &volume,
+        names: &together,
+        method,
+        purpose: Purpose::Command,
+    };
     refusal
-        .map_or_else(|| begin_backup(tx, id, &volume, &together, method), Err)
+        .map_or_else(|| begin_backup(tx, id, order), Err)
         .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
 }
 
-/// Restores a volume. If it changes its node, the others of its group there are restored with it.
+/// The snapshots that a request names, by the volume to restore.
+fn named_choices(
+    state: &State,
+    request: &RestoreRequest,
+) -> Result<BTreeMap<String, SnapshotChoice>, String> {
+    let lead = choice(state, request)?;
+    let repository = state
+        .file(&lead.secret)
+        .map(|secret| secret.spec.name.clone());
+    let mut choices = BTreeMap::new();
+    for (name, snapshot) in &request.companions {
+        let request = RestoreRequest {
+            name: name.clone(),
+            repository: repository.clone(),
+            snapshot: Some(snapshot.clone()),
+            ..RestoreRequest::default()
+        };
+        choices.insert(name.clone(), choice(state, &request)?);
+    }
+    choices.insert(
+        request.new_name.as_ref().unwrap_or(&request.name).clone(),
+        lead,
+    );
+    Ok(choices)
+}
+
+/// Gives a volume a record, with the services that mount it: they decide about its node.
+fn track_for_restore(tx: &mut Tx<'_>, name: &String) {
+    if tx.volume(name).is_none() {
+        tracking::ensure_record(tx, name);
+        let units = tx.tasks_mounting(name).map(|task| Unit::of(task));
+        let scope = Scope::Only(units.collect());
+        for service in Vec::from_iter(scope.services(tx).cloned()) {
+            tracking::add_user(tx, &service);
+        }
+    }
+    operations::abort_stuck(tx, name);
+}
+
+/// The node on which a restore of these volumes must stop the tasks.
+fn restore_source<'a>(
+    state: &State,
+    names: impl Iterator<Item = &'a String>,
+) -> Result<Option<NodeId>, String> {
+    let owners = BTreeSet::from_iter(names.filter_map(|name| state.volume(name)?.owner()));
+    let nodes = owners.iter().filter_map(|id| state.node(id));
+    match Vec::from_iter(nodes.filter(|node| node.may_serve()))[..] {
+        [] => Ok(owners.first().copied().cloned()),
+        [node] => Ok(Some(node.id.clone())),
+        [one, other, ..] => Err(format!(
+            "the volumes of its backup are now on {} and {}: move them to one node first, or \
+             restore them one by one",
+            one.name(),
+            other.name()
+        )),
+    }
+}
+
+/// Restores the volumes that a request names. If they change their node, the others of their group
+/// there are restored with them.
 pub(super) fn restore(
     tx: &mut Tx<'_>,
     id: CopyId,
@@ -245,21 +367,24 @@ pub(super) fn restore(
     let refuse = |why: String| {
         ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
     };
-    let mut snapshots = BTreeMap::from([(name.clone(), choice(tx, request).map_err(refuse)?)]);
-    tracking::ensure_record(tx, name);
-    operations::abort_stuck(tx, name);
-    let (volume, group) = (find(tx, name)?, Group::of(tx, [name]));
+    let mut snapshots = named_choices(tx, request).map_err(refuse)?;
+    let named = BTreeSet::from_iter(snapshots.keys().cloned());
+    named.iter().for_each(|name| track_for_restore(tx, name));
+    let (volume, group) = (find(tx, name)?, Group::of(tx, &named));
     if let Some(reason) = group.volumes().find_map(|volume| busy(tx, volume)) {
         return Err(refuse(reason));
     }
-    let source = volume.owner();
+    let source = restore_source(tx, named.iter()).map_err(refuse)?;
+    let source = source.as_ref();
     let target = restore_target(tx, &volume, &group, request.node.as_ref()).map_err(refuse)?;
     let is_left = |other: &&Arc<Volume>| {
         // A group that is split already needs a restore or a move for each part. Only a user's
         // choice of a node must not lead away from the intact ones.
         let is_apart = other.owner() != source
             && (request.node.is_none() || unavailability(tx, other).is_some());
-        other.name != *name && other.owner().is_some_and(|node| *node != target) && !is_apart
+        !named.contains(&other.name)
+            && other.owner().is_some_and(|node| *node != target)
+            && !is_apart
     };
     for other in group.volumes().filter(is_left) {
         let repository_of = |volume| repositories::default_repository(tx, volume);
@@ -272,13 +397,14 @@ pub(super) fn restore(
         let own = choice(tx, &request)
             .ok()
             .filter(|_| other.owner() == source);
-        let own = own.ok_or_else(|| {
+        let mut own = own.ok_or_else(|| {
             refuse(format!(
                 "volume {0} must be on the same node, and cannot be restored with it: move it, or \
                  give up its data with \"orchctl volume forget {0}\"",
                 other.name
             ))
         })?;
+        own.is_companion = true;
         snapshots.insert(other.name.clone(), own);
     }
     let names = snapshots.keys().cloned().collect();
@@ -322,11 +448,15 @@ pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<Snapshot
     let repository = (request.repository.clone())
         .or_else(|| repositories::default_repository(state, volume?))
         .ok_or("no backup of it is known: name its repository's secret with --from")?;
+    let writer = state.cluster().map(|cluster| cluster.writer());
     Ok(SnapshotChoice {
         secret: find_repository(state, &repository)?,
         volume: request.name.clone(),
         id: (request.snapshot.clone()).or_else(|| planted_snapshot(volume?)),
-        cluster: state.cluster().map(|cluster| cluster.id.clone()),
+        cluster: writer.as_ref().map(|writer| writer.id().clone()),
+        writer,
+        anchor: volume.and_then(|volume| volume.backups.anchor.clone()),
+        is_companion: false,
         timeline: volume.and_then(|volume| volume.timeline().cloned()),
     })
 }

@@ -6,6 +6,11 @@
 //! | `rebuild` | corrects a record by the copies that nodes report |
 //! | `moves` | when a move begins, and where it goes |
 //! | `backups` | when a backup begins, and what a restore fetches |
+//! | `first_backup` | the check of a new repository, and the backup that follows it |
+//! | `verification`, `checks` | when a snapshot is read back; the operations of these two |
+//! | `history` | what the record keeps of backups, restores and removals |
+//! | `defaults`, `inherited` | the default snapshot among repositories; those of other writers |
+//! | `recovery_plan` | what `volume recover` does with each volume |
 //! | `repositories` | which repositories are known, and which one a volume uses |
 //! | `operations` | the phases, the commit and the abort |
 //! | `queue` | users' requests that wait for another operation |
@@ -22,8 +27,13 @@
 mod adoption;
 mod automatic;
 mod backups;
+mod checks;
 mod copies;
+pub mod defaults;
 mod eligibility;
+mod first_backup;
+mod history;
+pub mod inherited;
 mod leases;
 mod moves;
 mod new_secrets;
@@ -31,11 +41,13 @@ mod operations;
 mod queue;
 mod rebuild;
 pub mod recovery;
+pub mod recovery_plan;
 mod repositories;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod users;
+mod verification;
 mod warnings;
 
 pub use crate::objects::operation::RestoreRequest;
@@ -43,6 +55,9 @@ pub(crate) use backups::find_repository;
 pub use backups::{backup_deadline, pause_warning, read_repository};
 pub(crate) use eligibility::last_backup;
 pub use eligibility::recovery_gap;
+pub(crate) use first_backup::accept_without_backup;
+pub use first_backup::describe_passed_over;
+pub(crate) use history::note_removal;
 pub(crate) use leases::change_revocation;
 pub use leases::{LeaseTimer, grants};
 pub(crate) use new_secrets::{check_backup_target, check_new_file};
@@ -52,6 +67,8 @@ pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
 pub(crate) use tracking::{ensure_record, obstacle, track};
 pub use users::users_by_volume;
+pub use verification::running_verification;
+pub(crate) use verification::verify;
 pub use warnings::{Departure, left_behind};
 
 use std::collections::BTreeSet;
@@ -70,7 +87,7 @@ use crate::volume_binding::Group;
 pub(crate) enum Need {
     /// A node with room for its tasks and for another move.
     Target,
-    /// The end of the backup that creates its repository.
+    /// The end of the operation that creates its repository.
     Repository,
 }
 
@@ -101,7 +118,11 @@ pub(crate) fn run(
         }
     }
     operations::advance(tx, &names);
-    names.iter().for_each(|name| queue::advance(tx, name));
+    for name in &names {
+        first_backup::plan(tx, name);
+        let need = queue::advance(tx, name);
+        needs.extend(need.map(|need| (Unit::Volume(name.clone()), need)));
+    }
     for name in names {
         let mut waits = Waits::default();
         automatic::consider(tx, &name, &mut waits.alarm);
@@ -113,9 +134,12 @@ pub(crate) fn run(
             waits.alarm.set(expiry);
         }
         if clockwork == Clockwork::Runs {
+            first_backup::follow(tx, &name, &mut waits);
             backups::follow_schedule(tx, &name, &mut waits);
+            verification::follow_schedule(tx, &name, &mut waits.alarm);
             copies::expire(tx, &name, &mut waits.alarm);
         }
+        history::follow_readers(tx, &name);
         let unit = Unit::Volume(name);
         if let Some(at) = waits.alarm.earliest {
             alarms.add_to(&unit, at);
@@ -167,7 +191,8 @@ fn names(state: &State, scope: &Scope) -> BTreeSet<String> {
         names.extend(
             state
                 .operations()
-                .flat_map(|operation| operation.volumes.clone()),
+                .flat_map(|operation| operation.subjects())
+                .cloned(),
         );
         return names;
     };

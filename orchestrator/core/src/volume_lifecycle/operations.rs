@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, eligibility, leases, moves, recovery, repositories};
+use super::{
+    change, checks, eligibility, first_backup, history, leases, moves, recovery, repositories,
+};
 use crate::ids::{CopyId, NodeId};
+use crate::objects::backups::Purpose;
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationEvent, Phase, Work};
 use crate::objects::volume::{
-    CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry, Snapshot,
+    CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry,
 };
 use crate::objects::{Cause, Meta, Operation, Reason, Task, Volume, VolumeCopy};
 use crate::planted::{self, Fault};
@@ -69,10 +72,13 @@ pub(super) fn has_lost_node(state: &State, operation: &Operation) -> bool {
     needed.any(|id| state.node(id).is_none_or(|node| !node.provides_volumes()))
 }
 
-/// Aborts the operations of a volume's group that wait for a node that is down.
+/// Aborts the operations of a volume's group that wait for a node that is down. A first backup
+/// gives way too, because no user could have expected it.
 pub(crate) fn abort_stuck(tx: &mut Tx<'_>, name: &String) {
     for operation in of_group(tx, &Group::of(tx, [name])) {
-        if has_lost_node(tx, &operation) {
+        if operation.purpose() == Some(Purpose::First) {
+            withdraw(tx, &operation);
+        } else if has_lost_node(tx, &operation) {
             abort(
                 tx,
                 &operation,
@@ -102,6 +108,10 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
     let operations = names.iter().flat_map(|name| tx.operations_of(name));
     let by_id = operations.map(|operation| (operation.id.clone(), Arc::clone(operation)));
     for operation in BTreeMap::from_iter(by_id).into_values() {
+        if let Work::Check(check) = &operation.work {
+            checks::advance(tx, &operation, check);
+            continue;
+        }
         let group = Group::of(tx, &operation.volumes);
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
         let is_free = !volume_binding::awaits_lease(tx, &operation);
@@ -117,7 +127,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
         } else if operation.phase == Phase::Stopping && is_free && has_stopped(tx, &operation) {
             match operation.kind() {
                 OperationKind::Restore => commit(tx, &operation),
-                OperationKind::Move | OperationKind::Backup => {
+                OperationKind::Move | OperationKind::Backup | OperationKind::Check => {
                     enter(tx, &operation, Phase::Finishing);
                 }
             }
@@ -238,7 +248,7 @@ fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> bool {
         (false, OperationKind::Move) => {
             task.node != operation.source || tasks.iter().any(|new| is_replacement(task, new))
         }
-        (false, OperationKind::Backup | OperationKind::Restore) => true,
+        (false, OperationKind::Backup | OperationKind::Restore | OperationKind::Check) => true,
     })
 }
 
@@ -280,7 +290,11 @@ pub(super) fn report(
     let Some(mut operation) = known.map(|known| Operation::clone(known)) else {
         return;
     };
+    if let Work::Check(check) = &operation.work {
+        return checks::report(tx, &operation, check, event);
+    }
     match event {
+        OperationEvent::Surveyed(_) | OperationEvent::Verified { .. } => {}
         OperationEvent::Failed(error) => abort(tx, &operation, Abort::Failed(error)),
         _ if phase != operation.phase => {}
         OperationEvent::Progress(_) if has_crashed_replica(tx, &operation) => {
@@ -344,17 +358,27 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
             recovery::start_failed_users(tx, name);
         }
     }
+    history::unpin(tx, operation);
+    let state = State::clone(tx);
     end(tx, operation, Ok(message), |volume| match &operation.work {
         Work::Restore(restore) => {
             let choice = restore.snapshots.get(&volume.name);
-            let snapshot = choice.and_then(|choice| choice.id.clone());
+            let fetched = operation.progress.as_ref();
+            let fetched = fetched.and_then(|progress| progress.fetched.get(&volume.name));
+            let snapshot = fetched.map(|fetched| fetched.snapshot.id.clone());
+            let snapshot = snapshot.or_else(|| choice?.id.clone());
             let origin = Origin::Restored { snapshot };
             let copy = copy.clone().beginning(operation.id.clone(), origin, now);
             let loss = eligibility::loss(volume, now).filter(|_| restore.is_automatic);
             volume.replace_copy(Some(copy), now);
             volume.loss = loss;
+            if let Some(choice) = choice {
+                history::restored(&state, volume, choice, fetched, now);
+            }
         }
-        Work::Move { .. } | Work::Backup(_) => volume.retire_copy(Some(copy.clone()), now),
+        Work::Move { .. } | Work::Backup(_) | Work::Check(_) => {
+            volume.retire_copy(Some(copy.clone()), now);
+        }
     });
     for name in &operation.volumes {
         if let Some(volume) = tx.volume(name).cloned() {
@@ -370,32 +394,31 @@ fn saved(
     message: &str,
     pause: Option<Duration>,
 ) {
-    let Work::Backup(backup) = &operation.work else {
+    if operation.kind() != OperationKind::Backup {
         return;
-    };
+    }
     repositories::remember(tx, operation);
     let state = State::clone(tx);
     end(tx, operation, Ok(message.to_owned()), |volume| {
-        // An automatic recovery restores the recorded snapshot, and must not depend on the
-        // repository of a one-off backup.
-        let usual = repositories::default_repository(&state, volume);
-        if volume.lease.is_some() && usual.is_some_and(|usual| usual != backup.method.repository) {
-            return;
-        }
-        if backup.method.keep.is_empty() {
-            volume.backups.retention_error = None;
-        }
         if let Some(id) = snapshots.get(&volume.name) {
-            volume.backups.error = None;
-            volume.backups.pause = pause;
-            volume.backups.last = Some(Snapshot {
-                id: id.clone(),
-                repository: backup.method.repository.clone(),
-                taken_at: operation.meta.created_at,
-                timeline: volume.timeline().map(|timeline| timeline.id.clone()),
-            });
+            history::saved(&state, volume, operation, id, pause);
         }
     });
+}
+
+/// Ends a backup or a check without an outcome. A scheduled backup is made up later.
+pub(super) fn withdraw(tx: &mut Tx<'_>, operation: &Operation) {
+    for name in &operation.volumes {
+        change(tx, name, |_, volume| {
+            volume.operation = None;
+            if let Some(plan) = &mut volume.backups.plan
+                && operation.purpose() == Some(Purpose::Scheduled)
+            {
+                plan.next_at = operation.meta.created_at;
+            }
+        });
+    }
+    tx.remove(ObjectKey::Operation(operation.id.clone()));
 }
 
 /// Why an operation is aborted.
@@ -425,8 +448,14 @@ fn abort(tx: &mut Tx<'_>, operation: &Operation, why: Abort) {
         let made = made.map(|place| OldCopy::new(operation.id.clone(), place, now, Fate::Deleted));
         volume.old_copies.extend(made);
         match kind {
-            OperationKind::Backup => volume.backups.error = Some(error.clone()),
-            OperationKind::Restore => {}
+            OperationKind::Backup => {
+                volume.backups.error = Some(error.clone());
+                match is_retried {
+                    true => first_backup::fail(volume, &error, now),
+                    false => first_backup::skip(volume),
+                }
+            }
+            OperationKind::Restore | OperationKind::Check => {}
             OperationKind::Move => {
                 volume.aborts += 1;
                 let failures = volume.retry.as_ref().map_or(0, |retry| retry.failures) + 1;

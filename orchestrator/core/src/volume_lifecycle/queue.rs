@@ -1,8 +1,10 @@
 //! Lets a user's move, backup or restore wait for the operation before it. Level 5.
 
 use super::operations::{self, CANCELED};
-use super::{backups, change, find, moves};
+use super::{Need, backups, change, find, history, moves, repositories, verification};
 use crate::ids::CopyId;
+use crate::objects::Level;
+use crate::objects::backups::Purpose;
 use crate::objects::operation::{QueuedRequest, Request};
 use crate::objects::volume::{OperationKind, Outcome};
 use crate::refusal::ControlError;
@@ -11,8 +13,43 @@ use crate::volume_binding::Group;
 
 /// Begins an operation, and returns its ID. Fails if its volumes are busy.
 pub(crate) fn begin(tx: &mut Tx<'_>, request: &Request) -> Result<CopyId, ControlError> {
+    if awaits_repository(tx, request) {
+        return enqueue(tx, request.clone());
+    }
+    make_way(tx, request);
+    withdraw_backups(tx, request.volume(), Purpose::First);
     let id = CopyId::from_random(tx.random());
     begin_as(tx, request, id.clone()).map(|()| id)
+}
+
+/// A restore goes before the backups that no user has asked for, and before retention.
+fn make_way(tx: &mut Tx<'_>, request: &Request) {
+    if let Request::Restore(restore) = request {
+        history::pin(tx, restore);
+        for name in restore.companions.keys().chain([request.volume()]) {
+            withdraw_backups(tx, name, Purpose::First);
+            withdraw_backups(tx, name, Purpose::Scheduled);
+        }
+    }
+}
+
+fn withdraw_backups(tx: &mut Tx<'_>, name: &String, purpose: Purpose) {
+    for operation in operations::of_group(tx, &Group::of(tx, [name])) {
+        if operation.purpose() == Some(purpose) {
+            operations::withdraw(tx, &operation);
+        }
+    }
+}
+
+/// Whether it is a backup to a repository that another operation is creating.
+fn awaits_repository(state: &State, request: &Request) -> bool {
+    let Request::Backup { name, repository } = request else {
+        return false;
+    };
+    let own = || Some(backups::method(state, state.volume(name)?).repository);
+    state.level() >= Level::SIXTH
+        && (repository.clone().or_else(own))
+            .is_some_and(|secret| repositories::is_being_created(state, &secret))
 }
 
 fn begin_as(tx: &mut Tx<'_>, request: &Request, id: CopyId) -> Result<(), ControlError> {
@@ -27,6 +64,7 @@ fn begin_as(tx: &mut Tx<'_>, request: &Request, id: CopyId) -> Result<(), Contro
 /// they were idle now.
 pub(crate) fn enqueue(tx: &mut Tx<'_>, request: Request) -> Result<CopyId, ControlError> {
     let (name, kind) = (request.volume().clone(), request.kind());
+    make_way(tx, &request);
     let group = Group::of(tx, [&name]);
     let running = operations::of_group(tx, &group);
     let mut queued = group.volumes().flat_map(|volume| &volume.queue);
@@ -41,7 +79,7 @@ pub(crate) fn enqueue(tx: &mut Tx<'_>, request: Request) -> Result<CopyId, Contr
     let is_repeated =
         kind != OperationKind::Backup && running.iter().any(|other| other.kind() == kind);
     let is_stuck = (running.iter()).any(|other| operations::has_lost_node(tx, other));
-    if running.is_empty() || is_repeated || is_stuck {
+    if (running.is_empty() || is_repeated || is_stuck) && !awaits_repository(tx, &request) {
         return begin(tx, &request);
     }
     let entropy = &mut Entropy::from_seed(0);
@@ -56,15 +94,19 @@ pub(crate) fn enqueue(tx: &mut Tx<'_>, request: Request) -> Result<CopyId, Contr
     Ok(id)
 }
 
-/// Begins the next request of a volume once its group is idle.
-pub(super) fn advance(tx: &mut Tx<'_>, name: &String) {
+/// Begins the next request of a volume once its group is idle. Returns what else it waits for.
+pub(super) fn advance(tx: &mut Tx<'_>, name: &String) -> Option<Need> {
     while let Some(next) = next_request(tx, name) {
+        if awaits_repository(tx, &next.request) {
+            return Some(Need::Repository);
+        }
         change(tx, name, |_, volume| drop(volume.queue.remove(0)));
         if let Err(error) = begin_as(tx, &next.request, next.id.clone()) {
             let outcome = Outcome::refusal(&next, &error.to_string(), tx.now());
             change(tx, name, |_, volume| volume.record_outcome(outcome));
         }
     }
+    None
 }
 
 fn next_request(state: &State, name: &String) -> Option<QueuedRequest> {
@@ -83,8 +125,9 @@ fn next_request(state: &State, name: &String) -> Option<QueuedRequest> {
 pub(crate) fn cancel(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
     let (volume, now) = (find(tx, name)?, tx.now());
     let was_running = operations::cancel(tx, &volume);
+    let was_verifying = verification::cancel(tx, name);
     change(tx, name, |_, volume| volume.fail_queue(CANCELED, now));
-    match was_running || !volume.queue.is_empty() {
+    match was_running || was_verifying || !volume.queue.is_empty() {
         true => Ok(()),
         false => Err(ControlError::FailedPrecondition(format!(
             "no move, backup or restore of volume {name} is in progress"

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::change;
 use crate::ids::{FileId, NodeId};
-use crate::objects::operation::Work;
+use crate::objects::operation::{Expectation, Goal, Work};
 use crate::objects::repository::Location;
 use crate::objects::{FileKind, Operation, Repository, StoredFile, Volume};
 use crate::store::{State, Tx};
@@ -35,28 +35,35 @@ pub(super) fn is_known(state: &State, secret: &FileId) -> bool {
             .any(|volume| of_last_backup(volume) == Some(wanted))
 }
 
-/// The first backup initializes a repository, and two nodes that do so at once would corrupt it.
+/// Whether an operation initializes its repository if that is missing.
+pub(super) fn may_create(operation: &Operation) -> bool {
+    match &operation.work {
+        Work::Backup(backup) => !backup.must_exist,
+        Work::Check(check) => check.goal == Goal::Survey(Expectation::Create),
+        Work::Move { .. } | Work::Restore(_) => false,
+    }
+}
+
+/// Two nodes that initialize a repository at once would corrupt it.
 pub(super) fn is_being_created(state: &State, secret_name: &str) -> bool {
     let Some(secret) = state.file_by_name(FileKind::Secret, secret_name) else {
         return false;
     };
-    let may_create = |operation: &Operation| match &operation.work {
-        Work::Backup(backup) => {
-            !backup.must_exist && location_by_id(state, &backup.secret) == location(secret)
-        }
-        Work::Move { .. } | Work::Restore(_) => false,
+    let creates_it = |operation: &Operation| {
+        let mut secrets = operation.secrets().into_iter();
+        may_create(operation) && secrets.any(|id| location_by_id(state, id) == location(secret))
     };
     if location(secret).is_some_and(|location| state.has_used_repository(location)) {
         return false;
     }
-    state.operations().any(|operation| may_create(operation)) && !is_known(state, &secret.id)
+    state.operations().any(|operation| creates_it(operation)) && !is_known(state, &secret.id)
 }
 
-/// Records the repositories of a backup or a restore that has succeeded.
+/// Records the repositories of an operation that has succeeded.
 pub(super) fn remember(tx: &mut Tx<'_>, operation: &Operation) {
     let secrets = operation.secrets().into_iter();
     let locations = Vec::from_iter(secrets.filter_map(|secret| location_by_id(tx, secret)));
-    for name in &operation.volumes {
+    for name in operation.subjects() {
         change(tx, name, |_, volume| {
             volume.backups.locations.extend(&locations);
         });

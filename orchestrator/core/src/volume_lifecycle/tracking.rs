@@ -94,7 +94,7 @@ fn policy(state: &State, service: &Service) -> (Policy, bool) {
 }
 
 /// Registers a service with the volumes of its tasks, and creates the records that it asks for.
-fn add_user(tx: &mut Tx<'_>, service: &Service) {
+pub(super) fn add_user(tx: &mut Tx<'_>, service: &Service) {
     let policy = policy(tx, service);
     if is_spent(tx, service) || (policy.0 == Policy::Prefer && tx.volumes().next().is_none()) {
         return;

@@ -1,6 +1,6 @@
 //! Backups and restores: gets a consistent view of the volumes, and hands it to restic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,14 +9,15 @@ use anyhow::{Context as _, Result, anyhow};
 use orch_core::ids::{CopyId, FileId};
 use orch_core::objects::Repository;
 use orch_core::objects::disk::StagingSource;
-use orch_core::objects::operation::{Backup, OperationEvent, Phase, Restore, SnapshotChoice};
+use orch_core::objects::operation::{Backup, OperationEvent, Phase, Progress, Restore};
 use orch_core::objects::options::volumes::Consistency;
-use orch_core::snapshots::{self, Chosen, Upload, Viewpoint, VolumeSnapshot};
+use orch_core::snapshots::{self, Retention, Upload, VolumeSnapshot};
 use orch_core::time::Timestamp;
 use orch_units::decimal_size;
 use orchd_trust::durable;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::check::catalog;
 use super::copier::Copier;
 use super::freeze::Pause;
 use super::layout::{Description, MARKER, sync_file_system};
@@ -49,7 +50,7 @@ impl Worker {
     pub(super) async fn back_up(&self, backup: &Backup) -> Result<()> {
         let waiting = || "waiting for other backups".to_owned();
         let _job = self
-            .with_progress(waiting, self.volumes.restic_jobs.acquire())
+            .with_progress(waiting, self.volumes.jobs.backups.acquire())
             .await?;
         let repository = self.repository(&backup.secret)?;
         let restic = self.open_for_backup(backup, repository.clone()).await?;
@@ -70,10 +71,16 @@ impl Worker {
         }
         let target = Target {
             repository,
-            cluster: backup.cluster.clone(),
+            writer: backup.writer.clone(),
         };
-        for name in snapshots.keys() {
-            self.volumes.retention.request(name, &target, &method.keep);
+        for (name, snapshot) in &snapshots {
+            let retention = Retention {
+                operation: self.operation.id.clone(),
+                rules: method.keep.clone(),
+                latest: snapshot.clone(),
+                now: captured_at.min(self.operation.meta.created_at),
+            };
+            self.volumes.retention.request(name, &target, retention);
         }
         let saved = snapshots
             .iter()
@@ -116,8 +123,9 @@ impl Worker {
     ) -> Result<BTreeMap<String, String>> {
         let upload = Upload {
             id: CopyId::from_random(rand::random()),
+            stamp: backup.stamp.clone(),
         };
-        let host = snapshots::host(&backup.cluster);
+        let host = snapshots::host(&backup.writer);
         let (mut ids, mut sizes) = (BTreeMap::new(), BTreeMap::new());
         for name in &self.operation.volumes {
             let layout = self.volumes.readable(name).await?.layout;
@@ -162,6 +170,7 @@ impl Worker {
             Some(lock) => format!("waiting for a lock: {lock}"),
             None => format!("saving {name}: {}", decimal_size(restic.bytes_done())),
         };
+        let progress = || restic.with_last_error(progress());
         self.with_progress(progress, restic.back_up(snapshot)).await
     }
 
@@ -173,7 +182,7 @@ impl Worker {
         Ok(directory)
     }
 
-    fn repository(&self, secret: &FileId) -> Result<Repository> {
+    pub(super) fn repository(&self, secret: &FileId) -> Result<Repository> {
         let assignment = self.volumes.assignment();
         let secret = assignment.files.iter().find(|file| file.id == *secret);
         let secret = secret.context("the repository's secret was removed")?;
@@ -265,40 +274,53 @@ impl Worker {
     }
 
     async fn fetch_all(&self, restore: &Restore) -> Result<()> {
-        let waiting = || "waiting for other backups".to_owned();
+        let waiting = || "waiting for other restores".to_owned();
         let _job = self
-            .with_progress(waiting, self.volumes.restic_jobs.acquire())
+            .with_progress(waiting, self.volumes.jobs.restores.acquire())
             .await?;
         self.refuse_other_users().await?;
-        let mut results = Vec::new();
-        for (name, choice) in &restore.snapshots {
-            let fetched = self.fetch(name, choice).await;
-            results.push(fetched.with_context(|| format!("volume {name}"))?);
+        let (mut restics, mut catalogs) = (BTreeMap::new(), BTreeMap::new());
+        for secret in BTreeSet::from_iter(self.operation.secrets()) {
+            let restic = Restic::new(&self.volumes.options, self.repository(secret)?).await?;
+            let opening = || "opening the repository".to_owned();
+            catalogs.insert(
+                secret.clone(),
+                self.with_progress(opening, catalog(&restic)).await?,
+            );
+            restics.insert(secret, Arc::new(restic));
+        }
+        let (mut results, mut progress) = (Vec::new(), Progress::default());
+        for (name, chosen) in snapshots::choose_all(restore, &catalogs)? {
+            let restic = Arc::clone(&restics[&restore.snapshots[&name].secret]);
+            let fetched = self.fetch(&name, restic, chosen.snapshot).await;
+            fetched.with_context(|| format!("volume {name}"))?;
+            let notes = match chosen.notes.join("; ").as_str() {
+                "" => String::new(),
+                notes => format!(" ({notes})"),
+            };
+            results.push(format!("{name} from {}{notes}", chosen.snapshot.describe()));
+            progress.fetched.insert(name, chosen.report());
         }
         self.refuse_other_users().await?;
-        self.done(Phase::Preparing, results.join(", "), None).await
+        progress.message = results.join(", ");
+        self.report(Phase::Preparing, OperationEvent::Done(progress))
+            .await;
+        Ok(())
     }
 
-    /// Stages a snapshot beside a volume, and says which one that is.
-    async fn fetch(&self, name: &str, choice: &SnapshotChoice) -> Result<String> {
-        let repository = self.repository(&choice.secret)?;
-        let restic = self.open(repository, IfMissing::Fail).await?;
-        let tags = [&snapshots::volume_tag(&choice.volume), snapshots::RECEIPT];
-        let all = VolumeSnapshot::all(&restic.snapshots(&tags).await?);
-        let viewpoint = Viewpoint {
-            volume: &choice.volume,
-            cluster: choice.cluster.as_ref(),
-            timeline: choice.timeline.as_ref(),
-        };
-        let chosen = viewpoint.choose(&all, choice.id.as_deref());
-        let Chosen { snapshot, note } = chosen.map_err(|error| anyhow!(error))?;
+    /// Stages a snapshot beside a volume.
+    async fn fetch(
+        &self,
+        name: &str,
+        restic: Arc<Restic>,
+        snapshot: &VolumeSnapshot,
+    ) -> Result<()> {
         let description = restic.dump(&snapshot.id, &format!("/{MARKER}")).await?;
         let labels = serde_json::from_str::<Description>(&description)?.labels;
-        let labels = orch_core::objects::ownership::labels_of_copy(labels, &choice.volume, name);
+        let labels = orch_core::objects::ownership::labels_of_copy(labels, &snapshot.volume, name);
         let id = &self.operation.id;
         let source = StagingSource::Snapshot(snapshot.id.clone());
         let layout = self.volumes.make_room(name, &labels, id, source).await?;
-        let restic = Arc::new(restic);
         let key = (id.clone(), name.to_owned());
         (self.volumes.restore_sources()).insert(key, Arc::clone(&restic));
         self.volumes
@@ -317,11 +339,9 @@ impl Worker {
                 error = guard_disk(layout.root().to_owned()) => Err(error.into()),
             }
         };
-        self.with_progress(|| format!("fetching {name}"), restoring)
-            .await?;
-        self.seal(&layout).await?;
-        let note = note.map(|note| format!(" ({note})")).unwrap_or_default();
-        Ok(format!("{name} from {}{note}", snapshot.describe()))
+        let progress = || restic.with_last_error(format!("fetching {name}"));
+        self.with_progress(progress, restoring).await?;
+        self.seal(&layout).await
     }
 
     async fn download(&self, restic: &Restic, snapshot: &str, layout: &Layout) -> Result<()> {

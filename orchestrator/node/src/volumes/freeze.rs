@@ -24,6 +24,9 @@ const THAW_ATTEMPTS: usize = 300;
 /// How long the engine may take to notice that a container has exited.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 const EXIT_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for the engine to start an exec that has just been let through.
+const EXEC_START_TIME: Duration = Duration::from_millis(500);
+const THAW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a pause has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +109,21 @@ impl Volumes {
         self.frozen().contains(container)
     }
 
+    /// Waits until no backup keeps the engine from starting an exec. `container` finds the ID of
+    /// its container, and is needed only while some container is paused.
+    pub async fn admit_exec(&self, container: impl Future<Output = Option<String>>) {
+        self.exec_at.send_replace(Some(Instant::now()));
+        if self.frozen().is_empty() {
+            return;
+        }
+        if let Some(id) = container.await {
+            while self.is_frozen(&id) {
+                tokio::time::sleep(THAW_INTERVAL).await;
+            }
+        }
+        self.exec_at.send_replace(Some(Instant::now()));
+    }
+
     /// Runs `work` while all containers with these volumes are paused, for `limit` at most. The
     /// caller holds the volumes' locks, so that no task starts.
     pub(super) async fn while_frozen(
@@ -121,6 +139,10 @@ impl Volumes {
         tokio::fs::create_dir_all(self.frozen_directory()).await?;
         for id in &containers {
             tokio::fs::write(self.frozen_directory().join(id), "").await?;
+        }
+        let exec_at = *self.exec_at.borrow();
+        if let Some(exec_at) = exec_at {
+            tokio::time::sleep_until(exec_at + EXEC_START_TIME).await;
         }
         // This limit begins before that of the second process, so it also ends first.
         let deadline = Instant::now() + limit;

@@ -16,6 +16,7 @@
 //! | `suspects` | prepares a copy for these files |
 //! | `digest`, `unverified` | compare the two ends of a copy by content |
 //! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
+//! | `check`, `jobs` | reads a repository for the leader; how many restics run at once |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
 //! | `hook` | runs a backup's hooks, and stops them |
 //! | `captures`, `mirror` | keep a backup's local copy for the next one, and update it |
@@ -25,6 +26,7 @@
 mod admit;
 mod backup;
 mod captures;
+mod check;
 mod copier;
 mod digest;
 mod disposal;
@@ -32,6 +34,7 @@ mod freeze;
 mod holder;
 mod hook;
 mod inventory;
+mod jobs;
 mod keeper;
 mod layout;
 mod lease;
@@ -75,9 +78,6 @@ use crate::locks::Locks;
 use crate::loops::Loops;
 use crate::options::Options;
 
-/// Backups and restores that a node runs at a time. restic needs much memory and CPU.
-const RESTIC_JOBS: usize = 2;
-
 /// This node's tracked volumes. Cheap to clone.
 #[derive(Clone)]
 pub struct Volumes {
@@ -95,7 +95,9 @@ pub struct Volumes {
     captures: Arc<captures::Captures>,
     /// The containers that a backup has paused.
     frozen: Arc<Mutex<BTreeSet<String>>>,
-    restic_jobs: Arc<Semaphore>,
+    /// When a client last began an exec.
+    exec_at: watch::Sender<Option<Instant>>,
+    jobs: Arc<jobs::Jobs>,
     retention: Arc<retention::Queue>,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
@@ -129,7 +131,8 @@ impl Volumes {
             baselines: Arc::default(),
             captures: Arc::default(),
             frozen: Arc::default(),
-            restic_jobs: Arc::new(Semaphore::new(RESTIC_JOBS)),
+            exec_at: watch::Sender::new(None),
+            jobs: Arc::default(),
             retention: Arc::default(),
             changed: Arc::default(),
             disk_changed: Arc::default(),

@@ -2,18 +2,20 @@
 //!
 //! That needs the repository's exclusive lock, which any backup denies, and can take hours. It is
 //! therefore no part of the operation, and holds up no move. If orchd restarts, the next backup
-//! asks again. Only the prune takes long, so that is done about once a day.
+//! asks again. Only the prune takes long, so that is done about once a day. Restores go first:
+//! retention waits for them, and is interrupted by them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
+use orch_core::dispatch::Assignment;
 use orch_core::ids::ClusterId;
 use orch_core::objects::Repository;
-use orch_core::objects::operation::VolumeReport;
+use orch_core::objects::operation::{OperationKind, VolumeReport};
 use orch_core::objects::repository::Location;
-use orch_core::snapshots::{self, Rules};
+use orch_core::snapshots::{Catalog, Retention};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,17 +32,17 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(20 * 3600);
 const REPORT_ATTEMPTS: usize = 5;
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The snapshots that one cluster has in one repository.
+/// The snapshots that one writer has in one repository.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Target {
     pub repository: Repository,
-    pub cluster: ClusterId,
+    pub writer: ClusterId,
 }
 
 #[derive(Clone)]
 struct Request {
     target: Target,
-    rules: Rules,
+    retention: Retention,
     made_at: Instant,
     /// When to report that the lock is still not free; `None` once that is done.
     overdue_at: Option<Instant>,
@@ -56,14 +58,16 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Replaces a volume's request. Without rules, it only withdraws that.
-    pub(super) fn request(&self, volume: &str, target: &Target, rules: &Rules) {
+    /// Replaces a volume's request. Without rules, it only withdraws that for the same repository.
+    pub(super) fn request(&self, volume: &str, target: &Target, retention: Retention) {
         let (mut requests, now) = (self.requests(), Instant::now());
-        let earlier = requests.remove(volume);
-        if !rules.is_empty() {
+        if retention.rules.is_empty() {
+            requests.retain(|name, request| name != volume || request.target != *target);
+        } else {
+            let earlier = requests.remove(volume);
             let request = Request {
                 target: target.clone(),
-                rules: rules.clone(),
+                retention,
                 made_at: now,
                 overdue_at: earlier.map_or(Some(now + LOCK_TIMEOUT), |earlier| earlier.overdue_at),
             };
@@ -98,10 +102,10 @@ impl Queue {
         targets
     }
 
-    fn rules(&self, target: &Target) -> BTreeMap<String, Rules> {
+    fn waiting(&self, target: &Target) -> BTreeMap<String, Retention> {
         let requests = self.requests();
         let own = requests.iter().filter(|(_, own)| own.target == *target);
-        own.map(|(volume, request)| (volume.clone(), request.rules.clone()))
+        own.map(|(volume, request)| (volume.clone(), request.retention.clone()))
             .collect()
     }
 
@@ -129,6 +133,9 @@ impl Volumes {
     pub(super) async fn apply_retention(&self) {
         let mut delay = FIRST_RETRY;
         loop {
+            let assignment = self.assignment();
+            // Without its record, nothing says which of a volume's snapshots are needed.
+            (self.retention.requests()).retain(|name, _| assignment.volumes.contains_key(name));
             for target in self.retention.targets() {
                 self.serve_requests(&target).await;
             }
@@ -138,25 +145,56 @@ impl Volumes {
                 delay = FIRST_RETRY;
             } else if timeout(delay, added).await.is_err() {
                 delay = MAX_RETRY.min(delay * 2);
+            } else {
+                delay = FIRST_RETRY;
             }
         }
     }
 
+    fn may_delete(&self, assignment: &Assignment, name: &str, retention: &Retention) -> bool {
+        let is_restoring = assignment.operations.values().any(|operation| {
+            operation.kind() == OperationKind::Restore && operation.worker == self.node
+        });
+        !is_restoring
+            && assignment
+                .volumes
+                .get(name)
+                .is_some_and(|record| retention.is_due(record))
+    }
+
     async fn serve_requests(&self, target: &Target) {
-        let _job = self.restic_jobs.acquire().await;
-        let (began, rules) = (Instant::now(), self.retention.rules(target));
-        let mut permitted = rules.clone();
+        // A backup makes its request just before the leader records it.
+        let asked = self.retention.waiting(target);
+        let recorded = self.until(|next| {
+            asked
+                .values()
+                .all(|retention| !next.operations.contains_key(&retention.operation))
+        });
+        timeout(FIRST_RETRY, recorded).await.ok();
+        let _job = self.jobs.backups.acquire().await;
+        let (began, mut due) = (Instant::now(), self.retention.waiting(target));
+        due.retain(|name, retention| self.may_delete(&self.assignment(), name, retention));
+        if due.is_empty() {
+            return;
+        }
+        let mut permitted = due.clone();
         permitted.retain(|name, _| self.has_lease(name));
         let deleting = self.delete_expired(target, &permitted);
-        let error = self
-            .under_lease(permitted.keys().collect(), deleting)
-            .await
-            .err();
+        let interrupted = self.until(|next| {
+            permitted
+                .iter()
+                .any(|(name, retention)| !self.may_delete(next, name, retention))
+        });
+        let error = tokio::select! {
+            biased;
+            () = interrupted => return,
+            result = self.under_lease(permitted.keys().collect(), deleting) => result.err(),
+        };
         let failure = error.as_ref().and_then(|error| error.downcast_ref());
         let is_locked = matches!(failure, Some(Failure::Locked(_)));
         let error = error.map(|error| format!("{error:#}"));
         let mut reports = Vec::new();
-        for name in rules.into_keys() {
+        for name in due.into_keys() {
             if !is_locked {
                 self.retention.finish(&name, began);
             } else if !self.retention.postpone(&name, Instant::now()) {
@@ -176,11 +214,20 @@ impl Volumes {
         }
     }
 
-    async fn delete_expired(&self, target: &Target, rules: &BTreeMap<String, Rules>) -> Result<()> {
+    async fn delete_expired(
+        &self,
+        target: &Target,
+        due: &BTreeMap<String, Retention>,
+    ) -> Result<()> {
         let restic = Restic::new(&self.options, target.repository.clone()).await?;
-        let mut listed = restic.snapshots(&[]).await?;
-        orch_core::lease::hide_unrecorded(&mut listed, &self.assignment().volumes);
-        let expired = snapshots::expired(&listed, &target.cluster, rules);
+        let catalog = Catalog::new(&restic.snapshots(&[]).await?, Vec::new());
+        let (assignment, mut doomed) = (self.assignment(), Vec::new());
+        for (name, retention) in due {
+            if let Some(record) = assignment.volumes.get(name) {
+                doomed.extend(retention.expired(&catalog, &target.writer, record));
+            }
+        }
+        let expired = catalog.with_receipts(&doomed);
         let (location, now) = (target.repository.location(), Instant::now());
         let unused = self.retention.unused_data(&location, now);
         restic.forget(&expired, unused, Duration::ZERO).await?;
@@ -193,6 +240,9 @@ impl Volumes {
 
 #[cfg(test)]
 mod tests {
+    use orch_core::ids::CopyId;
+    use orch_core::snapshots::Rules;
+
     use super::*;
 
     #[test]
@@ -213,19 +263,25 @@ mod tests {
     fn request_outlasts_a_lock_and_its_wait_is_reported_once() {
         let target = Target {
             repository: Repository::parse(b"RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p").unwrap(),
-            cluster: ClusterId::from_random(1),
+            writer: ClusterId::from_random(1),
         };
         let (queue, rules) = (Queue::default(), Rules::from([("last".to_owned(), 1)]));
+        let with = |rules: &Rules| Retention {
+            operation: CopyId::from_random(1),
+            rules: rules.clone(),
+            latest: "0123abcd".to_owned(),
+            now: Default::default(),
+        };
         let before = Instant::now() - Duration::from_millis(1);
         for name in ["big", "small", "unruled"] {
-            queue.request(name, &target, &rules);
+            queue.request(name, &target, with(&rules));
         }
-        queue.request("unruled", &target, &Rules::new());
+        queue.request("unruled", &target, with(&Rules::new()));
         let (now, waiting) = (Instant::now(), || {
-            Vec::from_iter(queue.rules(&target).into_keys())
+            Vec::from_iter(queue.waiting(&target).into_keys())
         });
         assert!(!queue.postpone("small", now));
-        queue.request("small", &target, &rules);
+        queue.request("small", &target, with(&rules));
         assert!(queue.postpone("small", now + LOCK_TIMEOUT));
         assert!(!queue.postpone("small", now + LOCK_TIMEOUT));
         queue.finish("big", before);

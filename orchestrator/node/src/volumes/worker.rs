@@ -80,7 +80,7 @@ impl Volumes {
 
 impl Worker {
     async fn run(self) {
-        let (kind, volumes) = (self.operation.kind().as_str(), &self.operation.volumes);
+        let (kind, volumes) = (self.operation.kind().as_str(), &self.operation.subjects());
         tracing::info!(operation = %self.operation.id, kind, ?volumes, "an operation begins");
         let working = async {
             match &self.operation.work {
@@ -88,10 +88,11 @@ impl Worker {
                 Work::Backup(backup) => {
                     let saving = Box::pin(self.back_up(backup));
                     self.volumes
-                        .under_lease(Vec::from_iter(volumes), saving)
+                        .under_lease(Vec::from_iter(&self.operation.volumes), saving)
                         .await
                 }
                 Work::Restore(restore) => self.restore(restore).await,
+                Work::Check(check) => self.check(check).await,
             }
         };
         let result = panics::contain(working).await;
@@ -214,7 +215,7 @@ impl Worker {
                     last.clone_from(&message);
                     let progress = Progress {
                         message,
-                        downtime: None,
+                        ..Progress::default()
                     };
                     self.report(self.phase(), OperationEvent::Progress(progress))
                         .await;
@@ -234,8 +235,12 @@ impl Worker {
         message: String,
         downtime: Option<Duration>,
     ) -> Result<()> {
-        self.report(phase, OperationEvent::Done(Progress { message, downtime }))
-            .await;
+        let progress = Progress {
+            message,
+            downtime,
+            ..Progress::default()
+        };
+        self.report(phase, OperationEvent::Done(progress)).await;
         Ok(())
     }
 

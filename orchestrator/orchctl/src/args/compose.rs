@@ -312,6 +312,9 @@ pub struct ProtectionFlags {
     /// Backups to keep, such as hourly=24,daily=7 [default: all]
     #[arg(long, value_name = "RULES")]
     pub backup_keep: Option<String>,
+    /// Read the newest backups back on this schedule, such as @weekly, or "off"
+    #[arg(long, value_name = "SCHEDULE")]
+    pub backup_verify: Option<String>,
     /// Restore a lost node's data automatically if that loses at most this much, or "off"
     #[arg(long, value_name = "DURATION")]
     pub recover_max_loss: Option<String>,

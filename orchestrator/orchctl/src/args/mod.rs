@@ -89,7 +89,9 @@ pub use swarm::{
 };
 pub use system::{Doctor, Events, FormatOnly, Page, Top};
 pub use task::{Attach, Cp, Exec, Logs, Stats};
-pub use volume::{VolumeCommand, VolumeRestore, VolumeSnapshotsArgs};
+pub use volume::{
+    VolumeCommand, VolumePruneSnapshots, VolumeRecover, VolumeRestore, VolumeSnapshotsArgs,
+};
 pub use why::Why;
 
 use crate::flags::Assignment;

@@ -55,18 +55,19 @@ pub enum VolumeCommand {
     /// Replace a volume by a backup, or create it from one; the replaced copy is kept
     Restore(VolumeRestore),
     /// Bring lost volumes back, each from its newest surviving copy or backup
-    Recover {
-        /// Do not ask for confirmation
-        #[arg(short, long)]
-        yes: bool,
-        /// Recover every lost volume of the cluster
-        #[arg(long, conflicts_with = "node")]
-        all: bool,
-        /// The lost node's name
-        #[arg(value_name = "NODE", required_unless_present = "all")]
-        node: Option<String>,
+    Recover(VolumeRecover),
+    /// Read a volume's newest backup from its repository, and check all of it
+    Verify {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// The volume
+        #[arg(value_name = "VOLUME")]
+        name: String,
     },
-    /// Abort the running and queued moves, backups and restores of volumes
+    /// Delete the backups from before the cluster's last restore, which retention leaves alone
+    PruneSnapshots(VolumePruneSnapshots),
+    /// Abort the running and queued moves, backups, restores and verifications of volumes
     Cancel {
         /// Names of volumes
         #[arg(required = true, value_name = "VOLUME")]
@@ -100,7 +101,7 @@ pub enum VolumeCommand {
         #[arg(required = true, value_name = "VOLUME")]
         names: Vec<String>,
     },
-    /// Keep using the volume copies that a task has switched to; no data is deleted
+    /// Keep using the volume copies that a task has switched to or started with; no data is deleted
     Accept {
         /// A replica such as db.1, or all replicas of a service
         #[arg(required = true, value_name = "SERVICE[.SLOT]")]
@@ -155,10 +156,50 @@ pub struct VolumeRestore {
     /// Restore under another name
     #[arg(long = "as", value_name = "VOLUME")]
     pub new_name: Option<String>,
+    /// Also restore the volumes that were saved at the same instant
+    #[arg(long, conflicts_with = "new_name")]
+    pub together: bool,
     /// Do not ask before replacing a volume
     #[arg(short, long)]
     pub yes: bool,
     /// The volume that was backed up
     #[arg(value_name = "VOLUME")]
     pub name: String,
+}
+
+/// The arguments of `volume recover`.
+#[derive(Debug, Args)]
+pub struct VolumeRecover {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Recover every lost volume of the cluster, also those that only a repository has
+    #[arg(long, conflicts_with = "node")]
+    pub all: bool,
+    /// Also look in the repository of this secret
+    #[arg(long, value_name = "SECRET")]
+    pub from: Option<String>,
+    /// Prefer this writer's backups, if the cluster was restored more than once
+    #[arg(long, value_name = "ID")]
+    pub writer: Option<String>,
+    /// The lost node's name
+    #[arg(value_name = "NODE", required_unless_present = "all")]
+    pub node: Option<String>,
+}
+
+/// The arguments of `volume prune-snapshots`.
+#[derive(Debug, Args)]
+pub struct VolumePruneSnapshots {
+    /// The secret that describes the repository [default: all that services and backups name]
+    #[arg(long, value_name = "SECRET")]
+    pub from: Option<String>,
+    /// Delete this writer's backups instead, such as those of a rehearsal
+    #[arg(long, value_name = "ID")]
+    pub writer: Option<String>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// The volume that was backed up [default: all]
+    #[arg(value_name = "VOLUME")]
+    pub name: Option<String>,
 }

@@ -21,7 +21,12 @@ pub const NODE: &str = r#"{
 
 pub const VOLUME: &str = r#"{
     "Name": "", "Policy": "", "Services": [""], "Problem": "", "NextBackup": "", "BackupError": "",
-    "BackupRepository": "", "RetentionError": "", "BackupWarning": "",
+    "BackupRepository": "", "RetentionError": "", "BackupWarning": "", "PassedOver": "",
+    "*Verification": {
+        "*Running": {"ID": "", "Kind": "", "Status": "", "Progress": ""},
+        "*LastSuccess": {"Snapshot": "", "TakenAt": "", "VerifiedAt": "", "Bytes": 0},
+        "LastID": "", "Error": "", "NextAt": ""
+    },
     "Copies": [{
         "Node": "", "ID": "", "Current": false, "Size": 0, "Path": "",
         "UnusedSince": "", "DeleteAt": "", "AsOf": "", "Incomplete": false

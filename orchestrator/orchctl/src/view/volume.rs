@@ -19,6 +19,7 @@ pub const VOLUMES: Listing = Listing {
         Column::new("Status", "STATUS"),
         Column::new("SizeBytes", "BYTES"),
         Column::new("BackupAt", "BACKUP AT"),
+        Column::new("VerifiedAt", "VERIFIED AT"),
     ],
     table: "{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Policy}}\t{{.Services}}\t{{.Copies}}\t\
             {{.Backup}}\t{{.Status}}",
@@ -39,6 +40,9 @@ pub const SNAPSHOTS: Listing = Listing {
         Column::new("Repository", "REPOSITORY"),
         Column::new("Status", "STATUS"),
         Column::new("SizeBytes", "BYTES"),
+        Column::new("Writer", "WRITER"),
+        Column::new("Purpose", "PURPOSE"),
+        Column::new("Companions", "SAVED WITH"),
     ],
     table: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Size}}\t{{.Cluster}}\t{{.Timeline}}\t\
             {{.Repository}}\t{{.Status}}",
@@ -70,47 +74,79 @@ pub fn volume_rows(volumes: &[Volume], now: Timestamp) -> Vec<Row> {
                 .iter()
                 .map(|last| ago(&last.taken_at, now))
                 .collect(),
-            status(volume),
+            status(volume, now),
             size.map(|bytes| bytes.to_string()).unwrap_or_default(),
             volume
                 .last_backup
                 .iter()
                 .map(|last| last.taken_at.as_str())
                 .collect(),
+            verified_at(volume).unwrap_or_default().to_owned(),
         ]
     };
     volumes.iter().map(row).collect()
 }
 
-fn status(volume: &Volume) -> String {
-    let text = match (&volume.operation, &volume.problem, &volume.backup_error) {
-        (Some(operation), ..) => {
-            let queued = volume.queued_operations.iter();
-            let queued = queued.map(|request| format!(", then a {}", request.kind));
-            [operation.status.clone()]
-                .into_iter()
-                .chain(queued)
-                .collect()
-        }
-        (None, problem, error) if problem.is_empty() && !error.is_empty() => {
-            format!("its last backup has failed: {error}")
-        }
-        (None, problem, _) if problem.is_empty() && !volume.retention_error.is_empty() => {
-            format!("its old snapshots remain: {}", volume.retention_error)
-        }
-        (None, problem, _) if problem.is_empty() => volume.backup_warning.clone(),
-        (None, problem, _) => problem.clone(),
-    };
-    orch_api_types::text::printable(&text)
+fn verified_at(volume: &Volume) -> Option<&str> {
+    Some(
+        &volume
+            .verification
+            .as_ref()?
+            .last_success
+            .as_ref()?
+            .verified_at,
+    )
+}
+
+/// The most urgent fact.
+fn status(volume: &Volume, now: Timestamp) -> String {
+    let running = volume.operation.iter().map(|operation| {
+        let queued = volume.queued_operations.iter();
+        let queued = queued.map(|request| format!(", then a {}", request.kind));
+        format!("{}{}", operation.status, String::from_iter(queued))
+    });
+    let verification = volume.verification.clone().unwrap_or_default();
+    let facts = [
+        ("", &running.collect()),
+        ("", &volume.problem),
+        ("", &volume.passed_over),
+        ("its last backup has failed: ", &volume.backup_error),
+        (
+            "verifying: ",
+            &verification.running.unwrap_or_default().progress,
+        ),
+        ("its backup cannot be read back: ", &verification.error),
+        ("its old snapshots remain: ", &volume.retention_error),
+        ("", &volume.backup_warning),
+        (
+            "verified ",
+            &verified_at(volume)
+                .map(|time| ago(time, now).to_lowercase())
+                .unwrap_or_default(),
+        ),
+    ];
+    let fact = facts
+        .into_iter()
+        .find(|(_, text): &(_, &String)| !text.is_empty());
+    let text = fact.map(|(prefix, text)| format!("{prefix}{text}"));
+    orch_api_types::text::printable(&text.unwrap_or_default())
 }
 
 /// One row for each snapshot.
 pub fn snapshot_rows(snapshots: &[VolumeSnapshot], now: Timestamp) -> Vec<Row> {
     let row = |snapshot: &VolumeSnapshot| {
+        let writer = format!("{:.12}", snapshot.writer);
+        let author = match snapshot.relation.as_str() {
+            "inherited" => Some(format!("inherited from {writer}")),
+            "descendant" | "sibling" => Some(format!("by restored copy {writer}")),
+            _ => None,
+        };
+        let companions = Vec::from_iter(snapshot.companions.keys().map(String::as_str));
         let facts = [
             snapshot.default.then_some("default"),
             (!snapshot.complete).then_some("incomplete"),
             snapshot.started_empty.then_some("started empty"),
+            author.as_deref(),
         ];
         vec![
             format!("{:.8}", snapshot.id),
@@ -126,6 +162,9 @@ pub fn snapshot_rows(snapshots: &[VolumeSnapshot], now: Timestamp) -> Vec<Row> {
                 .size
                 .map(|bytes| bytes.to_string())
                 .unwrap_or_default(),
+            writer,
+            snapshot.purpose.clone(),
+            orch_api_types::text::printable(&companions.join(", ")),
         ]
     };
     snapshots.iter().map(row).collect()

@@ -43,6 +43,7 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         removed_nodes: Default::default(),
         remote_api: None,
         forks: Vec::new(),
+        removed_volumes: Vec::new(),
         is_rehearsal: false,
         stopped_services: Default::default(),
         level: Default::default(),

@@ -93,6 +93,8 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/volumes/{name}/backup", Deployer, "volume.backup"),
     change("POST /orch/volumes/{name}/restore", Operator, "volume.restore"),
     read("GET /orch/volume-snapshots", Operator, "volume.snapshots"),
+    change("POST /orch/volume-snapshots/prune", Admin, "volume.prune-snapshots"),
+    change("POST /orch/volumes/{name}/verify", Operator, "volume.verify"),
     change("POST /orch/volumes/{name}/cancel", Operator, "volume.cancel"),
     change("POST /orch/volumes/{name}/adopt", Operator, "volume.adopt"),
     change("POST /orch/volumes/{name}/forget", Operator, "volume.forget"),

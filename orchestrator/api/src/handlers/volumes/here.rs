@@ -59,6 +59,10 @@ pub fn node_routes() -> Router<Api> {
         .route(PATH, get(list).delete(remove))
         .route(REMOVABILITY_PATH, get(removability))
         .route(snapshots::NODE_PATH, post(snapshots::list_here))
+        .route(
+            super::inherited::NODE_PATH,
+            post(super::inherited::forget_here),
+        )
 }
 
 async fn list(State(api): State<Api>, params: Params) -> Result<Json<Vec<Found>>, ApiError> {

@@ -2,6 +2,8 @@
 
 mod claims;
 mod here;
+mod inherited;
+mod paused;
 mod recovery;
 mod removal;
 pub mod snapshots;
@@ -17,12 +19,14 @@ use orch_api_types::orch;
 use orch_core::control::{Command, VolumeCommand, find_live_node, find_node};
 use orch_core::ids::CopyId;
 use orch_core::objects::Level;
+use orch_core::volume_lifecycle::recovery_plan::can_restore_together;
 use orch_core::volume_lifecycle::{self, Departure, RestoreRequest};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
 pub use claims::switches;
 pub use here::{inventory, node_routes, refuse_removal, remove_here};
+pub use paused::hold_exec;
 pub use removal::obstacles_to_removal;
 
 use self::here::{node_path, not_found};
@@ -41,6 +45,7 @@ pub fn routes() -> Router<Api> {
         .route("/orch/services/{id}/volumes/revert", post(claims::revert))
         .route("/orch/nodes/{id}/volumes/warnings", get(warnings))
         .route("/orch/volume-snapshots", get(snapshots::list))
+        .route("/orch/volume-snapshots/prune", post(inherited::prune))
         .route("/orch/volume-recovery", get(recovery::plan))
         .route("/orch/volumes", get(list))
         .route("/orch/volumes/{name}", get(inspect).delete(removal::remove));
@@ -65,9 +70,10 @@ struct Arguments {
     repository: Option<String>,
     snapshot: Option<String>,
     new_name: Option<String>,
+    companions: BTreeMap<String, String>,
 }
 
-const ACTIONS: [Action; 6] = [
+const ACTIONS: [Action; 7] = [
     Action("move", |name, given| {
         Some(VolumeCommand::Move {
             name,
@@ -84,8 +90,10 @@ const ACTIONS: [Action; 6] = [
             repository: given.repository,
             snapshot: given.snapshot,
             node: given.node,
+            companions: given.companions,
         }))
     }),
+    Action("verify", |name, _| Some(VolumeCommand::Verify(name))),
     Action("cancel", |name, _| Some(VolumeCommand::Cancel(name))),
     Action("adopt", |name, Arguments { node, copy, .. }| {
         Some(VolumeCommand::Adopt {
@@ -97,8 +105,8 @@ const ACTIONS: [Action; 6] = [
     Action("forget", |name, _| Some(VolumeCommand::Forget(name))),
 ];
 
-/// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot`, `as` and
-/// `queue`.
+/// `POST /orch/volumes/{name}/ACTION`, with `node`, `copy`, `repository`, `snapshot`, `as`, `with`
+/// and `queue`.
 async fn act(
     State(api): State<Api>,
     caller: Caller,
@@ -117,12 +125,27 @@ async fn act(
         repository: given("repository"),
         snapshot: given("snapshot"),
         new_name: given("as"),
+        companions: parse_companions(params.text("with"))?,
     };
+    if !arguments.companions.is_empty() && !can_restore_together(&manager.state()) {
+        let reason = "restoring volumes together needs orchd 0.6.0 on every manager";
+        return Err(ApiError::bad_request(reason));
+    }
     let command = command(name, arguments).ok_or_else(|| ApiError::bad_request("name a node"))?;
     let may_queue = params.truth("queue")? && manager.state().level() >= Level::FIFTH;
     let command = if may_queue { command.queued() } else { command };
     let operation = caller.run(&manager, Command::Volume(command)).await?;
     Ok(Json(orch::VolumeChanged { operation }))
+}
+
+/// Parses `VOLUME=SNAPSHOT,...`.
+fn parse_companions(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
+    let pairs = text.split_terminator(',').map(|pair| {
+        let invalid = || ApiError::bad_request(format!("with: {pair:?} is not VOLUME=SNAPSHOT"));
+        let (name, snapshot) = pair.split_once('=').ok_or_else(invalid)?;
+        Ok((name.to_owned(), snapshot.to_owned()))
+    });
+    pairs.collect()
 }
 
 /// `GET /orch/volumes`. With `live=true`, the nodes are asked for their copies and sizes.

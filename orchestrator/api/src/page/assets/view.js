@@ -112,6 +112,7 @@
  * @property {string[]} services
  * @property {string | null} size
  * @property {number | null} backup The time of the last one.
+ * @property {number | null} verified When a backup was last read back completely.
  * @property {string | null} next The time of the next one.
  * @property {string} repository The name of its secret; empty if there is none.
  */

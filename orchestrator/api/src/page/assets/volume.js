@@ -25,6 +25,8 @@ import { html, useState } from "./vendor/preact.js";
  * @property {boolean} Default
  * @property {boolean} StartedEmpty
  * @property {string} Note
+ * @property {string} Relation
+ * @property {Record<string, string>} [Companions]
  */
 /** @typedef {{ID: string, Kind: string, EndedAt: string, Succeeded: boolean, Message: string}} Outcome */
 /** @typedef {{obstacle: string | null, mayList: boolean, mayRestore: boolean, history: Outcome[]}} VolumeRecord */
@@ -38,12 +40,13 @@ const ROWS = 10;
  * @returns {Markup}
  */
 export function OfVolume({ volume, sizes }) {
-  const { name, why, tone, state, repository, others } = volume;
+  const { name, why, tone, state, repository, others, verified } = volume;
   /** @type {VolumeRecord | null} */
   const record = useRecord("volume", name, state);
   const [chosen, choose] = useState(/** @type {Snapshot | null} */ (null));
   const facts = [
     ...Object.entries(volumeFacts(sizes)).map(([term, value]) => [term, value(volume)]),
+    ["Last verified", verified ? html`<${When} time=${verified} />` : repository && "never"],
     ["Other copies", links(others, linkToNode)],
   ];
   const snapshots = !repository
@@ -116,6 +119,8 @@ function remarks(snapshot, usual = snapshot) {
   const all = [
     snapshot.Default && "default",
     !snapshot.Complete && "incomplete",
+    snapshot.Relation === "inherited" && "inherited",
+    ["descendant", "sibling"].includes(snapshot.Relation) && "by a restored copy of the cluster",
     snapshot.Cluster !== usual.Cluster ? "other cluster" : snapshot.Timeline !== usual.Timeline && "other timeline",
     snapshot.StartedEmpty && snapshot.Timeline !== usual.Timeline && "started empty",
     snapshot.Repository !== usual.Repository && `in ${snapshot.Repository}`,
@@ -128,7 +133,7 @@ function remarks(snapshot, usual = snapshot) {
  * @param {{volume: Volume, snapshot: Snapshot, onEnd: () => void}} props
  * @returns {Markup}
  */
-function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository }, onEnd }) {
+function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository, Companions = {} }, onEnd }) {
   const path = `volumes/${name}/restore?${new URLSearchParams({ snapshot: ID, repository: Repository })}`;
   /** @type {{value: Replacement | null, error: string}} */
   const { value: plan, error } = useResponse(path);
@@ -139,10 +144,13 @@ function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository }, 
     plan.services.length > 0 && `The tasks of ${plan.services.join(", ")} restart.`,
     plan.volumes[name] && `The present data stays on ${nodes.join(", ")} as an old copy.`,
   ];
-  const together = others.length > 0 && `Also replaced, each with its last backup: ${others.join(", ")}.`;
+  const together = others.length > 0 && `Also replaced, from the same backup if it has them: ${others.join(", ")}.`;
+  const left = plan ? Object.keys(Companions).filter((other) => !others.includes(other)) : [];
+  const apart = left.length > 0 &&
+    `Saved with it, but not restored: ${left.join(", ")}. "orchctl volume restore --together" takes all.`;
   return html`
     <${Confirm} question="Replace the data of ${name} with snapshot ${ID.slice(0, 8)}?" label="Replace data"
-      isDestructive effects=${effects ?? []} warnings=${[together, error]}
+      isDestructive effects=${effects ?? []} warnings=${[together, apart, error]}
       act=${plan && (() => post(path, plan))} onEnd=${onEnd} />
   `;
 }

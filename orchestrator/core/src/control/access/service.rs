@@ -205,6 +205,7 @@ local_ingress: _,
             hook: _,
             policy: _,
             schedule: _,
+            verify: _,
         } = &labels.options().volumes;
         let field = format!("Labels.{REPOSITORY}");
         if repository.is_empty() {

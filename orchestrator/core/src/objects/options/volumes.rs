@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use orch_common::labels::volumes::{
-    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY,
+    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS,
+    REPOSITORY, VERIFY,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Errors, Labels, OptionError, Parse, parse_option_time};
 use crate::objects::timetable::Timetable;
 
-pub(super) const LABELS: [&str; 9] = [
+pub(super) const LABELS: [&str; 10] = [
     POLICY,
     BACKUP,
     REPOSITORY,
     KEEP,
+    VERIFY,
     HOOK,
     MAX_PAUSE,
     CONSISTENCY,
@@ -144,6 +146,8 @@ pub struct VolumeOptions {
     pub policy: Option<Policy>,
     /// When backups begin.
     pub schedule: Option<Timetable>,
+    /// When the newest one is verified.
+    pub verify: Option<Timetable>,
     /// How they are made.
     pub method: BackupMethod,
     /// The shell command for [`Consistency::Hook`].
@@ -188,6 +192,10 @@ impl VolumeOptions {
             Some(format!(
                 "label {BACKUP} needs {REPOSITORY}, the name of a secret"
             ))
+        } else if self.verify.is_some() && !self.has_backups() {
+            Some(format!(
+                "label {VERIFY} needs {REPOSITORY}, the name of a secret"
+            ))
         } else if self.has_backups() && self.policy == Some(Policy::Prefer) {
             Some(format!("backups need {POLICY}=wait or move, not prefer"))
         } else if is_hook != self.hook.is_some() {
@@ -207,6 +215,7 @@ impl VolumeOptions {
         match label {
             POLICY => self.policy = Some(Policy::parse(value)?),
             BACKUP => self.schedule = Some(Timetable::parse(value)?),
+            VERIFY => self.verify = Some(Timetable::parse(value)?),
             REPOSITORY => self.method.repository = text("the name of a secret")?,
             KEEP => self.method.keep = parse_retention(value)?,
             HOOK => self.hook = Some(text("a shell command")?),

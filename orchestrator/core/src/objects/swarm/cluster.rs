@@ -13,7 +13,7 @@ pub use crate::objects::ca::{Fingerprint, RootCa};
 use crate::objects::options::Parsed;
 use crate::objects::task::LogDriver;
 use crate::objects::token::RemoteApi;
-use crate::objects::writer::{Fork, Writer};
+use crate::objects::writer::{Fork, RemovedVolume, Writer};
 use crate::objects::{ClusterOptions, Meta};
 use crate::time::Timestamp;
 
@@ -57,6 +57,9 @@ pub struct Cluster {
     /// Its restores, oldest first: see [`Writer`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forks: Vec<Fork>,
+    /// The latest ones, oldest first. Their backups are not offered again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_volumes: Vec<RemovedVolume>,
     /// Whether it is a copy from `swarm restore --rehearsal`, which must not act for its original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rehearsal: bool,

@@ -18,6 +18,27 @@ pub struct Fork {
     /// The store version of the restored state. The cluster knows nothing of what its predecessor
     /// did after that.
     pub version: u64,
+    /// The restored state is not older than this. It dates snapshots without a sequence number.
+    #[serde(default)]
+    pub state_at: Timestamp,
+}
+
+/// A point in the history of one writer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The writer.
+    pub writer: ClusterId,
+    /// Its store version, which orders its backups without a clock. 0 below level 6.
+    pub sequence: u64,
+}
+
+/// A volume that a user has removed while only other writers had snapshots of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedVolume {
+    /// Its name.
+    pub name: String,
+    /// The cluster's writer at that time.
+    pub writer: ClusterId,
 }
 
 /// A cluster's writer, with its predecessors.
@@ -52,5 +73,17 @@ impl Writer {
     /// The position of a writer in [`Self::line`].
     pub fn generation_of(&self, writer: &ClusterId) -> Option<usize> {
         self.line().position(|id| id == writer)
+    }
+
+    /// Whether this writer's state includes what happened at a position, and so at that time.
+    pub fn remembers(&self, position: &Position, time: Timestamp) -> bool {
+        let Some(generation) = self.generation_of(&position.writer) else {
+            return false;
+        };
+        match self.forks.get(generation) {
+            None => true,
+            Some(fork) if position.sequence == 0 => time < fork.state_at,
+            Some(fork) => position.sequence <= fork.version,
+        }
     }
 }

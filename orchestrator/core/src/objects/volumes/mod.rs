@@ -1,5 +1,6 @@
 //! Tracked volumes, their copies, and the operations on them.
 
+pub mod backups;
 pub(super) mod claim;
 pub mod lease;
 pub mod operation;

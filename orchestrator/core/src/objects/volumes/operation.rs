@@ -5,6 +5,7 @@
 //! restore         Preparing ─> Prepared ─> Stopping ─────────────> commit
 //! backup (stop)   Preparing ─> Prepared ─> Stopping ─> Finishing ─> Uploading
 //! other backups   Preparing
+//! check           Preparing
 //! ```
 //!
 //! The worker ends `Preparing`, `Finishing` and `Uploading`, and the leader the other phases. Until
@@ -17,8 +18,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, TaskId};
 use crate::objects::Meta;
+use crate::objects::backups::{Anchor, FoundSnapshot, Purpose};
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
+use crate::objects::writer::Writer;
 
 /// An operation in progress. Level 4.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +32,7 @@ pub struct Operation {
     pub meta: Meta,
     /// What it does.
     pub work: Work,
-    /// The names of its volumes.
+    /// The names of the volumes that it occupies. A check occupies none.
     pub volumes: BTreeSet<String>,
     /// The node with their current copies.
     pub source: Option<NodeId>,
@@ -50,6 +53,8 @@ pub enum OperationKind {
     Backup,
     /// From a repository.
     Restore,
+    /// Of a repository. Level 6.
+    Check,
 }
 
 impl OperationKind {
@@ -59,6 +64,7 @@ impl OperationKind {
             Self::Move => "move",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::Check => "check",
         }
     }
 }
@@ -97,6 +103,9 @@ pub struct RestoreRequest {
     pub snapshot: Option<String>,
     /// By default the volume's node, or the best one if that is lost.
     pub node: Option<NodeId>,
+    /// Other volumes to restore in the same step, with their snapshots in the same repository.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub companions: BTreeMap<String, String>,
 }
 
 /// A request that waits for another operation.
@@ -139,6 +148,37 @@ pub enum Work {
     Backup(Backup),
     /// Replaces the volumes by backups.
     Restore(Restore),
+    /// Reads a volume's repository. Level 6.
+    Check(Box<Check>),
+}
+
+/// The parameters of a check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// The volume and its repository.
+    pub subject: SnapshotChoice,
+    /// What it finds out.
+    pub goal: Goal,
+}
+
+/// What a check finds out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Goal {
+    /// Whether the repository can be used, and has backups of earlier data.
+    Survey(Expectation),
+    /// Whether the default snapshot can be read completely.
+    Verify,
+}
+
+/// What it means if a repository does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expectation {
+    /// A fault: the cluster has used it before.
+    Exists,
+    /// It is created.
+    Create,
+    /// It has no backups, and a backup by command will create it.
+    Optional,
 }
 
 /// The parameters of a backup.
@@ -150,11 +190,26 @@ pub struct Backup {
     pub method: BackupMethod,
     /// Commands to run first, by task.
     pub hooks: BTreeMap<TaskId, String>,
-    /// Retention applies only to this cluster's snapshots.
-    pub cluster: ClusterId,
+    /// The ID of the cluster's [`Writer`]. Retention applies only to its snapshots.
+    #[serde(rename = "cluster")]
+    pub writer: ClusterId,
     /// Whether the cluster has used the repository before, so that it must not be initialized.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub must_exist: bool,
+    /// `None` if an older leader has begun it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
+}
+
+/// What the snapshots of a backup record about it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Who makes it.
+    pub writer: Writer,
+    /// See [`crate::objects::writer::Position::sequence`].
+    pub sequence: u64,
+    /// Why.
+    pub purpose: Purpose,
 }
 
 /// The parameters of a restore.
@@ -176,12 +231,21 @@ pub struct SnapshotChoice {
     pub volume: String,
     /// `None` for the one that [`crate::snapshots::Viewpoint`] chooses.
     pub id: Option<String>,
-    /// The cluster that restores it.
+    /// The ID of `writer`, which is all that nodes and leaders of 0.5.0 know of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
     /// The timeline of the volume that was backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<Timeline>,
+    /// The cluster that restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<Writer>,
+    /// That of the volume that was backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<Anchor>,
+    /// Whether it only comes along with another volume, and so from that one's backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_companion: bool,
 }
 
 /// The steps of an operation, in their order.
@@ -206,6 +270,18 @@ pub struct Progress {
     pub message: String,
     /// The estimated duration of the final pass.
     pub downtime: Option<Duration>,
+    /// What a restore has fetched, by volume.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fetched: BTreeMap<String, Fetched>,
+}
+
+/// The snapshot that a restore has taken.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The snapshot.
+    pub snapshot: FoundSnapshot,
+    /// Whether it was the default one.
+    pub is_default: bool,
 }
 
 /// A node's report.
@@ -279,6 +355,15 @@ pub enum OperationEvent {
     },
     /// The operation has failed, for this reason.
     Failed(String),
+    /// The repository can be used. It may have a backup of another timeline. Level 6.
+    Surveyed(Option<FoundSnapshot>),
+    /// A snapshot is intact. Level 6.
+    Verified {
+        /// The snapshot.
+        snapshot: FoundSnapshot,
+        /// The bytes that were read.
+        bytes: u64,
+    },
 }
 
 impl Operation {
@@ -288,7 +373,39 @@ impl Operation {
             Work::Move { .. } => OperationKind::Move,
             Work::Backup(_) => OperationKind::Backup,
             Work::Restore(_) => OperationKind::Restore,
+            Work::Check(_) => OperationKind::Check,
         }
+    }
+
+    /// Why it makes a backup, if it does and that is known.
+    pub fn purpose(&self) -> Option<Purpose> {
+        match &self.work {
+            Work::Backup(backup) => Some(backup.stamp.as_ref()?.purpose),
+            Work::Move { .. } | Work::Restore(_) | Work::Check(_) => None,
+        }
+    }
+
+    /// What it finds out, if it is a check.
+    pub fn goal(&self) -> Option<Goal> {
+        match &self.work {
+            Work::Check(check) => Some(check.goal),
+            Work::Move { .. } | Work::Backup(_) | Work::Restore(_) => None,
+        }
+    }
+
+    /// What it reads from repositories.
+    pub fn choices(&self) -> Vec<&SnapshotChoice> {
+        match &self.work {
+            Work::Move { .. } | Work::Backup(_) => Vec::new(),
+            Work::Restore(restore) => restore.snapshots.values().collect(),
+            Work::Check(check) => vec![&check.subject],
+        }
+    }
+
+    /// The volumes that it occupies, and those whose snapshots it reads.
+    pub fn subjects(&self) -> BTreeSet<&String> {
+        let read = self.choices().into_iter().map(|choice| &choice.volume);
+        self.volumes.iter().chain(read).collect()
     }
 
     /// Whether it is an automatic recovery.
@@ -313,6 +430,7 @@ impl Operation {
             Work::Move { .. } => Vec::new(),
             Work::Backup(backup) => vec![&backup.secret],
             Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
+            Work::Check(check) => vec![&check.subject.secret],
         }
     }
 

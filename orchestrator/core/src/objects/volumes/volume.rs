@@ -1,11 +1,11 @@
 //! A tracked volume: the one copy of a named volume that tasks may use, and the other copies.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{CopyId, NodeId};
+pub use crate::objects::backups::{BackupPlan, Backups, Snapshot};
 use crate::objects::disk::{DiskCopy, StagingSource};
 pub use crate::objects::lease::VolumeUser;
 use crate::objects::lease::{Lease, Loss, Revocation};
@@ -13,7 +13,6 @@ use crate::objects::lineage::{Lineage, MAX_PREDECESSORS, Origin, Timeline};
 pub use crate::objects::operation::OperationKind;
 use crate::objects::operation::QueuedRequest;
 use crate::objects::options::volumes::Policy;
-use crate::objects::repository::Location;
 use crate::objects::{Meta, VolumeCopy};
 use crate::time::Timestamp;
 
@@ -168,51 +167,6 @@ pub struct Retry {
     pub earlier_targets: Vec<NodeId>,
 }
 
-/// The backups of a volume.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backups {
-    /// Set while a user of the volume has a schedule.
-    pub plan: Option<BackupPlan>,
-    /// The last complete one.
-    pub last: Option<Snapshot>,
-    /// Why the last attempt has failed.
-    pub error: Option<String>,
-    /// The repositories that it was saved to or restored from. None of them is initialized again.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub locations: BTreeSet<Location>,
-    /// Why its old snapshots could not be deleted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retention_error: Option<String>,
-    /// How long the last complete one has frozen the containers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pause: Option<Duration>,
-}
-
-/// When a volume is backed up.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupPlan {
-    /// The schedule that `next_at` is from.
-    pub schedule: String,
-    /// Since when the volume has a schedule.
-    pub since: Timestamp,
-    /// The next time.
-    pub next_at: Timestamp,
-}
-
-/// A complete backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
-    /// restic's ID.
-    pub id: String,
-    /// The name of the secret that describes its repository.
-    pub repository: String,
-    /// It has every write from before this time.
-    pub taken_at: Timestamp,
-    /// The ID of its data's timeline. `None` if a leader of 0.4.0 has written the record.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeline: Option<CopyId>,
-}
-
 impl Volume {
     /// A volume without a copy.
     pub fn named(name: String) -> Self {
@@ -320,6 +274,7 @@ impl Volume {
             }
         }
         (self.size, self.loss) = (None, None);
+        (self.backups.anchor, self.backups.passed_over) = (None, None);
     }
 
     /// Replaces the current copy by one with the same data. Without a lineage of its own, that

@@ -10,13 +10,12 @@ use crate::dispatch::assignment;
 use crate::fixture::faults::with_mount;
 use crate::fixture::{on_network, underlay};
 use crate::ids::NetworkId;
-use crate::lease::{Fence, Renewal, hide_unrecorded};
+use crate::lease::{Fence, Renewal};
 use crate::objects::Node;
 use crate::objects::mount::MountSource;
 use crate::objects::node::{ManagerStatus, Role};
 use crate::objects::options::volumes::{BACKUP, RECOVER_AFTER, RECOVER_MAX_LOSS};
 use crate::problems::{Kind, of_volume};
-use crate::snapshots::{Listed, volume_tag};
 use crate::volume_binding::unavailability;
 use crate::volume_lifecycle::{LeaseTimer, RestoreRequest, grants, report};
 
@@ -266,27 +265,6 @@ fn recovery_is_refused_where_it_cannot_work_and_names_its_price() {
     let spec = with_labels(bench.service(&id).spec, &LABELS);
     let warnings = control::spec_warnings(&bench.state, &spec).concat();
     assert_says(&warnings, &["go silent", "paused VM", "above 3660s"]);
-}
-
-#[test]
-fn retention_does_not_see_snapshots_that_the_leader_has_not_recorded() {
-    let scene = Scene::new();
-    let all = [
-        ("old", "data"),
-        ("0123abcd", "data"),
-        ("new", "data"),
-        ("other", "logs"),
-    ];
-    let mut listed = Vec::from_iter((0..).zip(all).map(|(time, (id, volume))| Listed {
-        id: id.to_owned(),
-        time: crate::time::Timestamp::from_nanos(time),
-        host: String::new(),
-        tags: vec![volume_tag(volume)],
-        size: None,
-    }));
-    hide_unrecorded(&mut listed, &scene.volumes());
-    let ids = Vec::from_iter(listed.into_iter().map(|snapshot| snapshot.id));
-    assert_eq!(ids, ["old", "0123abcd", "other"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod admission;
 mod adoption;
 mod automatic;
 mod backups;
+mod first_backup;
 mod history;
 mod holder;
 mod moves;
@@ -13,6 +14,7 @@ mod rebuild;
 mod recovery;
 mod rehearsal;
 mod repositories;
+mod restores;
 mod waiting;
 
 use std::sync::Arc;
@@ -50,6 +52,7 @@ impl Bench {
     fn copy_all(&mut self) {
         let mut version = 0;
         while std::mem::replace(&mut version, self.state.version()) != self.state.version() {
+            self.change(skip_first_backups);
             self.change(crate::plan::simulate_copies);
             self.settle();
         }
@@ -114,6 +117,22 @@ impl Bench {
         let wanted = self.wanted(id);
         assert!(wanted.len() == 1 && wanted[0].node.is_none(), "{wanted:#?}");
         wanted[0].status.error.clone()
+    }
+}
+
+/// For the tests of other subjects, whose volumes get a backup only when they ask for one.
+fn skip_first_backups(tx: &mut crate::store::Tx<'_>) {
+    for operation in Vec::from_iter(tx.operations().cloned()) {
+        if operation.goal().is_some() {
+            super::operations::withdraw(tx, &operation);
+        }
+    }
+    for name in Vec::from_iter(tx.volumes().map(|volume| volume.name.clone())) {
+        super::change(tx, &name, |_, volume| {
+            if let Some(first) = &mut volume.backups.first {
+                first.step = crate::objects::backups::FirstStep::Done;
+            }
+        });
     }
 }
 

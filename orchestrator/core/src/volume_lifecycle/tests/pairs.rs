@@ -71,6 +71,7 @@ impl Bench {
     fn finish_all(&mut self) {
         for _ in 0..20 {
             self.settle();
+            self.change(skip_first_backups);
             let operation = self.state.operations().next().cloned();
             match operation.map(|running| (running.kind(), running.phase)) {
                 Some((OperationKind::Backup, _)) => save(self),

@@ -113,6 +113,7 @@ fn restore_uses_the_secret_in_the_label_and_leaves_the_snapshot_to_the_repositor
     let label = "orch.volumes.backup.to".to_owned();
     let rotate = |spec: &mut ServiceSpec| drop(spec.labels.insert(label, "rotated".to_owned()));
     bench.update(&id, rotate).unwrap();
+    bench.copy_all();
     bench.restore("data", None);
     let Work::Restore(restore) = &bench.operation().work else {
         panic!("not a restore");

@@ -113,6 +113,7 @@ pub struct Restic {
     repository: Repository,
     version: Version,
     transfer: Timeouts,
+    uses_cache: bool,
     progress: Progress,
 }
 
@@ -125,6 +126,7 @@ impl Restic {
             repository,
             version: OLDEST_RESTIC,
             transfer: Timeouts::TRANSFER,
+            uses_cache: true,
             progress: Progress::default(),
         };
         let run = Run::new(&["version"], Timeouts::QUERY);
@@ -162,6 +164,13 @@ impl Restic {
     #[must_use]
     pub fn with_transfer_timeouts(self, transfer: Timeouts) -> Self {
         Self { transfer, ..self }
+    }
+
+    /// Makes listings read every snapshot from the repository.
+    #[must_use]
+    pub fn without_cache(mut self) -> Self {
+        self.uses_cache = false;
+        self
     }
 
     /// The bytes that the current or the last backup or verification has read.
@@ -314,7 +323,8 @@ impl Restic {
     }
 
     async fn read(&self, arguments: &[&str], timeouts: Timeouts) -> Result<Exit> {
-        let arguments = [arguments, &["--no-lock"]].concat();
+        let mut arguments = [arguments, &["--no-lock"]].concat();
+        arguments.extend((!self.uses_cache).then_some("--no-cache"));
         self.attempt(&Run::new(&arguments, timeouts)).await
     }
 

@@ -6,6 +6,7 @@ mod recover;
 mod restarts;
 mod restore;
 mod snapshots;
+mod verify;
 
 use anyhow::Result;
 use jiff::Timestamp;
@@ -47,9 +48,9 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
         }
         VolumeCommand::Snapshots(args) => snapshots::list(client, &args).await,
         VolumeCommand::Restore(args) => restore::restore(client, &args).await,
-        VolumeCommand::Recover { yes, node, .. } => {
-            recover::run(client, node.as_deref(), yes).await
-        }
+        VolumeCommand::Recover(args) => recover::run(client, &args).await,
+        VolumeCommand::Verify { wait, name } => verify::run(client, &name, &wait).await,
+        VolumeCommand::PruneSnapshots(args) => snapshots::prune(client, &args).await,
         VolumeCommand::Cancel { names } => for_each(&names, "cancel").await,
         VolumeCommand::Forget { names } => for_each(&names, "forget").await,
         VolumeCommand::Adopt { node, copy, name } => {

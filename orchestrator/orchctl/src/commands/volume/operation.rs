@@ -13,7 +13,7 @@ use crate::model::Task;
 use crate::output;
 use crate::progress::Display;
 
-const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(200);
 /// How long the manager may fail to respond, as during an election. The operation continues.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -46,6 +46,8 @@ pub(super) async fn run(
 /// An operation that has succeeded.
 pub(super) struct Ended {
     pub message: String,
+    /// The node that now has the volume.
+    pub node: String,
     scope: Scope,
 }
 
@@ -74,6 +76,26 @@ pub(super) async fn begin(call: Call<'_>) -> Result<String> {
     begun.operation.context("the daemon has named no operation")
 }
 
+/// Returns when the user presses Ctrl-C.
+pub(super) async fn detached(name: &str) {
+    tokio::signal::ctrl_c().await.ok();
+    output::diagnostic(&format!(
+        "Operation continuing in background.\nUse `orchctl volume cancel {name}` to abort it."
+    ));
+}
+
+/// Reads a volume, and waits for a manager that does not respond.
+pub(super) async fn poll(client: &Client, name: &str) -> Result<Volume> {
+    let began = Instant::now();
+    loop {
+        match super::get(client, name).json().await {
+            Err(error) if !error.is_not_found() && began.elapsed() < OUTAGE_TIMEOUT => {}
+            result => return Ok(result?),
+        }
+        sleep(POLL).await;
+    }
+}
+
 /// `None` if the user has detached with Ctrl-C.
 pub(super) async fn await_outcome(
     client: &Client,
@@ -84,14 +106,11 @@ pub(super) async fn await_outcome(
     let mut display = Display::new(quiet);
     let (volume, scope) = tokio::select! {
         ended = until_ended(client, name, id, &mut display) => ended?,
-        _ = tokio::signal::ctrl_c() => {
-            output::diagnostic(&format!(
-                "Operation continuing in background.\nUse `orchctl volume cancel {name}` to abort it."
-            ));
-            return Ok(None);
-        }
+        () = detached(name) => return Ok(None),
     };
     display.finish(&[])?;
+    let current = volume.copies.into_iter().find(|copy| copy.current);
+    let node = current.unwrap_or_default().node;
     let outcome = (volume
         .last_operation
         .into_iter()
@@ -110,7 +129,11 @@ pub(super) async fn await_outcome(
         None => Scope::fetch(client, &outcome.kind, &[name.to_owned()]).await?,
     };
     let message = outcome.message;
-    Ok(Some(Ended { message, scope }))
+    Ok(Some(Ended {
+        message,
+        node,
+        scope,
+    }))
 }
 
 /// The volume after the operation, and the operation's scope if it was seen running.
@@ -120,32 +143,23 @@ async fn until_ended(
     id: &str,
     display: &mut Display,
 ) -> Result<(Volume, Option<Scope>)> {
-    let mut responded = Instant::now();
     let mut scope = None;
     loop {
-        match super::get(client, name).json::<Volume>().await {
-            Ok(volume) => {
-                responded = Instant::now();
-                let mut queued = volume.queued_operations.iter();
-                let is_queued = queued.any(|request| request.id == id);
-                match volume.operation.as_ref().filter(|own| own.id == id) {
-                    None if is_queued => display.lines(&queue_lines(&volume))?,
-                    Some(operation) => {
-                        if scope.is_none() {
-                            // A failure, as during an election, is retried with the next poll.
-                            let fetched = Scope::fetch(client, &operation.kind, &operation.volumes);
-                            scope = fetched.await.ok();
-                        }
-                        display.lines(&lines(operation))?;
-                    }
-                    None if volume.installing && volume.problem.is_empty() => {}
-                    None => return Ok((volume, scope)),
+        let volume = poll(client, name).await?;
+        let mut queued = volume.queued_operations.iter();
+        let is_queued = queued.any(|request| request.id == id);
+        match volume.operation.as_ref().filter(|own| own.id == id) {
+            None if is_queued => display.lines(&queue_lines(&volume))?,
+            Some(operation) => {
+                if scope.is_none() {
+                    // A failure, as during an election, is retried with the next poll.
+                    let fetched = Scope::fetch(client, &operation.kind, &operation.volumes);
+                    scope = fetched.await.ok();
                 }
+                display.lines(&lines(operation))?;
             }
-            Err(error) if error.is_not_found() || responded.elapsed() > OUTAGE_TIMEOUT => {
-                return Err(error.into());
-            }
-            Err(_) => {}
+            None if volume.installing && volume.problem.is_empty() => {}
+            None => return Ok((volume, scope)),
         }
         sleep(POLL).await;
     }
@@ -170,7 +184,11 @@ fn lines(operation: &VolumeOperation) -> Vec<String> {
 }
 
 fn queue_lines(volume: &Volume) -> Vec<String> {
-    let waiting = format!("{}: waiting for the operation before it", volume.name);
+    // Without a terminal, lines with the same label would take turns to be printed.
+    let waiting = format!(
+        "{} (queued): waiting for the operation before it",
+        volume.name
+    );
     let running = volume.operation.iter().flat_map(lines);
     [waiting].into_iter().chain(running).collect()
 }

@@ -7,10 +7,12 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::{LostVolume, Volume, VolumeRecovery, Volumes};
+use orch_api_types::text::printable;
 use tokio::time::{Instant, sleep};
 
-use super::restore::{confirm, describe_snapshot, node_of};
+use super::restore::{confirm, describe_snapshot, encode_companions, node_of};
 use super::{act, get, operation, restarts};
+use crate::args::VolumeRecover;
 use crate::client::{Client, with_causes};
 use crate::commands::{fail_with, warn};
 use crate::model::Task;
@@ -21,9 +23,19 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
 
 /// Recovers the volumes of a node, or all that are lost.
-pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Result<()> {
-    let plan = fetch_plan(client, node).await?;
-    warn(&plan.errors);
+pub(super) async fn run(client: &Client, args: &VolumeRecover) -> Result<()> {
+    let (node, mut plan) = (args.node.as_deref(), fetch_plan(client, args).await?);
+    let mut failures = report_skipped(&plan, args)?;
+    let is_possible = |volume: &&LostVolume| obstacle(volume).is_none();
+    let possible = plan
+        .volumes
+        .iter()
+        .filter(is_possible)
+        .map(|volume| volume.name.clone());
+    let possible = BTreeSet::from_iter(possible);
+    for volume in &mut plan.volumes {
+        volume.companions.retain(|name, _| possible.contains(name));
+    }
     let all = client.get_orch("/volumes").json::<Volumes>().await?.volumes;
     let is_meant = |volume: &&Volume| node.is_none() || node_of(volume) == node;
     // An earlier run may have been interrupted.
@@ -34,23 +46,25 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
     });
     let begun = Vec::from_iter(restoring);
     if plan.volumes.is_empty() && begun.is_empty() {
+        fail_with(failures)?;
         return explain_nothing_lost(node, &all, &plan);
     }
     for volume in &plan.volumes {
         output::line(&describe(volume))?;
     }
-    let mut failures = Vec::from_iter(plan.volumes.iter().filter_map(obstacle));
     let is_restoring = |volume: &String| begun.iter().any(|(name, _)| volume == *name);
     let undecided = plan
         .undecided
         .iter()
         .filter(|(name, _)| !is_restoring(name));
     failures.extend(undecided.map(|(_, reason)| reason.clone()));
-    let mut recoverable = Vec::from_iter(plan.volumes.iter().filter(|own| obstacle(own).is_none()));
-    // A restore goes to the node where the other volumes of its tasks are by then.
-    recoverable.sort_by_key(|volume| volume.copy.is_none());
+    failures.extend(plan.volumes.iter().filter_map(obstacle));
+    let mut recoverable = Vec::from_iter(plan.volumes.iter().filter(is_possible));
+    // A restore goes to the node where the other volumes of its tasks are by then. No task
+    // waits for a volume without a record, so those go before the ones that let it start.
+    recoverable.sort_by_key(|volume| (volume.copy.is_none(), !volume.unrecorded));
     if !recoverable.is_empty() {
-        confirm(&question(node), yes)?;
+        confirm(&question(node), args.yes)?;
     }
     let names = recoverable.iter().map(|volume| &volume.name);
     let names = Vec::from_iter(names.chain(begun.iter().map(|(name, _)| *name)).cloned());
@@ -66,6 +80,32 @@ pub(super) async fn run(client: &Client, node: Option<&str>, yes: bool) -> Resul
         ));
     }
     fail_with(failures)
+}
+
+/// Says which backups are left alone. Returns the reasons for which data may still be missing.
+fn report_skipped(plan: &VolumeRecovery, args: &VolumeRecover) -> Result<Vec<String>> {
+    warn(&plan.errors);
+    let mut failures = Vec::new();
+    for skipped in &plan.skipped {
+        let line = printable(&format!(
+            "{} is not restored: {}",
+            skipped.name, skipped.reason
+        ));
+        match skipped.needed {
+            true => failures.push(line),
+            false => output::line(&line)?,
+        }
+    }
+    if args.all && (plan.restored || args.from.is_some()) && !plan.errors.is_empty() {
+        failures.push("a repository that cannot be read may have more volumes".to_owned());
+    }
+    if args.all && plan.restored && plan.repositories.is_empty() {
+        output::diagnostic(
+            "The restored state names no repository. If volumes were backed up since it was \
+             saved, create their secret and add --from SECRET.",
+        );
+    }
+    Ok(failures)
 }
 
 /// Recovers the `waiting` volumes, and awaits the restores that have `begun`, given as volume and
@@ -100,9 +140,11 @@ async fn recover<'a>(
                 }
                 Ok(Some(ended)) => {
                     recovered.push(name);
-                    if reported.insert(id) {
-                        output::report(&format!("{name}: {}\n", ended.message))?;
-                    }
+                    let result = match reported.insert(id) {
+                        true => ended.message,
+                        false => format!("restored on {}", ended.node),
+                    };
+                    output::report(&format!("{name}: {result}\n"))?;
                 }
                 Err(error) => failures.push(with_causes(error.as_ref())),
             }
@@ -111,11 +153,15 @@ async fn recover<'a>(
     Ok(Some(recovered))
 }
 
-async fn fetch_plan(client: &Client, node: Option<&str>) -> Result<VolumeRecovery> {
+async fn fetch_plan(client: &Client, args: &VolumeRecover) -> Result<VolumeRecovery> {
     let (began, mut is_announced) = (Instant::now(), false);
     loop {
-        let call = client.get_orch("/volume-recovery");
-        let plan: VolumeRecovery = call.query("node", node.unwrap_or_default()).json().await?;
+        let call = client
+            .get_orch("/volume-recovery")
+            .query("node", args.node.as_deref().unwrap_or_default())
+            .query("repository", args.from.as_deref().unwrap_or_default())
+            .query("writer", args.writer.as_deref().unwrap_or_default());
+        let plan: VolumeRecovery = call.json().await?;
         let nodes = plan.awaited_nodes.join(", ");
         if nodes.is_empty() {
             return Ok(plan);
@@ -149,6 +195,12 @@ fn describe(volume: &LostVolume) -> String {
     let name = &volume.name;
     match (&volume.copy, &volume.snapshot) {
         _ if volume.repository_unread => format!("{name}: its repository cannot be read"),
+        _ if !volume.doubt.is_empty() => format!("{name}: you have to choose its backup"),
+        (_, Some(snapshot)) if volume.unrecorded => format!(
+            "{}\n{name}: it is newer than the cluster's backup, so deploy its service again if \
+             that is missing",
+            describe_snapshot(snapshot)
+        ),
         (Some(copy), _) => {
             let age = copy
                 .as_of
@@ -176,6 +228,9 @@ fn obstacle(volume: &LostVolume) -> Option<String> {
         return Some(format!(
             "{name} may have a backup: repair its repository{copy}"
         ));
+    }
+    if !volume.doubt.is_empty() {
+        return Some(format!("{}{copy}", volume.doubt));
     }
     if !volume.blocked_by.is_empty() {
         return Some(format!(
@@ -216,7 +271,10 @@ async fn begin(client: &Client, volume: &LostVolume) -> Result<Option<String>> {
         return Ok(None);
     }
     // One restore takes all volumes of a group. It may even have ended already.
-    let now: Volume = get(client, name).json().await?;
+    let now: Volume = match get(client, name).json().await {
+        Err(error) if error.is_not_found() => Volume::default(),
+        found => found?,
+    };
     let running = now.operation.as_ref().filter(|own| own.kind == "restore");
     let ended = now
         .last_operation
@@ -233,6 +291,7 @@ async fn begin(client: &Client, volume: &LostVolume) -> Result<Option<String>> {
     if let Some(snapshot) = &volume.snapshot {
         call = call.query("repository", &snapshot.repository);
         call = call.query("snapshot", &snapshot.id);
+        call = call.query("with", &encode_companions(&volume.companions));
     }
     operation::begin(call).await.map(Some)
 }

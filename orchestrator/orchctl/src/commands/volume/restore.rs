@@ -1,12 +1,15 @@
 //! `volume restore`. It says how old the backup is before it replaces any data.
 
-use anyhow::{Result, ensure};
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::{Volume, VolumeSnapshot};
 
 use super::{act, get, operation, snapshots};
 use crate::args::VolumeRestore;
 use crate::client::Client;
+use crate::commands::warn;
 use crate::{input, output, view};
 
 pub(super) fn confirm(question: &str, yes: bool) -> Result<()> {
@@ -29,19 +32,63 @@ pub(super) fn node_of(volume: &Volume) -> Option<&str> {
 pub(super) fn describe_snapshot(snapshot: &VolumeSnapshot) -> String {
     let VolumeSnapshot { volume, time, .. } = snapshot;
     let ago = view::ago(time, Timestamp::now()).to_lowercase();
-    let age = format!("{volume}: the last backup is from {ago} ({time:.19}Z)");
+    let which = if snapshot.default { "last" } else { "chosen" };
+    let age = format!("{volume}: the {which} backup is from {ago} ({time:.19}Z)");
     match snapshot.note.as_str() {
         "" => age,
         note => format!("{age}\n{volume}: {note}"),
     }
 }
 
+/// The value of the parameter `with`.
+pub(super) fn encode_companions(companions: &BTreeMap<String, String>) -> String {
+    Vec::from_iter(companions.iter().map(|(name, id)| format!("{name}={id}"))).join(",")
+}
+
 /// `None` if that cannot be told here. The node that restores it then chooses, or says why not.
-async fn default_snapshot(client: &Client, args: &VolumeRestore) -> Option<VolumeSnapshot> {
-    let listed = snapshots::fetch(client, Some(&args.name), args.from.as_deref());
-    let listed = listed.await.ok().filter(|listed| listed.errors.is_empty());
-    let mut snapshots = listed?.snapshots.into_iter();
-    snapshots.find(|snapshot| snapshot.default)
+async fn choose(client: &Client, args: &VolumeRestore) -> Result<Option<VolumeSnapshot>> {
+    let name = &args.name;
+    let Ok(listed) = snapshots::fetch(client, Some(name), args.from.as_deref()).await else {
+        return Ok(None);
+    };
+    let mut matching = listed.snapshots.clone();
+    match (&args.snapshot, listed.doubts.get(name)) {
+        (Some(id), _) => matching.retain(|own| own.id.starts_with(&id.to_ascii_lowercase())),
+        (None, Some(doubt)) => bail!("cannot restore {name}: {doubt}"),
+        (None, None) => matching.retain(|own| own.default && listed.errors.is_empty()),
+    }
+    match (&matching[..], listed.errors.first(), &args.snapshot) {
+        ([only], ..) => Ok(Some(only.clone())),
+        (_, Some(error), _) if args.together => bail!("cannot restore {name}: {error}"),
+        ([], None, _) if listed.snapshots.is_empty() && args.from.is_some() => {
+            bail!("the repository has no snapshot of volume {name}")
+        }
+        ([], None, Some(id)) if !listed.snapshots.is_empty() => bail!(
+            "the repository has no snapshot {id} of volume {name}: see \"orchctl volume snapshots \
+             {name}\""
+        ),
+        _ => Ok(None),
+    }
+}
+
+/// The other snapshots that `--together` takes.
+fn companions(name: &str, chosen: Option<&VolumeSnapshot>) -> Result<BTreeMap<String, String>> {
+    let chosen = chosen
+        .filter(|snapshot| snapshot.complete)
+        .with_context(|| {
+            format!("--together needs a complete backup: see \"orchctl volume snapshots {name}\"")
+        })?;
+    ensure!(
+        !chosen.relation.is_empty(),
+        "--together needs orchd 0.6.0 on the manager"
+    );
+    if let Some((other, _)) = chosen.companions.iter().find(|(_, id)| id.is_empty()) {
+        bail!(
+            "{name} was saved together with {other}, whose snapshot is missing: choose another \
+             backup with --snapshot"
+        );
+    }
+    Ok(chosen.companions.clone())
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
@@ -54,17 +101,40 @@ async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()> {
     let target = args.new_name.as_ref().unwrap_or(&args.name);
     let (mut repository, mut snapshot) = (args.from.clone(), args.snapshot.clone());
-    if let Some(node) = find(client, target).await?.as_ref().and_then(node_of) {
-        // It is named in the request, so that a backup that ends meanwhile does not take its place.
-        if snapshot.is_none()
-            && let Some(chosen) = default_snapshot(client, args).await
-        {
+    let chosen = choose(client, args).await?;
+    let companions = match args.together {
+        true => companions(&args.name, chosen.as_ref())?,
+        false => BTreeMap::new(),
+    };
+    let mut replaced = Vec::new();
+    for name in [target].into_iter().chain(companions.keys()) {
+        let volume = find(client, name).await?;
+        replaced.extend(
+            volume
+                .as_ref()
+                .and_then(node_of)
+                .map(|node| format!("{name} on {node}")),
+        );
+    }
+    // It is named in the request, so that a backup that ends meanwhile does not take its place.
+    if let Some(chosen) = chosen {
+        if !replaced.is_empty() && args.snapshot.is_none() {
             output::line(&describe_snapshot(&chosen))?;
-            (repository, snapshot) = (Some(chosen.repository), Some(chosen.id));
         }
+        let others = Vec::from_iter(chosen.companions.into_keys()).join(", ");
+        if !others.is_empty() && !args.together && args.new_name.is_none() {
+            warn(&[format!(
+                "{target} was saved together with {others}. If their data must match, as a \
+                 database and its log do, use --together."
+            )]);
+        }
+        (repository, snapshot) = (Some(chosen.repository), Some(chosen.id));
+    }
+    if !replaced.is_empty() {
         let question = format!(
-            "Replace volume {target} on {node}? Its tasks restart, and its present data is kept as \
-             an old copy. If it changes its node, the other volumes of its tasks are restored too."
+            "Replace volume {}? Its tasks restart, and its present data is kept as an old copy. If \
+             it changes its node, the other volumes of its tasks are restored too.",
+            replaced.join(" and volume ")
         );
         confirm(&question, args.yes)?;
     }
@@ -73,6 +143,7 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
         ("snapshot", &snapshot),
         ("node", &args.to),
         ("as", &args.new_name),
+        ("with", &Some(encode_companions(&companions))),
     ];
     let call = given
         .into_iter()

@@ -1,13 +1,13 @@
-//! `volume snapshots`.
+//! `volume snapshots` and `volume prune-snapshots`.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::VolumeSnapshots;
 
-use crate::args::VolumeSnapshotsArgs;
+use crate::args::{VolumePruneSnapshots, VolumeSnapshotsArgs};
 use crate::client::Client;
 use crate::commands::{fail_with, warn};
-use crate::{output, view};
+use crate::{input, output, view};
 
 /// The snapshots of one volume or of all, in the repository of the secret `from`, or else in all
 /// that the cluster names.
@@ -29,8 +29,38 @@ pub(super) async fn list(client: &Client, args: &VolumeSnapshotsArgs) -> Result<
     let noted = (found.snapshots.iter()).filter(|snapshot| !snapshot.note.is_empty());
     let notes = noted.map(|snapshot| format!("{}: {}", snapshot.volume, snapshot.note));
     warn(&Vec::from_iter(notes));
+    if found.errors.is_empty() {
+        warn(&Vec::from_iter(found.doubts.into_values()));
+    }
     if found.snapshots.is_empty() && found.errors.is_empty() && args.from.is_none() {
         output::diagnostic("To read a repository that no service names, use --from SECRET.");
     }
     fail_with(found.errors)
+}
+
+pub(super) async fn prune(client: &Client, args: &VolumePruneSnapshots) -> Result<()> {
+    let request = async |is_dry_run: bool| {
+        client
+            .post_orch("/volume-snapshots/prune")
+            .query("name", args.name.as_deref().unwrap_or_default())
+            .query("repository", args.from.as_deref().unwrap_or_default())
+            .query("writer", args.writer.as_deref().unwrap_or_default())
+            .query("dry-run", &is_dry_run.to_string())
+            .json::<VolumeSnapshots>()
+            .await
+    };
+    let doomed = request(true).await?.snapshots;
+    if doomed.is_empty() {
+        let reason = "No snapshot can be deleted. Those that a restore would take always stay.";
+        return Ok(output::line(reason)?);
+    }
+    let rows = view::snapshot_rows(&doomed, Timestamp::now());
+    output::list(&view::SNAPSHOTS.render(&rows, None, false)?)?;
+    ensure!(
+        args.yes || input::agreed("Delete these snapshots for good? [y/N] ")?,
+        "nothing was deleted: answer with y, or pass --yes"
+    );
+    let deleted = request(false).await?;
+    output::line(&format!("Deleted snapshots: {}", deleted.snapshots.len()))?;
+    fail_with(deleted.errors)
 }

@@ -241,7 +241,7 @@ impl<'a> Coverage<'a> {
             && self.recovery_obstacle(member).is_none();
         for setting in Setting::ALL {
             let applies = match setting {
-                Setting::Schedule | Setting::Repository => gets_backups,
+                Setting::Schedule | Setting::Repository | Setting::Verify => gets_backups,
                 // A default deletes nothing from a repository that a service has chosen.
                 Setting::Keep => gets_backups && member.label(REPOSITORY).is_none(),
                 Setting::MaxLoss | Setting::After => gets_recovery,

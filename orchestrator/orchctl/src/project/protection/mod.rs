@@ -8,7 +8,9 @@ mod coverage;
 use std::collections::BTreeMap;
 
 use orch_api_types::{Labels, ServiceSpec};
-use orch_common::labels::volumes::{BACKUP, KEEP, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY};
+use orch_common::labels::volumes::{
+    BACKUP, KEEP, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY, VERIFY,
+};
 use orch_compose::Node;
 
 use super::remembered::label_of;
@@ -27,6 +29,8 @@ pub enum Setting {
     Repository,
     /// Which of them are kept.
     Keep,
+    /// When the newest one is read back.
+    Verify,
     /// The writes that an automatic recovery may lose.
     MaxLoss,
     /// How long it waits for a node.
@@ -37,10 +41,11 @@ pub enum Setting {
 pub type FormerFlags = BTreeMap<String, Labels>;
 
 impl Setting {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Schedule,
         Self::Repository,
         Self::Keep,
+        Self::Verify,
         Self::MaxLoss,
         Self::After,
     ];
@@ -51,6 +56,7 @@ impl Setting {
             Self::Schedule => ("backup", "schedule"),
             Self::Repository => ("backup", "to"),
             Self::Keep => ("backup", "keep"),
+            Self::Verify => ("backup", "verify"),
             Self::MaxLoss => ("recover", "max-loss"),
             Self::After => ("recover", "after"),
         }
@@ -61,6 +67,7 @@ impl Setting {
             Self::Schedule => "backup",
             Self::Repository => "backup-to",
             Self::Keep => "backup-keep",
+            Self::Verify => "backup-verify",
             Self::MaxLoss => "recover-max-loss",
             Self::After => "recover-after",
         }
@@ -71,6 +78,7 @@ impl Setting {
             Self::Schedule => flags.backup.as_deref(),
             Self::Repository => flags.backup_to.as_deref(),
             Self::Keep => flags.backup_keep.as_deref(),
+            Self::Verify => flags.backup_verify.as_deref(),
             Self::MaxLoss => flags.recover_max_loss.as_deref(),
             Self::After => flags.recover_after.as_deref(),
         }
@@ -81,6 +89,7 @@ impl Setting {
             Self::Schedule => BACKUP,
             Self::Repository => REPOSITORY,
             Self::Keep => KEEP,
+            Self::Verify => VERIFY,
             Self::MaxLoss => RECOVER_MAX_LOSS,
             Self::After => RECOVER_AFTER,
         }
@@ -90,7 +99,7 @@ impl Setting {
     const fn needs(self) -> Option<Self> {
         match self {
             Self::Schedule => Some(Self::Repository),
-            Self::Repository | Self::Keep => Some(Self::Schedule),
+            Self::Repository | Self::Keep | Self::Verify => Some(Self::Schedule),
             Self::MaxLoss => None,
             Self::After => Some(Self::MaxLoss),
         }
@@ -197,9 +206,11 @@ impl Project {
             // `--backup off` is enough to turn backups off.
             let is_lacking = users.any(|service| match needed {
                 Setting::Repository => self.setting(service, needed).is_none(),
-                Setting::Schedule | Setting::Keep | Setting::MaxLoss | Setting::After => {
-                    self.stated(service, needed).is_none()
-                }
+                Setting::Schedule
+                | Setting::Keep
+                | Setting::Verify
+                | Setting::MaxLoss
+                | Setting::After => self.stated(service, needed).is_none(),
             });
             is_lacking.then(|| {
                 format!(

@@ -1,0 +1,104 @@
+//! `/orch/volume-snapshots/prune`: deletes snapshots that other writers have left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use orch_api_types::orch;
+use orch_core::objects::Repository;
+use orch_core::volume_lifecycle::defaults::find_writer;
+use orch_core::volume_lifecycle::inherited::{Selection, removable};
+use orch_core::volume_lifecycle::read_repository;
+use orchd_node::restic::{Restic, UnusedData};
+use serde::{Deserialize, Serialize};
+
+use super::snapshots::read_all;
+use crate::context::Api;
+use crate::convert::snapshots::row;
+use crate::error::ApiError;
+use crate::peers::call;
+use crate::wire::extract::Params;
+
+/// `POST` with a [`Deletion`]. Only managers can call it.
+pub(super) const NODE_PATH: &str = "/orch/node-snapshots/forget";
+/// How long the deletion waits for running backups.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Snapshots, and the variables of their repository.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Deletion {
+    variables: BTreeMap<String, String>,
+    ids: Vec<String>,
+}
+
+/// `POST /orch/volume-snapshots/prune?name=&repository=&writer=&dry-run=`. Returns the snapshots
+/// that it has deleted, or would delete.
+pub(super) async fn prune(
+    State(api): State<Api>,
+    params: Params,
+) -> Result<Json<orch::VolumeSnapshots>, ApiError> {
+    let given = |key| Some(params.text(key)).filter(|text| !text.is_empty());
+    let (manager, is_dry_run) = (api.manager()?, params.truth("dry-run")?);
+    let mut readings = read_all(&api, &manager, given("name"), given("repository")).await;
+    if let Some((_, error)) = readings.errors.pop_first() {
+        return Err(ApiError::unavailable(error));
+    }
+    let mut locations = BTreeSet::new();
+    readings
+        .repositories
+        .retain(|contents| locations.insert(contents.location));
+    let writer = given("writer").map(|prefix| find_writer(&readings.repositories, prefix));
+    let selection = Selection {
+        volume: given("name").map(str::to_owned),
+        writer: writer.transpose().map_err(ApiError::bad_request)?,
+    };
+    let (state, mut plans) = (manager.state(), Vec::new());
+    let refuse = |why| ApiError::bad_request(format!("cannot delete these snapshots: {why}"));
+    for contents in &readings.repositories {
+        let doomed = removable(&state, &contents.catalog, &selection).map_err(refuse)?;
+        let repository = read_repository(&state, &contents.secret).map_err(refuse)?;
+        let deletion = Deletion {
+            variables: repository.variables().clone(),
+            ids: contents.catalog.with_receipts(&doomed),
+        };
+        let rows = Vec::from_iter(
+            doomed
+                .iter()
+                .map(|snapshot| row(&state, contents, snapshot)),
+        );
+        plans.push((&contents.secret, deletion, rows));
+    }
+    let mut deleted = orch::VolumeSnapshots::default();
+    for (secret, deletion, rows) in plans {
+        let result = match readings.readers.get(secret) {
+            _ if is_dry_run || rows.is_empty() => Ok(()),
+            Some(node) => call::post(&manager, node, NODE_PATH, &deletion).await,
+            None => forget_here(State(api.clone()), Json(deletion))
+                .await
+                .map(drop),
+        };
+        match result {
+            Ok(()) => deleted.snapshots.extend(rows),
+            Err(error) => deleted.errors.push(format!(
+                "cannot delete all snapshots in the repository of secret {secret}: {error}"
+            )),
+        }
+    }
+    Ok(Json(deleted))
+}
+
+/// Responds at [`NODE_PATH`].
+pub(super) async fn forget_here(
+    State(api): State<Api>,
+    Json(deletion): Json<Deletion>,
+) -> Result<Json<()>, ApiError> {
+    let repository =
+        Repository::from_variables(deletion.variables).map_err(ApiError::bad_request)?;
+    let options = Arc::new(api.daemon.options().clone());
+    let failed = |error: anyhow::Error| ApiError::unavailable(format!("{error:#}"));
+    let restic = Restic::new(&options, repository).await.map_err(failed)?;
+    let forgetting = restic.forget(&deletion.ids, UnusedData::Prune, LOCK_TIMEOUT);
+    forgetting.await.map(Json).map_err(failed)
+}

@@ -1,0 +1,126 @@
+//! Chooses a volume's snapshot among all repositories that the cluster names.
+
+use std::collections::BTreeSet;
+
+use super::default_repository;
+use crate::ids::ClusterId;
+use crate::objects::repository::Location;
+use crate::snapshots::{Catalog, Chosen, NoChoice, Viewpoint};
+use crate::store::State;
+
+/// The snapshots in the repository of a secret.
+#[derive(Debug, Clone)]
+pub struct Contents {
+    /// The secret's name.
+    pub secret: String,
+    /// Several secrets can describe one repository, as during a rotation.
+    pub location: Location,
+    /// The snapshots.
+    pub catalog: Catalog,
+}
+
+/// A snapshot, and where it is.
+#[derive(Debug, Clone)]
+pub struct Pick<'a> {
+    /// The repository.
+    pub contents: &'a Contents,
+    /// The snapshot.
+    pub chosen: Chosen<'a>,
+}
+
+/// What the cluster knows of a volume, which may have no record.
+pub fn viewpoint<'a>(state: &'a State, name: &'a str) -> Viewpoint<'a> {
+    let record = state.volume_by_name(name);
+    Viewpoint {
+        volume: name,
+        writer: state.cluster().map(|cluster| cluster.writer()),
+        timeline: record.and_then(|record| record.timeline()),
+        anchor: record.and_then(|record| record.backups.anchor.as_ref()),
+    }
+}
+
+/// The names of the volumes that have snapshots.
+pub fn volumes(repositories: &[Contents]) -> BTreeSet<&String> {
+    repositories
+        .iter()
+        .flat_map(|contents| contents.catalog.volumes())
+        .collect()
+}
+
+fn own_secret(state: &State, name: &str) -> Option<String> {
+    default_repository(state, state.volume_by_name(name)?)
+}
+
+/// Each repository once, beginning with the volume's own.
+pub fn distinct<'a>(state: &State, repositories: &'a [Contents], name: &str) -> Vec<&'a Contents> {
+    let (own, mut distinct) = (own_secret(state, name), Vec::from_iter(repositories));
+    distinct.sort_by_key(|contents| Some(&contents.secret) != own.as_ref());
+    let mut locations = BTreeSet::new();
+    distinct.retain(|contents| locations.insert(contents.location));
+    distinct
+}
+
+/// The writer whose ID begins with `prefix`.
+pub fn find_writer(repositories: &[Contents], prefix: &str) -> Result<ClusterId, String> {
+    let catalogs = repositories.iter().map(|contents| &contents.catalog);
+    let snapshots =
+        catalogs.flat_map(|catalog| catalog.volumes().flat_map(|name| catalog.of(name)));
+    let mut writers = BTreeSet::from_iter(snapshots.filter_map(|snapshot| snapshot.writer()));
+    writers.retain(|id| id.as_str().starts_with(&prefix.to_ascii_lowercase()));
+    match Vec::from_iter(writers)[..] {
+        [only] => Ok(only.clone()),
+        [] => Err(format!(
+            "no snapshot is by writer {prefix}: see \"orchctl volume snapshots\""
+        )),
+        _ => Err(format!(
+            "several writers begin with {prefix}: give more characters"
+        )),
+    }
+}
+
+/// The snapshot that a restore takes: the newest of `writer` if that has one, or else the default.
+pub fn pick<'a>(
+    state: &State,
+    repositories: &'a [Contents],
+    name: &str,
+    writer: Option<&ClusterId>,
+) -> Result<Pick<'a>, NoChoice> {
+    let (viewpoint, own) = (viewpoint(state, name), own_secret(state, name));
+    let mut refusal = NoChoice::Missing(format!("no repository has a snapshot of volume {name}"));
+    let mut picks = Vec::new();
+    for contents in distinct(state, repositories, name) {
+        let (catalog, is_own) = (&contents.catalog, Some(&contents.secret) == own.as_ref());
+        let mut wanted = Vec::from_iter(catalog.of(name));
+        wanted.retain(|snapshot| snapshot.is_complete && snapshot.writer() == writer);
+        let id = match writer.is_some() && catalog.gap().is_none() {
+            true => wanted.into_iter().max_by_key(|snapshot| snapshot.order()),
+            false => None,
+        };
+        match viewpoint.choose(catalog, id.map(|snapshot| snapshot.id.as_str())) {
+            Ok(chosen) => picks.push(Pick { contents, chosen }),
+            // The label may name a new repository that has no backup yet.
+            Err(NoChoice::Missing(_)) => {}
+            Err(doubt) if is_own => return Err(doubt),
+            Err(_) if catalog.of(name).is_empty() => {}
+            Err(doubt) => refusal = doubt,
+        }
+    }
+    let labeled = picks
+        .iter()
+        .find(|pick| Some(&pick.contents.secret) == own.as_ref());
+    if labeled.is_none() && matches!(refusal, NoChoice::Doubt(_)) {
+        return Err(refusal);
+    }
+    let newest = picks
+        .iter()
+        .max_by_key(|pick| pick.chosen.snapshot.time)
+        .ok_or(refusal)?;
+    let mut taken = labeled.unwrap_or(newest).clone();
+    if newest.chosen.snapshot.time > taken.chosen.snapshot.time {
+        let (snapshot, secret) = (newest.chosen.snapshot.describe(), &newest.contents.secret);
+        taken.chosen.notes.push(format!(
+            "another repository has the newer {snapshot}: to restore that, use --from {secret}"
+        ));
+    }
+    Ok(taken)
+}
