@@ -29,6 +29,14 @@ const LEASES: [Fault; 3] = [
     Fault::AssumeLeaseEnforced,
     Fault::IgnoreClockDrift,
 ];
+/// The faults that [`sim::disaster::rehearsal`] has to find, each with the words of its check.
+const REHEARSALS: [(Fault, &str); 5] = [
+    (Fault::KeepWriter, "another cluster's snapshot"),
+    (Fault::ExpireNamedSnapshot, "that a restore names"),
+    (Fault::RecoverOnlyRecords, "passes over the saved volume"),
+    (Fault::TrustPartialListing, "an older snapshot"),
+    (Fault::OrderSnapshotsByClock, "an older snapshot"),
+];
 
 /// Seeds to try first, for the faults that few seeds find. They only save time: if a change of the
 /// simulator outdates one, the search finds another, and prints it.
@@ -56,6 +64,10 @@ const KNOWN_SEEDS: &[(Fault, u64)] = &[
 /// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
 /// as a violation too, because the raft crate panics when its own checks fail.
 fn violated(fault: Fault, seed: u64) -> Option<String> {
+    if let Some((_, check)) = REHEARSALS.iter().find(|(known, _)| *known == fault) {
+        let Violation(words) = sim::disaster::rehearsal::run(seed).err()?;
+        return words.contains(check).then_some(words);
+    }
     let run = AssertUnwindSafe(|| {
         if matches!(fault, Fault::SleepUnconfirmed | Fault::IgnoreHeldPacket) {
             return sim::disaster::sleep::run(seed);

@@ -25,7 +25,8 @@ const DEFAULT_SEEDS: u64 = if cfg!(feature = "planted") { SEEDS } else { 10 };
 /// The number of voters that the largest raft group must have if at least [`SEEDS`] seeds are run.
 /// With any other number the test fails, so that large groups are sure to be tested.
 const MOST_VOTERS: usize = 7;
-/// One in this many seeds also runs [`sim::disaster`], one with sleep, and one with leases.
+/// One in this many seeds also runs [`sim::disaster`] and a rehearsal, one runs it with sleep, and
+/// one with leases.
 const DISASTER_EVERY: u64 = 3;
 /// Number of events to print for a seed that fails.
 const TRACE: usize = 60;
@@ -81,7 +82,7 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
                 return;
             }
             let disaster = match seed % DISASTER_EVERY {
-                0 => sim::disaster::run(seed),
+                0 => sim::disaster::run(seed).and_then(|()| sim::disaster::rehearsal::run(seed)),
                 1 => sim::disaster::sleep::run(seed),
                 _ => sim::disaster::lease::run(seed),
             };

@@ -10,6 +10,8 @@
 //! - In the end, `volume recover --all` brings every service back, and no operation is left.
 
 pub mod lease;
+mod recover;
+pub mod rehearsal;
 pub mod sleep;
 mod user;
 
@@ -60,7 +62,7 @@ struct Cluster {
     senders: BTreeMap<usize, SessionSender>,
     history: History,
     /// Earlier states, as cluster backups have them.
-    backups: Vec<State>,
+    backups: Vec<ClusterBackup>,
     /// The timelines that tasks have written to, with their volumes.
     timelines: BTreeSet<(String, CopyId)>,
     /// The volumes whose last write a restored cluster may not have been able to find.
@@ -68,6 +70,13 @@ struct Cluster {
     /// The volumes whose tasks have no lease, with their hosts.
     silenced: BTreeSet<(usize, String)>,
     has_faults: bool,
+}
+
+#[derive(Clone)]
+struct ClusterBackup {
+    state: State,
+    /// What identifies its cluster to the repository.
+    line: Vec<u64>,
 }
 
 /// Runs one cluster through its disasters.
@@ -359,7 +368,7 @@ impl Cluster {
                 self.note_uncertainty();
             }
             3..=32 => (self.hosts[index].alive, self.hosts[index].powered) = (true, true),
-            33..=44 => self.backups.push(self.state.clone()),
+            33..=44 => self.backups.push(self.backup()),
             45..=47 => return self.restore_cluster(),
             48..=51 => self.prune(index),
             52 => self.now = self.now + Duration::from_secs(25 * 3600),
@@ -377,11 +386,24 @@ impl Cluster {
         }
     }
 
+    fn backup(&self) -> ClusterBackup {
+        ClusterBackup {
+            state: self.state.clone(),
+            line: self.history.repository.line.clone(),
+        }
+    }
+
     fn restore_cluster(&mut self) -> Result<(), Violation> {
         let recent = self.backups.len().saturating_sub(4);
-        let Some(mut backup) = self.dice.pick(&self.backups[recent..]) else {
+        let Some(ClusterBackup {
+            state: mut backup,
+            mut line,
+        }) = self.dice.pick(&self.backups[recent..])
+        else {
             return Ok(());
         };
+        line.push(self.dice.number(0..=u64::MAX));
+        self.history.repository.line = line;
         let applied = backup.apply(self.state.version() + 1, Vec::new());
         applied.map_err(|error| Violation(error.to_string()))?;
         (self.state, self.reconciler) = (backup, Reconciler::default());
@@ -437,7 +459,7 @@ impl Cluster {
         let running = BTreeSet::from_iter(self.hosts.iter().flat_map(Host::running));
         let wanted = self.state.tasks().filter(|task| task.is_wanted());
         let mut operations = self.state.operations();
-        running.len() == user::TASKS
+        running.len() == self.state.services().count()
             && running == wanted.map(|task| &task.id).collect()
             && self
                 .state

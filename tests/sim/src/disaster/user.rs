@@ -1,7 +1,5 @@
 //! The services of a cluster with disasters, and what its users ask for.
 
-use std::collections::BTreeMap;
-
 use orch_core::consensus::Group;
 use orch_core::control::{self, Command, VolumeCommand};
 use orch_core::objects::node::Availability;
@@ -11,7 +9,6 @@ use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::volume::CopyStatus;
 use orch_core::objects::{ServiceSpec, TaskSpec};
 use orch_core::store::Tx;
-use orch_core::volume_lifecycle::recovery::{self, Source};
 
 use super::Cluster;
 use crate::Violation;
@@ -22,9 +19,8 @@ const SERVICES: [(&str, &[&str], &str); 2] = [
     ("db", &["tracked-db", "tracked-wal"], "pause"),
     ("kv", &["tracked-kv"], "stop"),
 ];
-pub(super) const TASKS: usize = SERVICES.len();
 
-fn spec(name: &str, volumes: &[&str], consistency: &str) -> ServiceSpec {
+pub(super) fn spec(name: &str, volumes: &[&str], consistency: &str) -> ServiceSpec {
     let labels = [
         ("orch.volumes", "move"),
         ("orch.volumes.consistency", consistency),
@@ -148,7 +144,7 @@ impl Cluster {
         self.choose(name.clone(), VolumeCommand::Adopt { name, node, copy })
     }
 
-    fn choose(&mut self, name: String, command: VolumeCommand) -> Result<(), Violation> {
+    pub(super) fn choose(&mut self, name: String, command: VolumeCommand) -> Result<(), Violation> {
         let before = orch_core::volume_binding::Group::of(&self.state, [&name]);
         let is_accepted = self.command(command)?;
         self.history.of(&name).is_replaced |= is_accepted;
@@ -160,43 +156,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does what `orchctl volume recover --all` does, and gives up what has no source.
-    pub(super) fn recover_all(&mut self) -> Result<(), Violation> {
-        let state = self.state.clone();
-        if orch_core::volume_binding::awaited_nodes(&state)
-            .next()
-            .is_some()
-        {
-            return Ok(());
-        }
-        let complete = self.history.snapshots().into_iter();
-        let complete = complete.filter(|snapshot| snapshot.is_complete);
-        let times = BTreeMap::from_iter(complete.map(|own| (own.volume, own.time)));
-        let lost = recovery::lost_volumes(&state);
-        for (name, source) in recovery::best_sources(&state, &lost, &times) {
-            match source {
-                Source::Copy(survivor) => {
-                    let (node, copy) = (survivor.place.node, Some(survivor.id));
-                    self.choose(name.clone(), VolumeCommand::Adopt { name, node, copy })?;
-                }
-                Source::Snapshot => {
-                    let request = RestoreRequest {
-                        name,
-                        ..RestoreRequest::default()
-                    };
-                    self.command(VolumeCommand::Restore(request))?;
-                }
-                Source::Nothing => self.choose(name.clone(), VolumeCommand::Forget(name))?,
-            }
-        }
-        if !self.has_faults {
-            self.reunite_groups()?;
-        }
-        Ok(())
-    }
-
     /// Follows the hint of a task whose volumes are on two nodes, because a user adopted only one.
-    fn reunite_groups(&mut self) -> Result<(), Violation> {
+    pub(super) fn reunite_groups(&mut self) -> Result<(), Violation> {
         for (_, volumes, _) in SERVICES {
             let mut volumes = volumes.to_vec();
             volumes.sort_by_key(|name| {

@@ -10,6 +10,7 @@ use orch_core::network::Announce;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::operation::{CopyEvent, OperationEvent, VolumeReport};
 use orch_core::objects::{Content, FileKind, FileSpec, ServiceSpec};
+use orch_core::store::Tx;
 use orch_core::volume_lifecycle;
 
 use super::growth::replace_spec;
@@ -86,6 +87,11 @@ impl Cluster {
             Ok(())
         })?;
         crowd.rest()?;
+        // The checks of the repository, and then the first backups.
+        while crowd.state.operations().next().is_some() {
+            crowd.write(finish_operations)?;
+            crowd.rest()?;
+        }
         let scheduled = crowd
             .state
             .volumes()
@@ -117,21 +123,11 @@ impl Cluster {
     fn back_up(&mut self) -> Result<Duration, Violation> {
         let (name, repository) = (self.spec.name.clone(), None);
         let begun = self.run(Command::Volume(VolumeCommand::Backup { name, repository }))?;
-        let operation = self.crowd.state.operations().next().cloned();
-        let operation = operation.ok_or_else(|| Violation("no backup has begun".to_owned()))?;
-        let report = VolumeReport::Operation {
-            id: operation.id.clone(),
-            phase: operation.phase,
-            event: OperationEvent::Saved {
-                snapshots: [(self.spec.name.clone(), "0123abcd".to_owned())].into(),
-                message: String::new(),
-                pause: None,
-            },
-        };
-        let ((), ended) = self.crowd.timed(|tx| {
-            volume_lifecycle::report(tx, &operation.worker, vec![report]);
-            Ok(())
-        })?;
+        ensure!(
+            self.crowd.state.operations().count() == 1,
+            "no backup has begun"
+        );
+        let ((), ended) = self.crowd.timed(finish_operations)?;
         Ok(begun + ended)
     }
 
@@ -141,6 +137,26 @@ impl Cluster {
             .timed(|tx| control::run(tx, command, &Group::default()))?
             .1)
     }
+}
+
+fn finish_operations(tx: &mut Tx<'_>) -> Result<(), control::ControlError> {
+    for operation in Vec::from_iter(tx.operations().cloned()) {
+        let names = operation.volumes.iter();
+        let event = match operation.goal() {
+            Some(_) => OperationEvent::Surveyed(None),
+            None => OperationEvent::Saved {
+                snapshots: names
+                    .map(|name| (name.clone(), "0123abcd".to_owned()))
+                    .collect(),
+                message: String::new(),
+                pause: None,
+            },
+        };
+        let (id, phase) = (operation.id.clone(), operation.phase);
+        let reports = vec![VolumeReport::Operation { id, phase, event }];
+        volume_lifecycle::report(tx, &operation.worker, reports);
+    }
+    Ok(())
 }
 
 /// The volume has the service's name.

@@ -1,5 +1,5 @@
 //! What a host's daemon does with its volumes. The decisions are the real ones. Checks that it
-//! never deletes the last copy of a write, and that a restore takes the newest snapshot.
+//! never deletes the last copy of a write.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,16 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
 use orch_core::objects::disk::{DiskCopy, StagingSource};
 use orch_core::objects::operation::{
-    Backup, CopyEvent, OperationEvent, Phase, Progress, Restore, VolumeReport, Work,
+    Backup, Check, CopyEvent, OperationEvent, Phase, Progress, Restore, VolumeReport, Work,
 };
 use orch_core::objects::options::volumes::Consistency;
 use orch_core::objects::{Operation, Volume};
-use orch_core::snapshots::{self, Listed, Upload, Viewpoint, VolumeSnapshot};
+use orch_core::snapshots::{self, Listed, Retention, Upload, Viewpoint};
 use orch_core::time::Timestamp;
 
+use super::History;
 use super::disk::Copy;
-use super::{History, Saved};
+use super::repository::{RetentionRequest, Saved};
 use crate::dice::Dice;
 use crate::host::Host;
 use crate::{Violation, ensure};
@@ -66,6 +67,9 @@ impl Daemon<'_> {
                 add(&name, self.dispose(&name, copy, record)?);
             }
         }
+        self.history
+            .repository
+            .apply_retention(&own, &assignment, self.dice)?;
         for operation in assignment.operations.values() {
             if operation.worker == own {
                 let (id, phase) = (operation.id.clone(), operation.phase);
@@ -150,6 +154,7 @@ impl Daemon<'_> {
             (_, Phase::Prepared | Phase::Stopping) => None,
             _ if self.dice.percent(60) => Some(OperationEvent::Progress(Progress::default())),
             (Work::Restore(restore), _) => Some(self.fetch(operation, restore)?),
+            (Work::Check(check), _) => Some(self.survey(check)),
             (Work::Move { .. }, _) => self.copy(operation),
             (Work::Backup(backup), Phase::Uploading) => self.save(operation, backup, assignment),
             (Work::Backup(backup), _) => match self.copy(operation) {
@@ -214,18 +219,49 @@ impl Daemon<'_> {
     ) -> Option<OperationEvent> {
         let upload = Upload {
             id: CopyId::from_random(self.dice.bits()),
+            stamp: backup.stamp.clone(),
         };
-        let mut ids = BTreeMap::new();
+        let (host, mut parts) = (&self.hosts[self.index], Vec::new());
         for name in &operation.volumes {
-            let directory = self.hosts[self.index].disk.0.get(name);
+            let directory = host.disk.0.get(name);
             let Some(capture) = directory.and_then(|own| own.beside.get(&operation.id)) else {
                 return Some(failed("its data is missing"));
             };
-            let timeline = assignment.volumes.get(name)?.lineage();
-            let tags = upload.tags(name, timeline.map(|lineage| &lineage.timeline));
-            ids.insert(name.clone(), self.store(backup, tags, name, capture.head));
+            let tags = upload.tags(name, assignment.volumes.get(name)?.timeline());
+            parts.push((name.clone(), capture.head, tags));
         }
-        self.store(backup, upload.receipt_tags(&BTreeMap::new()), "", 0);
+        let sizes = operation.volumes.iter().map(|name| (name.clone(), 0));
+        parts.push((String::new(), 0, upload.receipt_tags(&sizes.collect())));
+        let (repository, began_at) = (&mut self.history.repository, operation.meta.created_at);
+        let (time, mut ids) = (repository.clock(self.now, self.dice), BTreeMap::new());
+        for (volume, head, tags) in parts {
+            let id = format!("{:032x}", self.dice.bits());
+            if !volume.is_empty() {
+                let retention = Retention {
+                    operation: operation.id.clone(),
+                    rules: backup.method.keep.clone(),
+                    latest: id.clone(),
+                    now: time.min(began_at),
+                };
+                let writer = backup.writer.clone();
+                repository.request(&host.id, &volume, RetentionRequest { writer, retention });
+                ids.insert(volume.clone(), id.clone());
+            }
+            repository.saved.push(Saved {
+                listed: Listed {
+                    id,
+                    time,
+                    host: snapshots::host(&backup.writer),
+                    tags,
+                    size: None,
+                },
+                volume,
+                head,
+                author: repository.line.clone(),
+                began_at,
+                is_deleted: false,
+            });
+        }
         Some(OperationEvent::Saved {
             snapshots: ids,
             pause: None,
@@ -233,22 +269,11 @@ impl Daemon<'_> {
         })
     }
 
-    fn store(&mut self, backup: &Backup, tags: Vec<String>, volume: &str, head: u64) -> String {
-        let id = format!("{:032x}", self.dice.bits());
-        let listed = Listed {
-            id: id.clone(),
-            time: self.now,
-            host: snapshots::host(&backup.cluster),
-            tags,
-            size: None,
-        };
-        let volume = volume.to_owned();
-        self.history.repository.push(Saved {
-            listed,
-            volume,
-            head,
-        });
-        id
+    fn survey(&mut self, check: &Check) -> OperationEvent {
+        let catalog = self.history.repository.read(self.dice);
+        let earlier = Viewpoint::from(&check.subject).earlier(&catalog);
+        let found = OperationEvent::Surveyed(earlier.map(|snapshot| snapshot.summary()));
+        catalog.gap().map_or(found, OperationEvent::Failed)
     }
 
     fn fetch(
@@ -256,44 +281,31 @@ impl Daemon<'_> {
         operation: &Operation,
         restore: &Restore,
     ) -> Result<OperationEvent, Violation> {
-        let all = self.history.snapshots();
-        for (name, choice) in &restore.snapshots {
-            let viewpoint = Viewpoint {
-                volume: &choice.volume,
-                cluster: choice.cluster.as_ref(),
-                timeline: choice.timeline.as_ref(),
-            };
-            let id = match viewpoint.choose(&all, choice.id.as_deref()) {
-                Ok(chosen) => chosen.snapshot.id.clone(),
-                Err(error) => return Ok(OperationEvent::Failed(error)),
-            };
-            let mut complete = all
-                .iter()
-                .filter(|own| own.is_complete && own.volume == *name);
-            let newest = complete.next_back().map(|snapshot| &snapshot.id);
-            ensure!(
-                self.history.of(name).is_replaced || newest == Some(&id),
-                "a restore of {name} takes {id}, and not the newest snapshot: {all:#?}"
-            );
-            let mut saved = self.history.repository.iter();
-            let head = saved.find(|own| own.listed.id == id).map(|own| own.head);
+        let secrets = operation.secrets().into_iter().cloned();
+        let catalogs = secrets.map(|secret| (secret, self.history.repository.read(self.dice)));
+        let (catalogs, mut progress) = (BTreeMap::from_iter(catalogs), Progress::default());
+        let all = match snapshots::choose_all(restore, &catalogs) {
+            Ok(all) => all,
+            Err(error) => return Ok(OperationEvent::Failed(error.to_string())),
+        };
+        for (name, chosen) in all {
+            let (repository, choice) = (&self.history.repository, &restore.snapshots[&name]);
+            let id = chosen.snapshot.id.clone();
+            let is_named = choice.id.is_some() && repository.named.contains(&id);
+            if !is_named && !choice.is_companion && !restore.is_automatic {
+                repository.check_default(&chosen)?;
+            }
+            let saved = repository.present().find(|own| own.listed.id == id);
             let copy = Copy {
-                head: head.unwrap_or_default(),
+                head: saved.map_or(0, |own| own.head),
                 staging: Some((StagingSource::Snapshot(id), true)),
                 ..Copy::default()
             };
-            self.stage(name, &operation.id, copy);
+            self.stage(&name, &operation.id, copy);
+            // From here on, the leader may commit it at any time.
+            self.history.of(&name).is_replaced = true;
+            progress.fetched.insert(name, chosen.report());
         }
-        // From here on, the leader may commit it at any time.
-        (restore.snapshots.keys()).for_each(|name| self.history.of(name).is_replaced = true);
-        Ok(done())
-    }
-}
-
-impl History {
-    /// The snapshots as a node reads them from the repository.
-    pub(crate) fn snapshots(&self) -> Vec<VolumeSnapshot> {
-        let listed = self.repository.iter().map(|saved| saved.listed.clone());
-        VolumeSnapshot::all(&Vec::from_iter(listed))
+        Ok(OperationEvent::Done(progress))
     }
 }

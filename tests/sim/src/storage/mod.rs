@@ -5,15 +5,16 @@
 
 mod daemon;
 mod disk;
+mod repository;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_core::ids::{CopyId, NodeId};
-use orch_core::snapshots::Listed;
 use orch_core::time::Timestamp;
 
 pub(super) use daemon::Daemon;
 pub(super) use disk::Disk;
+use repository::Repository;
 
 use super::host::Host;
 
@@ -32,21 +33,11 @@ pub(super) struct Writes {
     pub removed: BTreeSet<(CopyId, u64)>,
 }
 
-/// A snapshot in the repository.
-#[derive(Debug)]
-pub(super) struct Saved {
-    pub listed: Listed,
-    /// Empty for a receipt.
-    pub volume: String,
-    pub head: u64,
-}
-
 /// What has really happened to all volumes.
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub volumes: BTreeMap<String, Writes>,
-    /// Oldest first.
-    pub repository: Vec<Saved>,
+    pub repository: Repository,
 }
 
 impl Writes {
@@ -85,7 +76,11 @@ impl History {
     pub(super) fn has_survived(&self, hosts: &[Host], name: &str, write: u64) -> bool {
         let directories = hosts.iter().filter_map(|host| host.disk.0.get(name));
         let copies = directories.flat_map(|volume| volume.beside.values().chain([&volume.data]));
-        let snapshots = self.repository.iter().filter(|saved| saved.volume == name);
+        let snapshots = self
+            .repository
+            .saved
+            .iter()
+            .filter(|saved| saved.volume == name);
         let mut heads = (copies.map(|copy| copy.head)).chain(snapshots.map(|saved| saved.head));
         let writes = self.volumes.get(name);
         write == 0 || writes.is_some_and(|all| heads.any(|head| all.contains(head, write)))
