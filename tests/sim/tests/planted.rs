@@ -59,6 +59,8 @@ const KNOWN_SEEDS: &[(Fault, u64)] = &[
     (Fault::KeepLostHolder, 43),
     (Fault::StopDuringBackup, 11),
     (Fault::LeaveGroup, 21),
+    (Fault::RestoreRecordedSnapshot, 14),
+    (Fault::KeepWriter, 28),
 ];
 
 /// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts

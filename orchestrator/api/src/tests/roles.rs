@@ -136,11 +136,14 @@ fn lowest_role(route: &Route) -> Role {
         r"\w+ /_ping|GET /(version|info|events|{objects}(/\{{id\}})?)|POST /orch/page/links|GET /orch/(caller|why|usage|versions|addresses|networks/warnings)"
     )) || is(
         "GET /orch/(ready|sleep|http/.*|certificates.*|problems|metrics/targets|nodes/.*/metrics)",
-    ) {
+    ) || is("GET /orch/swarm/rehearsal")
+    {
         Role::Viewer
     } else if is(".* /orch/bans.*") {
         Role::Bouncer
-    } else if is(r".* /(swarm|orch/(swarm|api|tokens|audit|receivers))(/.*)?") {
+    } else if is(r".* /(swarm|orch/(swarm|api|tokens|audit|receivers))(/.*)?")
+        || is("POST /orch/volume-snapshots/prune")
+    {
         Role::Admin
     } else if is(concat!(
         r".* (/orch)?/(services|tasks|secrets|configs|exec|distribution)/.*|POST /networks/create|DELETE /networks/.*|.*/only",

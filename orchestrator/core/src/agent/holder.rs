@@ -1,7 +1,8 @@
 //! Decides which volumes a node's idle container mounts, so that the engine prunes none of them.
 //!
 //! A volume is held for as long as its service can sleep, also while that is awake. So falling
-//! asleep and waking change nothing, and leave no gap.
+//! asleep and waking change nothing, and leave no gap. The volumes of a stopped project are held
+//! too.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,11 @@ pub fn volumes_to_hold(assignment: &Assignment, held: &BTreeSet<String>) -> BTre
         let gates = assignment.network.sleep.values();
         sleepers.extend(gates.flat_map(|gate| &gate.services));
     }
-    let mut wanted = BTreeSet::new();
+    let stopped = assignment
+        .volumes
+        .values()
+        .filter(|volume| volume.has_stopped_user);
+    let mut wanted = BTreeSet::from_iter(stopped.map(|volume| volume.name.clone()));
     if sleepers.is_empty() && held.is_empty() {
         return wanted;
     }

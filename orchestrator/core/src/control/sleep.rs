@@ -37,6 +37,12 @@ pub(super) fn sleep(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> 
 
 /// Wakes a group. If it is awake, its idle time begins again.
 pub(super) fn wake(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+    let notices = tx
+        .sleepers(name)
+        .map(|service| super::rehearsal::stopped_notice(tx, &service.spec));
+    if let Some(notice) = Option::<Vec<_>>::from_iter(notices).and_then(|mut all| all.pop()) {
+        return Err(ControlError::FailedPrecondition(notice));
+    }
     let next = match phase_of(tx, name)? {
         SleepPhase::Awake | SleepPhase::Closing => SleepPhase::Awake,
         SleepPhase::Asleep | SleepPhase::Refused => SleepPhase::Queued,

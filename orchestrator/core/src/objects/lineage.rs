@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::CopyId;
+use crate::ids::{ClusterId, CopyId};
 use crate::time::Timestamp;
 
 /// A copy that is older than this many others counts as unrelated, so a user has to choose.
@@ -20,6 +20,9 @@ pub struct Lineage {
     pub generation: u64,
     /// The copies that it has superseded, the latest first.
     pub predecessors: Vec<Predecessor>,
+    /// The writer of the rehearsal that has used it. To other clusters, it is test data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<ClusterId>,
 }
 
 /// An unbroken sequence of writes. A move continues it, and every other change of the current copy
@@ -64,6 +67,7 @@ impl Lineage {
             timeline,
             generation: 1,
             predecessors: Vec::new(),
+            rehearsal: None,
         }
     }
 

@@ -112,6 +112,12 @@ fn service_that_waits_for_a_constraint_is_not_looked_at_when_other_tasks_come_an
 #[test]
 fn backups_and_floating_ips_cause_no_pass_over_other_services() {
     let mut bench = storage::bench();
+    // The checks of the repository, and then the first backups.
+    while bench.state.operations().next().is_some() {
+        let (operation, kind) = (0, 0);
+        storage::happen(&mut bench, Event::Report { operation, kind });
+        bench.settle();
+    }
     let service = bench.state.service_by_name("db0").unwrap().id.clone();
     let own = BTreeSet::from([Unit::Service(service), Unit::Volume("db0".to_owned())]);
     let other = start(&mut bench, service_spec("other", 1));

@@ -201,19 +201,17 @@ impl Viewpoint<'_> {
         self.best_of(catalog.of(self.volume).iter())
     }
 
-    /// The best backup from before the current timeline. `None` if another writer has saved that
-    /// timeline: the cluster has then taken over a volume with its data.
+    /// The best backup of another timeline than the current one. `None` if other writers have last
+    /// saved the current one: the cluster has then taken over a volume with its data.
     pub fn earlier<'a>(&self, catalog: &'a Catalog) -> Option<&'a VolumeSnapshot> {
         let all = catalog.of(self.volume).iter();
-        let (current, mut others): (Vec<_>, Vec<_>) = all.partition(|own| self.is_of_timeline(own));
-        if current
-            .iter()
-            .any(|own| self.relation(own) != Relation::Own)
-        {
-            return None;
-        }
-        others.retain(|other| self.relation(other) != Relation::Descendant);
-        self.best_of(others.into_iter())
+        let candidates = all.filter(|snapshot| match self.relation(snapshot) {
+            Relation::Own => !self.is_of_timeline(snapshot),
+            Relation::Descendant => false,
+            Relation::Inherited | Relation::Sibling | Relation::Foreign => true,
+        });
+        self.best_of(candidates)
+            .filter(|best| !self.is_of_timeline(best))
     }
 
     fn best_of<'a>(
@@ -303,7 +301,7 @@ impl Viewpoint<'_> {
         });
         format!(
             "volume {} has backups of a restored cluster, which may have been a rehearsal. Choose \
-             with \"volume restore --snapshot ID\" or \"volume recover --writer ID\": {}",
+             with \"volume restore --snapshot ID\" or \"volume recover --all --writer ID\": {}",
             self.volume,
             Vec::from_iter(candidates).join("; ")
         )

@@ -213,6 +213,15 @@ fn awaited_reports(state: &State, volume: &Volume) -> Option<String> {
         .then(|| format!("the cluster was restored, and waits for the copies of {names}"))
 }
 
+const RECOVER: &str = "look for its backup with \"orchctl volume recover --all\"";
+
+fn may_have_backup(state: &State, volume: &Volume) -> bool {
+    let users = volume.users.iter();
+    let mut services = users.filter_map(|user| state.service(&user.service));
+    volume.backups.last.is_some()
+        || services.any(|service| service.spec.options().volumes.has_backups())
+}
+
 /// Why tasks cannot use a volume, and the ways out.
 pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
     if let Some(reason) = awaited_reports(state, volume) {
@@ -227,6 +236,9 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         return match (failed, volume.candidates.join(", ").as_str()) {
             (Some(_), _) => Some(format!("its restore has failed: repeat it, or {forget}")),
             (None, "") => None,
+            (None, nodes) if may_have_backup(state, volume) => {
+                Some(format!("it exists on {nodes}: {RECOVER}, or {}", adopt()))
+            }
             (None, nodes) => Some(format!("it exists on {nodes}: {}", adopt())),
         };
     };
@@ -249,7 +261,11 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         }
         (Some(_), fault) => (format!("{} on {host}", fault.as_ref()?), None),
     };
-    let restore = format!("restore its backup with \"orchctl volume restore {name}\"");
+    // The record of a restored cluster may lack backups, and other volumes.
+    let restore = match volume.backups.last.is_some() && !volume.is_unverified {
+        true => format!("restore its backup with \"orchctl volume restore {name}\""),
+        false => RECOVER.to_owned(),
+    };
     let is_elsewhere = |node: &Arc<Node>| node.id != current.place.node && node.has_volume(name);
     let owner = state
         .node(&current.place.node)
@@ -259,7 +275,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         || owner.is_some_and(|node| node.disk_volume(name).is_some());
     let ways = [
         repair,
-        volume.backups.last.is_some().then_some(restore),
+        may_have_backup(state, volume).then_some(restore),
         has_other.then(adopt),
         Some(forget),
     ];

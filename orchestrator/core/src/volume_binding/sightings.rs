@@ -19,6 +19,19 @@ pub struct Sighting<'a> {
     pub copy: &'a DiskCopy,
 }
 
+impl Sighting<'_> {
+    /// Whether a rehearsal other than this cluster has left it. Only a user can choose such a copy.
+    pub fn is_test_data(&self, state: &State) -> bool {
+        let own = state.cluster().and_then(|cluster| cluster.forks.last());
+        let rehearsal = self
+            .copy
+            .lineage
+            .as_ref()
+            .and_then(|lineage| lineage.rehearsal.as_ref());
+        rehearsal.is_some() && rehearsal != own.map(|fork| &fork.writer)
+    }
+}
+
 /// The reported copies of one volume.
 pub fn sightings<'a>(state: &'a State, name: &str) -> Vec<Sighting<'a>> {
     let mut seen = Vec::new();
@@ -93,6 +106,7 @@ pub(super) fn describe(mut seen: Vec<Sighting<'_>>) -> String {
         .take(MAX_DESCRIBED)
         .map(|Sighting { node, copy }| {
             let kind = match copy.state {
+                _ if copy.lineage.iter().any(|own| own.rehearsal.is_some()) => "a rehearsal's copy",
                 _ if copy.is_empty => "an empty copy",
                 _ if copy.is_incomplete() => "an incomplete copy",
                 DiskState::Active | DiskState::Staged { .. } => "a copy",

@@ -183,11 +183,16 @@ pub(super) fn plan(
 
 /// Whether a volume's data is outside of the engine, where orchd does not read it.
 pub(super) fn has_driver_options(state: &State, volume: &Volume) -> bool {
+    has_mount(state, volume, Mount::has_driver_options)
+}
+
+/// Whether `holds` is true of a mount of the volume.
+pub(super) fn has_mount(state: &State, volume: &Volume, holds: fn(&Mount) -> bool) -> bool {
     volume.users.iter().any(|user| {
         let service = state.service(&user.service).into_iter();
         let mut mounts =
             service.flat_map(|own| own.mounts_of(&volume.name, user.slot.unwrap_or(1)));
-        mounts.any(Mount::has_driver_options)
+        mounts.any(holds)
     })
 }
 

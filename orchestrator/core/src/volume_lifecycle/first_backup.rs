@@ -69,10 +69,13 @@ fn wanted(state: &State, volume: &Volume) -> Option<FirstBackup> {
     if has_same_settings && known?.timeline == timeline {
         return known.cloned();
     }
-    // A restore has just read the repository, or the schedule is from before the upgrade.
-    let is_proven = has_same_settings || (known.is_none() && volume.backups.plan.is_some());
-    let is_done =
-        is_proven && last_backup(volume).is_some_and(|last| last.repository == repository);
+    let last = last_backup(volume).filter(|last| last.repository == repository);
+    let is_done = last.is_some_and(|last| match known {
+        // A restore has just read the repository.
+        Some(_) => has_same_settings && last.timeline.as_ref() == Some(&timeline),
+        // The schedule is from before the upgrade.
+        None => volume.backups.plan.is_some(),
+    });
     let was_new = match known {
         Some(known) => known.is_new_volume,
         None => volume.backups.last.is_none(),
@@ -154,7 +157,9 @@ fn survey(
 }
 
 fn save(tx: &mut Tx<'_>, volume: &Volume, waits: &mut Waits) -> Result<(), String> {
-    let method = backups::method(tx, volume);
+    let mut method = backups::method(tx, volume);
+    // It displaces no snapshot, because the user may be trying one after the other.
+    method.keep.clear();
     if method.consistency == Consistency::Stop {
         change(tx, &volume.name, |_, volume| skip(volume));
         return Ok(());
@@ -198,18 +203,25 @@ pub(super) fn surveyed(state: &State, volume: &mut Volume, earlier: Option<Found
         return;
     };
     let cluster = state.cluster().map(|cluster| &cluster.id);
+    let is_directory = backups::has_mount(state, volume, |mount| mount.files().is_some());
+    let later = earlier
+        .clone()
+        .filter(|snapshot| is_outdated_by(state, volume, snapshot));
     let lacked = earlier.filter(|snapshot| match volume.timeline().map(|own| &own.origin) {
         Some(Origin::Empty) => true,
         // A project's directory begins with the project's files, and is tracked once it changes.
-        Some(Origin::Existing) => first.is_new_volume && snapshot.cluster.as_ref() == cluster,
+        Some(Origin::Existing) => {
+            first.is_new_volume && (is_directory || snapshot.cluster.as_ref() == cluster)
+        }
         Some(Origin::Restored { .. }) | None => false,
     });
     // A backup of the empty volume would become the one that a restore takes.
-    let would_hide_backup = lacked.is_some() && last_backup(volume).is_none();
+    let would_hide_backup = later.is_some() || (lacked.is_some() && last_backup(volume).is_none());
     if std::mem::take(&mut first.is_new_volume) {
         volume.backups.passed_over =
             lacked.filter(|snapshot| !history::was_removed(state, &volume.name, snapshot));
     }
+    volume.backups.passed_over = later.or(volume.backups.passed_over.take());
     first.step = match first.is_scheduled && !first.is_saved && !would_hide_backup {
         true => FirstStep::Save,
         false => FirstStep::Done,
@@ -219,6 +231,23 @@ pub(super) fn surveyed(state: &State, volume: &mut Volume, earlier: Option<Found
         volume.backups.error = None;
     }
     volume.backups.first = Some(first);
+}
+
+/// Whether a restored cluster has found a volume's copy on a disk, although its predecessor went on
+/// saving another timeline. A rehearsal without the flag leaves such copies.
+fn is_outdated_by(state: &State, volume: &Volume, snapshot: &FoundSnapshot) -> bool {
+    let Some((cluster, timeline)) = state.cluster().zip(volume.timeline()) else {
+        return false;
+    };
+    let writer = cluster.writer();
+    let mut positions = snapshot.position.iter();
+    positions.any(|position| writer.generation_of(&position.writer).is_some())
+        && writer
+            .forks
+            .last()
+            .is_some_and(|fork| timeline.began_at < fork.at)
+        && timeline.began_at < snapshot.time
+        && volume.backups.anchor.is_none()
 }
 
 /// Counts a failed attempt of the current step.
@@ -253,11 +282,14 @@ pub fn describe_passed_over(state: &State, volume: &Volume) -> Option<String> {
         .volumes()
         .filter(|other| other.name != volume.name)
         .peekable();
-    let lack_all =
-        others.peek().is_some() && others.all(|other| other.backups.passed_over.is_some());
+    let lack_all = others.peek().is_some()
+        && others.all(|other| {
+            let is_unchecked = other.backups.first.iter().any(|first| first.is_new_volume);
+            is_unchecked || other.backups.passed_over.is_some()
+        });
     let flag = if lack_all { "--together " } else { "" };
     Some(format!(
-        "its repository has earlier data, from {}: bring that back with \"orchctl volume restore \
+        "its repository has other data, from {}: bring that back with \"orchctl volume restore \
          {flag}--snapshot {id:.8} {}\", or continue without it with \"orchctl volume \
          accept {}\"",
         time.to_utc_text(),

@@ -128,6 +128,15 @@ pub(super) fn restored(
             is_restore: true,
         }),
     };
+    // Only a new backup lets a user's choice of an older snapshot outlive the cluster's state.
+    let timeline = volume.timeline().map(|timeline| timeline.id.clone());
+    if let Some((first, timeline)) = volume.backups.first.as_mut().zip(timeline)
+        && first.is_scheduled
+        && fetched.is_some_and(|fetched| !fetched.is_default)
+    {
+        (first.timeline, first.step, first.failures) = (timeline, FirstStep::Save, 0);
+        (first.is_saved, first.is_new_volume) = (false, false);
+    }
     let Some((Fetched { snapshot, .. }, secret)) = fetched.zip(state.file(&choice.secret)) else {
         return;
     };

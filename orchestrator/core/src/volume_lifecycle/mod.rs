@@ -12,7 +12,7 @@
 //! | `defaults`, `inherited` | the default snapshot among repositories; those of other writers |
 //! | `recovery_plan` | what `volume recover` does with each volume |
 //! | `repositories` | which repositories are known, and which one a volume uses |
-//! | `operations` | the phases, the commit and the abort |
+//! | `operations`, `conditions` | the phases, the commit and the abort; when each is due |
 //! | `queue` | users' requests that wait for another operation |
 //! | `recovery` | the best source of a volume that is lost |
 //! | `leases` | the leases of volumes with automatic recovery |
@@ -28,6 +28,7 @@ mod adoption;
 mod automatic;
 mod backups;
 mod checks;
+mod conditions;
 mod copies;
 pub mod defaults;
 mod eligibility;
@@ -227,7 +228,8 @@ pub(crate) fn find(state: &State, name: &str) -> Result<Volume, ControlError> {
         None if state.nodes().any(|node| node.has_volume(name)) => {
             Err(ControlError::FailedPrecondition(format!(
                 "volume {name} is not tracked: give its service the label orch.volumes=move or \
-                 orch.volumes=wait"
+                 orch.volumes=wait. A project's directory is tracked shortly after a task has \
+                 written to it, or at once if x-orch.data lists it"
             )))
         }
         None => Err(ControlError::not_found("volume", name)),

@@ -56,6 +56,7 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
     let (now, former_owner) = (tx.now(), owner(tx));
     change(tx, name, |state, volume| {
         begin_lineage(volume, seen, now);
+        mark_rehearsal(state, volume);
         if volume.operation.is_none() {
             follow_rejoined_node(state, volume, seen);
             verify(state, volume, seen, now);
@@ -66,6 +67,23 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
     let moved = tx.volume_by_name(name).cloned();
     if let Some(volume) = moved.filter(|_| owner(tx) != former_owner) {
         volume_binding::follow_owner(tx, &volume);
+    }
+}
+
+/// A rehearsal's copies stay on its hosts, and their lineages supersede the original's copies. The
+/// next restore on such a host must not take them for the newest data.
+fn mark_rehearsal(state: &State, volume: &mut Volume) {
+    if !state.is_rehearsal() || volume.owner().and_then(|id| state.node(id)).is_none() {
+        return;
+    }
+    let writer = state.cluster().map(|cluster| cluster.writer().id().clone());
+    let lineage = volume
+        .current
+        .as_mut()
+        .and_then(|copy| copy.lineage.as_mut());
+    if let Some(lineage) = lineage.filter(|lineage| lineage.rehearsal != writer) {
+        // A node stores only a higher generation.
+        (lineage.rehearsal, lineage.generation) = (writer, lineage.generation + 1);
     }
 }
 
@@ -141,6 +159,7 @@ fn verify(state: &State, volume: &mut Volume, seen: &[Sighting<'_>], now: Timest
         let is_superseded = lineage.supersedes(&copy.id, copy.generation());
         copy.id != current.id && (copy.is_staged() || !is_superseded)
     }));
+    contest.retain(|rival| !rival.is_test_data(state));
     let mut rivals = contest.iter().map(|rival| rival.copy);
     let has_rival = rivals.clone().any(|copy| !copy.is_staged());
     let is_outdated = rivals.any(|copy| copy.supersedes(&current.id, lineage.generation));

@@ -239,6 +239,9 @@ fn survivors(state: &State, volume: &Volume) -> Vec<Survivor> {
             .filter(|node| node.provides_volumes())?;
         let mut here = seen.iter().filter(|sighting| sighting.node.id == node.id);
         let copy = here.find(|sighting| sighting.copy.id == *id);
+        if old.is_some() && copy.is_some_and(|sighting| sighting.is_test_data(state)) {
+            return None;
+        }
         let moved = old.filter(|old| matches!(old.fate, Fate::Moved { .. }));
         let is_usable = match copy.map(|sighting| sighting.copy) {
             None => moved.is_some() && !node.reports_copies(),

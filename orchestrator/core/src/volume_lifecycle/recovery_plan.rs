@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::defaults::{self, Contents, Pick};
 use super::recovery::{Source, best_sources, lost_volumes};
-use super::{describe_passed_over, history};
+use super::{describe_passed_over, first_backup, history};
 use crate::ids::ClusterId;
-use crate::objects::Level;
+use crate::objects::backups::FirstStep;
+use crate::objects::{Level, Volume};
 use crate::planted::{self, Fault};
 use crate::snapshots::{NoChoice, Relation, VolumeSnapshot};
 use crate::store::State;
@@ -54,15 +55,19 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let skipped = match state.volume(name) {
-                Some(volume) => describe_passed_over(state, volume).map(|reason| Skipped {
-                    reason,
-                    is_needed: true,
-                }),
                 None => reason_to_skip(state, repositories, name, writer),
+                Some(volume) => match passed_over(state, repositories, volume) {
+                    None => continue,
+                    Some(_) if has_only_project_files(state, volume) => None,
+                    Some(reason) => Some(Skipped {
+                        reason,
+                        is_needed: true,
+                    }),
+                },
             };
             if let Some(skipped) = skipped {
                 plan.skipped.insert(name.clone(), skipped);
-            } else if state.volume(name).is_none() {
+            } else {
                 names.insert(name);
             }
         }
@@ -144,6 +149,29 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Names the backup that a volume has started without, even if its node has yet to look for one.
+fn passed_over(state: &State, repositories: &[Contents], volume: &Volume) -> Option<String> {
+    let mut checked = volume.clone();
+    if let Some(first) = &volume.backups.first
+        && first.step == FirstStep::Check
+        && let Some(contents) = repositories
+            .iter()
+            .find(|own| own.secret == first.repository)
+    {
+        let earlier = defaults::viewpoint(state, &volume.name).earlier(&contents.catalog);
+        first_backup::surveyed(state, &mut checked, earlier.map(VolumeSnapshot::summary));
+    }
+    describe_passed_over(state, &checked)
+}
+
+/// Whether it is a project's directory in which a restore would replace no write.
+fn has_only_project_files(state: &State, volume: &Volume) -> bool {
+    let owner = volume.owner().and_then(|id| state.node(id));
+    volume.backups.last.is_none()
+        && volume.operation.is_none()
+        && owner.is_some_and(|node| node.has_unchanged_volume(&volume.name))
+}
+
 /// The leader's time of a snapshot if it has one, as in an automatic recovery.
 fn taken_at(state: &State, snapshot: &VolumeSnapshot) -> Timestamp {
     let last = state
@@ -176,18 +204,25 @@ fn reason_to_skip(
         viewpoint.relation(snapshot),
         Relation::Foreign | Relation::Descendant
     );
-    let mut holders = state
-        .nodes()
-        .filter(|node| node.may_serve() && node.has_volume(name));
-    let mut copies = volume_binding::sightings(state, name).into_iter();
-    let survivor = copies.find(|seen| seen.node.may_serve() && seen.copy.is_in_place);
+    let mut copies = volume_binding::sightings(state, name);
+    copies.retain(|seen| seen.node.may_serve() && seen.copy.is_in_place);
+    let survivor = copies.iter().find(|seen| !seen.is_test_data(state));
+    let mut holders = state.nodes().filter(|node| {
+        node.may_serve()
+            && node.has_volume(name)
+            && copies.iter().all(|seen| seen.node.id != node.id)
+    });
     let (fact, is_needed) = if !snapshot.is_complete {
         (
             "none of its backups is known to be complete".to_owned(),
             false,
         )
     } else if is_strange && !is_wanted {
-        ("only another cluster has saved it".to_owned(), false)
+        // A project's directory has no record, and so no check, until a task writes to it.
+        let is_unfilled = state.tasks_mounting(name).any(|task| task.is_wanted())
+            && holders.any(|node| node.has_unchanged_volume(name))
+            && viewpoint.relation(snapshot) == Relation::Foreign;
+        ("only another cluster has saved it".to_owned(), is_unfilled)
     } else if history::was_removed(state, name, &snapshot.summary()) {
         ("it was removed, or is no longer tracked".to_owned(), false)
     } else if let Some(seen) = survivor {

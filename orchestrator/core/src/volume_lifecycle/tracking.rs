@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_common::labels::STOPPED_REPLICAS;
+
 use super::{change, names, rebuild};
 use crate::ids::{CopyId, NodeId};
 use crate::network::policy::ONE_OFF;
@@ -56,6 +58,7 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
             adopt(tx, &name, places, seen);
         }
         change(tx, &name, update_policy);
+        change(tx, &name, note_stopped_users);
         if tx
             .volume(&name)
             .is_some_and(|volume| is_obsolete(tx, volume) && !is_awaited(tx, volume))
@@ -188,6 +191,16 @@ fn remove_former_users(state: &State, volume: &mut Volume) {
         let mut in_spec = service.mounts_of(name, user.slot.unwrap_or(1));
         in_spec.next().is_some() || state.tasks_of(Some(&service.id)).any(mounts)
     });
+}
+
+/// With Docker Compose, a stopped container keeps its volumes from a prune. Here, nodes hold them.
+fn note_stopped_users(state: &State, volume: &mut Volume) {
+    let mut services = volume
+        .users
+        .iter()
+        .filter_map(|user| state.service(&user.service));
+    volume.has_stopped_user = state.level() >= Level::SIXTH
+        && services.any(|service| service.spec.labels.contains_key(STOPPED_REPLICAS));
 }
 
 /// Lets another node have a new volume if no container was ever created for it, as after a failed
@@ -336,7 +349,8 @@ fn adopt(tx: &mut Tx<'_>, name: &str, candidates: Candidates, seen: &[Sighting<'
         return;
     }
     let now = tx.now();
-    match choose(tx, name, &candidates, seen) {
+    let seen = Vec::from_iter(seen.iter().copied().filter(|own| !own.is_test_data(tx)));
+    match choose(tx, name, &candidates, &seen) {
         Some(Choice::Marked(newest)) => {
             change(tx, name, |_, volume| {
                 rebuild::make_current(volume, newest, now)

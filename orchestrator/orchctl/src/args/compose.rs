@@ -127,7 +127,7 @@ pub struct ComposeUp {
     pub start: StartFlags,
     /// Backups and automatic recovery.
     #[command(flatten)]
-    pub protection: ProtectionFlags,
+    pub protection: Box<ProtectionFlags>,
     /// Build no image, and keep the deployed ones
     #[arg(long, conflicts_with = "build")]
     pub no_build: bool,

@@ -101,6 +101,14 @@ pub async fn wake(client: &Client, name: &str) -> Result<()> {
     change(client, name, "wake", has_woken).await
 }
 
+/// Whether a service has no tasks until a client connects.
+pub async fn is_asleep(client: &Client, service: &str) -> bool {
+    let group = find(client, "service", service).await.ok().flatten();
+    group.is_some_and(|sleep| {
+        sleep.phase.is_stopped() && sleep.services.iter().any(|name| name == service)
+    })
+}
+
 /// If `SERVICE[.SLOT]` is asleep, wakes its stack and waits for that service.
 pub async fn wake_for(client: &Client, task: &str) -> Result<()> {
     let service = task.split('.').next().unwrap_or(task).to_owned();

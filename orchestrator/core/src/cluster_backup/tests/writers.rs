@@ -83,6 +83,7 @@ fn only_a_predecessor_that_has_ended_is_inherited() {
     let own = written(1, 9, 9);
     let mut writer = Writer::first(ClusterId::from_random(0));
     writer.forks.push(Fork {
+        state_at: Timestamp::default(),
         writer: ClusterId::from_random(1),
         at: hour(6),
         version: 5,

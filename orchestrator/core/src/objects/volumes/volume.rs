@@ -70,6 +70,9 @@ pub struct Volume {
     /// What its data lacks, if that is from an automatic recovery. Level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// Whether `compose stop` has stopped one of its users. Level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stopped_user: bool,
 }
 
 /// The copy that tasks use.
@@ -192,6 +195,7 @@ impl Volume {
             earlier_outcomes: Vec::new(),
             lease: None,
             loss: None,
+            has_stopped_user: false,
         }
     }
 

@@ -52,3 +52,14 @@ fn volume_of_a_former_sleeper_is_held_until_a_task_runs_on_it() {
     assert_eq!(holders(&bench, &["data"]), [true, false, false]);
     assert_eq!(holders(&bench, &[]), [false; 3]);
 }
+
+#[test]
+fn volume_of_a_stopped_project_is_held() {
+    let (mut bench, id) = Bench::tracking(db("move"));
+    bench.scale(&id, 0);
+    let label = orch_common::labels::STOPPED_REPLICAS.to_owned();
+    bench
+        .update(&id, |spec| drop(spec.labels.insert(label, "1".to_owned())))
+        .unwrap();
+    assert_eq!(holders(&bench, &[]), [true, false, false]);
+}

@@ -50,7 +50,7 @@ impl Bench {
         }
     }
 
-    fn go_back_to(&mut self, backup: &State) {
+    pub(super) fn go_back_to(&mut self, backup: &State) {
         self.state = backup.clone();
         let (node, address) = (self.node(0), ([192, 0, 2, 1], 2377).into());
         self.write(|tx| control::force_new_cluster(tx, &node, 1, address))
@@ -58,7 +58,7 @@ impl Bench {
         self.settle();
     }
 
-    fn problem(&self) -> String {
+    pub(super) fn problem(&self) -> String {
         crate::volume_binding::unavailability(&self.state, &self.volume("data")).unwrap_or_default()
     }
 

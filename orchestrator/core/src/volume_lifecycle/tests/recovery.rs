@@ -40,8 +40,8 @@ fn recovery_takes_the_newer_of_a_moves_source_and_the_snapshot_but_no_replaced_c
     assert_eq!(best(&bench, None), Source::Nothing);
 }
 
-#[test]
-fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
+/// The volumes `data` and `empty` have moved to a node that is lost, and have left their copies.
+fn lost_after_a_move() -> Bench {
     let spec = with_volume(db("move"), "empty");
     let (mut bench, _) = Bench::tracking(spec);
     let source = in_state(&bench.on_disk(), DiskState::Retired);
@@ -70,6 +70,12 @@ fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
         .write(|tx| control::report_volumes(tx, &node, volumes))
         .unwrap();
     bench.lose(1);
+    bench
+}
+
+#[test]
+fn recovery_of_a_group_counts_an_empty_member_and_each_members_snapshot() {
+    let bench = lost_after_a_move();
     let (name, minute) = ("data".to_owned(), std::time::Duration::from_secs(60));
     let sources = |snapshot: Timestamp| {
         let snapshots = BTreeMap::from([(name.clone(), snapshot)]);

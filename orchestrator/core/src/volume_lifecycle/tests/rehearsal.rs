@@ -16,7 +16,7 @@ use crate::objects::service::ServiceMode;
 use crate::objects::{Cluster, Content, Level, Node};
 use crate::problems;
 use crate::volume_lifecycle::RestoreRequest;
-use crate::volume_lifecycle::recovery::lost_volumes;
+use crate::volume_lifecycle::recovery::{Source, best_sources, lost_volumes};
 
 fn run(bench: &mut Bench, command: Command) -> Result<(), ControlError> {
     bench.write(|tx| control::run(tx, command, &Group::default()))?;
@@ -67,7 +67,8 @@ fn services_of_every_kind_stay_stopped_until_they_are_started() {
         let (mut bench, id) = Bench::running(spec.clone());
         let node = rehearse(&mut bench);
         if let Some(group) = spec.sleep_group() {
-            run(&mut bench, Command::Wake(group.to_owned())).unwrap();
+            let refusal = run(&mut bench, Command::Wake(group.to_owned())).unwrap_err();
+            assert_says(&refusal.to_string(), &["service start app"]);
         }
         bench.run_for(DAY);
         assert!(bench.wanted(&id).is_empty(), "{spec:?}");
@@ -144,4 +145,34 @@ fn volumes_come_back_in_spite_of_constraints_and_start_no_task() {
     assert!(lost_volumes(&bench.state).is_empty() && bench.wanted(&id).is_empty());
     run(&mut bench, Command::StartService(id.clone())).unwrap();
     assert_eq!(bench.serving(&id).node, Some(node));
+}
+
+#[test]
+fn copy_that_a_rehearsal_has_left_is_no_source_for_the_next_restore() {
+    let (mut bench, _) = with_backups(&[]);
+    let (backup, owner) = (bench.state.clone(), bench.owner("data"));
+    rehearse(&mut bench);
+    let request = RestoreRequest {
+        name: "data".to_owned(),
+        ..RestoreRequest::default()
+    };
+    bench.command(VolumeCommand::Restore(request)).unwrap();
+    bench.copy_all();
+    let leftover = bench.on_disk();
+
+    bench.go_back_to(&backup);
+    bench.lose(0);
+    bench.report_disk(1, Some(&leftover));
+    bench.report_disk(2, None);
+    assert_eq!(bench.owner("data"), owner);
+    let sources = best_sources(
+        &bench.state,
+        &lost_volumes(&bench.state),
+        &Default::default(),
+    );
+    assert_eq!(sources["data"], Source::Nothing);
+    assert_says(
+        &bench.problem(),
+        &["n2 has a rehearsal's copy", "recover --all"],
+    );
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::fixture::underlay;
 use crate::objects::operation::{Goal, Request, RestoreRequest, Work};
 use crate::objects::options::volumes::{BACKUP, KEEP, REPOSITORY};
 use crate::objects::{Content, FileKind, FileSpec, Labels};
@@ -76,11 +75,7 @@ impl Site {
     /// Restores the cluster from an earlier state, on nodes with empty disks.
     pub(super) fn go_back_to(&mut self, state: State) {
         self.bench.run_for(1);
-        self.bench.state = state;
-        let (node, address) = (self.bench.node(0), (underlay(0), 2377).into());
-        self.bench
-            .write(|tx| control::force_new_cluster(tx, &node, 1, address))
-            .unwrap();
+        self.bench.go_back_to(&state);
         (0..3).for_each(|index| self.bench.has_volume(index, "unrelated"));
         self.bench.settle();
     }
@@ -152,6 +147,12 @@ impl Site {
             }
         }
         panic!("{:#?}", Vec::from_iter(self.bench.state.operations()));
+    }
+
+    /// Completes a restore, but not the backup that may follow it.
+    fn finish_restore(&mut self) {
+        self.work_once();
+        self.confirm_copies();
     }
 
     fn work_once(&mut self) -> bool {
@@ -257,7 +258,7 @@ fn retention_spares_what_a_queued_running_or_failed_restore_names() {
     assert_eq!([site.expired("data"), site.expired("wal")], [0, 1]);
 
     site.restore("data", Some(good.clone()));
-    site.work();
+    site.finish_restore();
     let repositories = site.repositories();
     let default = defaults::pick(&site.bench.state, &repositories, "data", None).unwrap();
     assert_eq!(
@@ -325,7 +326,7 @@ fn companions_come_from_the_same_backup() {
             ),
             ..RestoreRequest::default()
         });
-        site.work();
+        site.finish_restore();
         assert_eq!(["data", "wal"].map(|name| site.last(name)), [data, wal]);
     }
 }
@@ -338,7 +339,7 @@ fn recovery_takes_one_instant_even_after_a_restore_of_one_volume() {
     site.work();
     let second = site.last("data");
     site.restore("data", Some(first.clone()));
-    site.work();
+    site.finish_restore();
     site.bench.lose(0);
     let (state, repositories) = (&site.bench.state, site.repositories());
     let plan = Plan::new(state, &repositories, None);
@@ -384,4 +385,52 @@ fn inherited_snapshots_are_removable_except_the_default_and_those_of_a_running_c
     site.bench.run_for(1);
     site.listed[2].time = site.bench.now;
     assert_says(&count(&site).unwrap_err(), &["may still need them"]);
+}
+
+#[test]
+fn choice_of_an_older_snapshot_is_saved_at_once_and_displaces_nothing() {
+    let mut site = database();
+    let good = site.last("data");
+    site.back_up("data");
+    site.work();
+    site.restore("data", Some(good));
+    site.finish_restore();
+    let operation = site.bench.operation();
+    assert!(matches!(&operation.work, Work::Backup(own) if own.method.keep.is_empty()));
+    assert_eq!(operation.volumes.len(), 2);
+}
+
+#[test]
+fn copy_from_an_unflagged_rehearsal_is_a_problem_beside_the_originals_later_backup() {
+    let mut site = Site::new();
+    site.deploy("db", &["data"], &[]);
+    site.work();
+    let production = site.bench.state.clone();
+    site.go_back_to(production.clone());
+    site.restore("data", None);
+    site.work();
+    let leftover = site.bench.on_disk();
+    site.bench.state = production.clone();
+    site.back_up("data");
+    site.work();
+
+    site.bench.go_back_to(&production);
+    for (index, copy) in [None, Some(&leftover), None].into_iter().enumerate() {
+        site.bench.report_disk(index, copy);
+    }
+    site.work();
+    assert_eq!(site.problems("data"), [Kind::BackupPassedOver]);
+    assert_eq!(site.catalog().of("data").len(), 2);
+}
+
+#[test]
+fn recovery_names_an_empty_start_before_its_node_has_checked_the_repository() {
+    let mut site = Site::new();
+    let before = site.bench.state.clone();
+    site.deploy("db", &["data"], &[]);
+    site.work();
+    site.go_back_to(before);
+    site.deploy("db", &["data"], &[]);
+    assert_eq!(site.problems("data"), []);
+    assert!(Plan::new(&site.bench.state, &site.repositories(), None).skipped["data"].is_needed);
 }

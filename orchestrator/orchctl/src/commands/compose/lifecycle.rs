@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use orch_api_types::{Mode, ServiceSpec};
+use orch_common::labels::STOPPED_REPLICAS;
 use serde_json::json;
 
 use super::up::{self, Prepared, Purpose};
@@ -23,13 +24,11 @@ use crate::output;
 use crate::project::{DIRECTORY, ONE_OFF};
 use crate::spec::schedule;
 
-/// Label of a stopped service: the number of replicas that `start` gives it.
-const REPLICAS: &str = "orchctl.compose.stopped-replicas";
 const NO_NODE: &str = "node.id==stopped-by-compose";
 const POLL: Duration = Duration::from_millis(200);
 
 pub fn is_stopped(spec: &ServiceSpec) -> bool {
-    spec.labels.contains_key(REPLICAS)
+    spec.labels.contains_key(STOPPED_REPLICAS)
         || spec
             .task_template
             .placement
@@ -52,7 +51,7 @@ fn mark_stopped(spec: &mut ServiceSpec) {
         Some(count) => {
             let replicas = count.replace(0).unwrap_or(1);
             spec.labels
-                .insert(REPLICAS.to_owned(), replicas.to_string());
+                .insert(STOPPED_REPLICAS.to_owned(), replicas.to_string());
         }
         None => spec
             .task_template
@@ -65,7 +64,7 @@ fn mark_stopped(spec: &mut ServiceSpec) {
 fn mark_started(spec: &mut ServiceSpec) {
     let replicas = spec
         .labels
-        .remove(REPLICAS)
+        .remove(STOPPED_REPLICAS)
         .and_then(|number| number.parse().ok());
     if let (Some(count), Some(replicas)) = (task_count(&mut spec.mode), replicas) {
         *count = Some(replicas);

@@ -10,7 +10,7 @@ mod verify;
 
 use anyhow::Result;
 use jiff::Timestamp;
-use orch_api_types::orch::{StackVolumes, Volumes};
+use orch_api_types::orch::{StackVolumes, Volume, Volumes};
 use orch_common::labels::volumes::REPOSITORY as LABEL;
 use serde_json::json;
 
@@ -43,6 +43,7 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
             operation::run(client, &name, call, &wait).await
         }
         VolumeCommand::Backup { wait, to, name } => {
+            warn_of_passed_over_backup(client, &name).await;
             let call = act(client, &name, "backup").query("repository", &to.unwrap_or_default());
             operation::run(client, &name, call, &wait).await
         }
@@ -85,6 +86,17 @@ pub(super) async fn warn_of_left_data(client: &Client, node: &str, is_removal: b
         .query("removal", &is_removal.to_string())
         .json::<Vec<String>>();
     warn(&warnings.await.unwrap_or_default());
+}
+
+/// The request that follows reports any error.
+async fn warn_of_passed_over_backup(client: &Client, name: &str) {
+    let volume: Volume = get(client, name).json().await.unwrap_or_default();
+    if !volume.passed_over.is_empty() {
+        let detail = volume.passed_over;
+        warn(&[format!(
+            "Restores of {name} will take this backup, although {detail}."
+        )]);
+    }
 }
 
 /// Says which services have lost the secret of their backups.

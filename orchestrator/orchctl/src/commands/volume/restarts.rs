@@ -88,7 +88,9 @@ pub(super) async fn await_tasks(
     service: &str,
     ended_before: &[Task],
 ) -> Result<()> {
-    if progress::rehearsal(client).await.has_stopped(service) {
+    if progress::rehearsal(client).await.has_stopped(service)
+        || progress::sleep::is_asleep(client, service).await
+    {
         return Ok(());
     }
     let mut watch = Watch {

@@ -91,6 +91,25 @@ fn companions(name: &str, chosen: Option<&VolumeSnapshot>) -> Result<BTreeMap<St
     Ok(chosen.companions.clone())
 }
 
+/// What a user should know before this snapshot replaces its volume.
+fn warnings(chosen: &VolumeSnapshot, is_together: bool) -> Vec<String> {
+    let (name, mut warnings) = (&chosen.volume, Vec::new());
+    let others = Vec::from_iter(chosen.companions.keys().map(String::as_str)).join(", ");
+    if !others.is_empty() && !is_together {
+        warnings.push(format!(
+            "{name} was saved together with {others}. If their data must match, as a database and \
+             its log do, use --together."
+        ));
+    }
+    if !chosen.default {
+        warnings.push(format!(
+            "This is not the last backup. Until {name} is saved again, a restored cluster may go \
+             back to that one: run \"orchctl volume backup {name}\" once the data is right."
+        ));
+    }
+    warnings
+}
+
 async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
     match get(client, name).query("live", "true").json().await {
         Err(error) if error.is_not_found() => Ok(None),
@@ -121,12 +140,8 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
         if !replaced.is_empty() && args.snapshot.is_none() {
             output::line(&describe_snapshot(&chosen))?;
         }
-        let others = Vec::from_iter(chosen.companions.into_keys()).join(", ");
-        if !others.is_empty() && !args.together && args.new_name.is_none() {
-            warn(&[format!(
-                "{target} was saved together with {others}. If their data must match, as a \
-                 database and its log do, use --together."
-            )]);
+        if args.new_name.is_none() {
+            warn(&warnings(&chosen, args.together));
         }
         (repository, snapshot) = (Some(chosen.repository), Some(chosen.id));
     }
