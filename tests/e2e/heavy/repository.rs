@@ -132,7 +132,15 @@ impl Share<'_> {
             .says("orchctl volume snapshots", &["offsite", "315MB", "default"])
     }
 
+    /// Lets the rules apply to the backups so far, as they would after a week. Their IDs change.
+    fn age_backups(&self) -> Result<()> {
+        self.will_have_locks(0)?;
+        let retag = format!("{} tag --remove purpose=command", self.restic());
+        on(self.operator.manager, &retag).map(drop)
+    }
+
     fn retention_waits_for_another_backup(&self) -> Result<()> {
+        self.age_backups()?;
         self.hold_lock("backup --stdin")?;
         let script = format!("orchctl volume backup db; {COUNT}");
         self.operator.says(&script, &["saved db", "2 snapshots"])?;
@@ -183,11 +191,14 @@ impl Share<'_> {
         let operator = self.operator;
         let list = "orchctl volume snapshots -q db 2>/dev/null";
         let last = || lab::shell(operator.manager, &format!("{list} | tail -1")).ok();
+        self.age_backups()?;
         let good = last()?;
         operator.run("orchctl service scale db=0 && orchctl volume forget db")?;
         operator.run("orchctl service scale db=1")?;
         operator.owner("db")?;
-        operator.run("orchctl volume backup db; orchctl volume backup db")?;
+        operator.run("orchctl volume backup db")?;
+        self.age_backups()?;
+        operator.run("orchctl volume backup db")?;
         let (good, empty) = (good.trim(), last()?);
         let listed = format!("echo kept $({list})");
         operator.will_say(&listed, &[&format!("kept {good} {}", empty.trim())])?;
@@ -215,9 +226,11 @@ impl Share<'_> {
         self.worker.kill(Daemon::Orchd)?;
         lab::start(self.worker, Daemon::Orchd)?;
         operator.run(&format!(
-            "rm {}/data/*/*; orchctl volume backup db; orchctl volume backup db",
+            "rm {}/data/*/*; orchctl volume backup db",
             self.real
         ))?;
+        self.age_backups()?;
+        operator.run("orchctl volume backup db")?;
         operator.will_say("orchctl volume ls", &["its old snapshots remain"])
     }
 }

@@ -160,6 +160,7 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     ))?;
     operator.owner("db")?;
     operator.run("orchctl volume backup db")?;
+    operator.run("orchctl volume verify db")?;
     let (own, file) = (
         manager.state().join("swarm-backups"),
         access.file("swarm.env"),

@@ -41,9 +41,10 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         let saved = inside(owner, "db", LISTING)?;
 
         let restic = format!("RESTIC_PASSWORD=secret restic --no-cache -r {repository}");
+        // Backups by command outlast the rule.
         operator.will_say(
             &format!("{restic} snapshots --no-lock --tag volume=db"),
-            &["2 snapshots"],
+            &["4 snapshots"],
         )?;
         let plain = operator.manager.state().join("plain").display().to_string();
         let listing = format!(
@@ -109,7 +110,7 @@ fn each_mode_saves(operator: &Operator<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The node stays up, so each volume of the service needs a restore of its own.
+/// The node stays up, and has lost both volumes of the service.
 fn recover_a_lost_disk(operator: &Operator<'_>) -> Result<()> {
     operator.run(
         "orchctl service create -q --name kv --init --constraint node.role==manager \
@@ -218,6 +219,7 @@ fn new_cluster(operator: &Operator<'_>, repository: &str, saved: &str) -> Result
         "! orchctl volume restore --from offsite other",
         &["no snapshot of volume other"],
     )?;
+    operator.says("! orchctl volume inspect other", &["not found"])?;
     operator.says(
         "orchctl volume snapshots --from offsite --format {{.Volume}}:{{.Status}}",
         &["db:default"],

@@ -10,6 +10,7 @@ pub mod moves;
 mod records;
 mod rehearsal;
 mod verification;
+mod writers;
 
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host};
