@@ -18,7 +18,6 @@ env:
   # For clippy on the BPF programs. Tests and packages use the object in ebpf/prebuilt.
   ORCH_NIGHTLY: nightly-2026-04-10
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: false
 
 jobs:
   unprivileged:
@@ -27,7 +26,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/rust
-      - run: cargo test --locked
+      - run: cargo fetch --locked
+      - run: cargo xtask test
 
   dependencies:
     runs-on: ubuntu-24.04
@@ -48,6 +48,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/rust
+      - uses: mamba-org/setup-micromamba@v2
       - run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
 
   release:

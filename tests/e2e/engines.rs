@@ -4,27 +4,22 @@
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage};
-use orch_lab::story::{self, STEPS};
+use orch_lab::story::{self, BEFORE_CRASH};
 use xtask_base::engines::Engine;
 use xtask_base::wait;
 
 use crate::harness::in_watched_lab;
 use crate::names::loses_engine_rules;
 
-/// How many steps of `cargo xtask demo`, a scripted tour of orchd's features, this test runs: all
-/// of [`STEPS`] but the last two, which kill orchd and remove everything.
-const STEPS_WITH_ENGINES: usize = STEPS.len() - 2;
-
 #[test]
-fn demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases() -> Result<()>
-{
+fn first_steps_of_the_demo_work_on_hosts_with_different_engine_releases() -> Result<()> {
     let options = Options {
         engines: Engine::all(),
         ..Options::daemons(3)
     };
     in_watched_lab(options, |stage, mut watch| {
         watch.expect_killed_tasks();
-        story::play(stage.cluster.hosts(), 0..STEPS_WITH_ENGINES)?;
+        story::play(stage.cluster.hosts(), 0..BEFORE_CRASH)?;
         finds_names_without_the_engine(stage)?;
         for &host in stage.cluster.hosts() {
             knows_the_api(stage, host)?;

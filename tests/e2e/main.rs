@@ -29,6 +29,7 @@ mod guide;
 mod harness;
 mod heavy;
 mod hosts;
+mod https;
 mod insight;
 mod joining;
 mod lab;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use orch_lab::lab::Options;
-use orch_lab::story::{self, STEPS};
+use orch_lab::story::{self, BEFORE_NODE_FAILURE, STEPS};
 
 use crate::harness::in_watched_lab;
 
@@ -11,10 +11,9 @@ fn all_steps_of_the_demo_work() -> Result<()> {
     in_watched_lab(Options::daemons(3), |stage, mut watch| {
         watch.expect_killed_tasks();
         let hosts = stage.cluster.hosts();
-        // The last step removes the counters that the watch reads, so the watch ends before it.
-        let last = STEPS.len() - 1;
-        story::play(hosts, 0..last)?;
+        // The watch has connections to the node that gets lost.
+        story::play(hosts, 0..BEFORE_NODE_FAILURE)?;
         watch.end()?;
-        story::play(hosts, last..STEPS.len())
+        story::play(hosts, BEFORE_NODE_FAILURE..STEPS.len())
     })
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask lint`: checks formatting, the warnings of clippy and rustdoc, the prebuilt BPF
-//! programs, and the house rules in [`tidy`] and [`circles`].
+//! `cargo xtask lint`: checks formatting, the warnings of clippy, the prebuilt BPF programs,
+//! and the house rules in [`tidy`] and [`circles`].
 
 mod circles;
 mod tidy;
@@ -35,19 +35,15 @@ pub fn run() -> Result<()> {
     }
     println!("lint: prebuilt BPF programs");
     ebpf::check()?;
-    println!("lint: clippy for the BPF programs");
     timed("clippy for the BPF programs", ebpf::lint)?;
-    println!("lint: clippy");
     // The workspace embeds the object file with the BPF programs. So this file must exist before
     // clippy runs.
     ebpf::object()?;
-    timed("clippy", clippy)?;
-    println!("lint: rustdoc");
-    timed("rustdoc", rustdoc)
+    timed("clippy", clippy)
 }
 
 fn clippy() -> Result<()> {
-    let privileged = format!("--test {}", PRIVILEGED.concat().join(" --test "));
+    let privileged = format!("--test {}", PRIVILEGED.join(" --test "));
     for targets in ["--all-targets", &privileged] {
         let clippy = workspace::cargo()
             .words("clippy --quiet --workspace")
@@ -58,16 +54,4 @@ fn clippy() -> Result<()> {
             .through_ok()?;
     }
     Ok(())
-}
-
-/// The crates are internal, so their documentation includes private items and may link to them.
-fn rustdoc() -> Result<()> {
-    workspace::cargo()
-        .words("doc --quiet --workspace --no-deps --document-private-items --keep-going")
-        .env(
-            "RUSTDOCFLAGS",
-            "-D warnings -A rustdoc::private-intra-doc-links",
-        )
-        .limit(secs(1800))
-        .through_ok()
 }

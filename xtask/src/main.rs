@@ -13,17 +13,17 @@ mod privileges;
 mod release;
 mod sim;
 mod test;
+mod up;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use orch_lab::isolation;
-use orch_lab::lab::environment::Environment;
-use orch_lab::lab::{self, Daemon, Kind, Lab, Options, host, power, servers};
+use orch_lab::lab::{self, Daemon, Kind, host, power, servers};
 use xtask_base::cmd::quote;
 use xtask_base::engines::{self, Engine};
-use xtask_base::{ebpf, interrupt, package, phase, setup, wait, workspace};
+use xtask_base::{ebpf, interrupt, package, phase, setup, wait};
 
 use test::Part;
 
@@ -50,20 +50,13 @@ enum Task {
     Package(package::Options),
     /// Run every test suite, then build the packages of both architectures; needs root
     Release(release::Options),
-    /// Check formatting, clippy, rustdoc and the house rules
+    /// Check formatting, clippy and the house rules
     Lint,
     /// Play the user's story on three hosts and check each step; needs root
-    Demo {
-        /// Keep the lab running afterwards
-        #[arg(long)]
-        keep: bool,
-        /// Release of Docker Engine on the hosts [default: the newest]
-        #[arg(long)]
-        engine: Option<Engine>,
-    },
+    Demo(demo::Options),
     /// Run the main tests, or one part of the test suite
     Test {
-        /// Part to run [default: unit, sim, bpf and smoke]
+        /// Part to run [default: unit tests, ten simulator seeds, packet tests and main scenarios]
         part: Option<Part>,
         /// Run only tests whose name contains this text
         filter: Option<String>,
@@ -99,43 +92,12 @@ enum Task {
 #[derive(Subcommand)]
 enum LabTask {
     /// Start hosts n1..nN and make a swarm of them
-    Up {
-        /// Kind of the hosts: thin ones start quickly, full ones boot Debian with systemd
-        #[arg(long, value_enum, default_value_t)]
-        kind: Kind,
-        /// Number of hosts
-        #[arg(long, default_value_t = 3)]
-        nodes: u8,
-        /// Number of hosts that are managers
-        #[arg(long, default_value_t = 1)]
-        managers: u8,
-        /// Start the daemons only, without making a swarm
-        #[arg(long)]
-        no_init: bool,
-        /// Run only Docker Engine on the hosts, without orchd
-        #[arg(long)]
-        engines_only: bool,
-        /// Start full hosts without orchd and Docker Engine, and give `client` the package and an
-        /// ssh key, for `orchctl node add`
-        #[arg(long, conflicts_with_all = ["kind", "managers", "no_init", "engines_only"])]
-        empty: bool,
-        /// Largest packet on the network between the hosts, in bytes
-        #[arg(long, default_value_t = lab::DEFAULT_MTU)]
-        mtu: u16,
-        /// Keep containers running while Docker Engine restarts
-        #[arg(long)]
-        live_restore: bool,
-        /// Memory limit of each thin host, in MiB
-        #[arg(long, value_name = "MIB")]
-        memory: Option<u64>,
-        /// Release of Docker Engine on the hosts [default: the newest]
-        #[arg(long)]
-        engine: Option<Engine>,
-        /// Run release builds, for measurements
-        #[arg(long)]
-        release: bool,
-        #[command(flatten)]
-        environment: Environment,
+    Up(up::Options),
+    /// Serve the web UI of n1 on this machine's loopback, and print a link to it
+    Ui {
+        /// Port to listen on
+        #[arg(long, default_value_t = 9324, value_parser = clap::value_parser!(u16).range(1..))]
+        port: u16,
     },
     /// Print `export` lines for a shell, so that docker and orchctl connect to a host
     Env {
@@ -209,11 +171,7 @@ fn run(task: Task) -> Result<u8> {
         Task::Package(options) => package::run(&options)?,
         Task::Release(options) => release::run(&options)?,
         Task::Lint => lint::run()?,
-        Task::Demo { keep, engine } => {
-            engines::choose(engine);
-            privileges::require("demo")?;
-            demo::run(keep)?;
-        }
+        Task::Demo(options) => demo::run(&options)?,
         Task::Test {
             part: Some(Part::Search),
             minutes,
@@ -242,51 +200,17 @@ fn run(task: Task) -> Result<u8> {
 }
 
 fn run_lab(task: LabTask) -> Result<u8> {
+    if !matches!(task, LabTask::Up(_)) {
+        lab::use_its_build();
+    }
     match task {
-        LabTask::Up {
-            kind,
-            nodes,
-            managers,
-            no_init,
-            engines_only,
-            empty,
-            mtu,
-            live_restore,
-            memory,
-            engine,
-            release,
-            environment,
-        } => {
-            privileges::require("lab up")?;
-            engines::choose(engine);
-            setup::lab()?;
-            if !engines_only {
-                ebpf::object()?;
-                match release {
-                    true => workspace::build_released()?,
-                    false => workspace::build()?,
-                }
-            }
-            let lab = Lab::up(Options {
-                kind: if empty { Kind::Full } else { kind },
-                nodes,
-                managers,
-                no_init,
-                engines_only: engines_only || empty,
-                bystanders: 0,
-                mtu,
-                live_restore,
-                memory,
-                disk: None,
-                environment,
-                engines: &[],
-            })?;
-            hand_over(lab, empty)?;
-        }
+        LabTask::Up(options) => up::run(&options)?,
+        LabTask::Ui { port } => lab::ui::serve(port)?,
         LabTask::Env { node } => {
             for (name, value) in lab::variables(host::find(&node)?) {
                 println!("export {name}={}", quote(&value));
             }
+            println!("export DOCKER_CONFIG={}", lab::projects::docker_config()?);
         }
         LabTask::Exec { node, command } => return exec(&node, &command),
         LabTask::Cut { node } => host::set_link(host::find(&node)?, false)?,
@@ -302,27 +226,6 @@ fn run_lab(task: LabTask) -> Result<u8> {
         LabTask::Down => lab::down()?,
     }
     Ok(0)
-}
-
-/// Leaves a new lab running, and says how to use it.
-fn hand_over(lab: Lab, is_empty: bool) -> Result<()> {
-    if is_empty {
-        servers::set_up_laptop(lab.hosts())?;
-        lab.on_all(servers::empty)?;
-    }
-    let names: Vec<String> = lab.hosts().iter().map(|host| host.name()).collect();
-    lab.keep()?;
-    println!("up: {}. Try:", names.join(" "));
-    if is_empty {
-        println!(
-            "  cargo xtask lab exec client -- orchctl node add root@{}",
-            names.join(" root@")
-        );
-    }
-    println!("  eval \"$(cargo xtask lab env n1)\"");
-    println!("  cargo xtask lab exec n1 -- docker ps");
-    println!("  cargo xtask lab down");
-    Ok(())
 }
 
 /// Runs a command on a host, on `client` or on the switch, and returns its exit status. On a thin

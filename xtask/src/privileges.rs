@@ -3,32 +3,81 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
+use xtask_base::cmd::Cmd;
 
 /// Bit numbers from `linux/capability.h`. `CAP_SYS_ADMIN` includes `CAP_BPF`.
 const CAPABILITIES: [(u32, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];
 
+/// Linux 6.1 is the oldest kernel that orchd supports.
+const OLDEST_KERNEL: [u32; 2] = [6, 1];
+
 /// Fails with everything that `cargo xtask TASK` lacks.
 pub fn require(task: &str) -> Result<()> {
+    match lacking() {
+        Some(need) => bail!("`cargo xtask {task}` needs {need}"),
+        None => Ok(()),
+    }
+}
+
+/// What this process lacks and how to get it, as the end of a sentence with "needs".
+pub fn lacking() -> Option<String> {
+    if !nix::unistd::geteuid().is_root() {
+        let need = "root, to create network namespaces and load BPF programs. Run the command \
+                    again after `sudo -E env \"PATH=$PATH\" bash`";
+        return Some(need.to_owned());
+    }
     let read = |path| fs::read_to_string(path).unwrap_or_default();
-    ensure!(
-        nix::unistd::geteuid().is_root(),
-        "`cargo xtask {task}` needs root: it installs packages, creates network namespaces and \
-         loads BPF programs. Run it again after `sudo -E env \"PATH=$PATH\" bash`. \
-         `cargo test` needs no privileges"
-    );
-    let missing = missing(
+    let mut missing = missing(
         &read("/proc/self/status"),
         &read("/proc/self/uid_map"),
         &read("/proc/filesystems"),
     );
-    ensure!(
-        missing.is_empty(),
-        "`cargo xtask {task}` needs {}. Use a virtual machine or a privileged container. \
-         `cargo test` needs no privileges",
+    if !is_supported(&read("/proc/sys/kernel/osrelease")) {
+        missing.push("Linux 6.1 or later");
+    }
+    if missing.is_empty() {
+        missing = refused();
+    }
+    if missing.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{}. Use a virtual machine or a privileged container",
         missing.join(", ")
-    );
-    Ok(())
+    ))
+}
+
+fn is_supported(kernel: &str) -> bool {
+    let numbers = kernel
+        .split(['.', '-'])
+        .map_while(|number| number.trim().parse::<u32>().ok());
+    numbers.ge(OLDEST_KERNEL)
+}
+
+/// What the kernel refuses despite the capabilities, as under seccomp or AppArmor.
+fn refused() -> Vec<&'static str> {
+    let namespaces = Cmd::new("unshare").words("--net --mount --pid --cgroup --fork");
+    let namespaces = namespaces.words("mount -t bpf bpf /sys/fs/bpf");
+    // `BPF_MAP_CREATE` for an array of one element. Every Debian and Ubuntu has Perl, whereas Rust
+    // would need `unsafe`, or a library that takes long to build.
+    let number = nix::libc::SYS_bpf;
+    let script = format!("$map = pack('L4', 2, 4, 4, 1); exit(syscall({number}, 0, $map, 16) < 0)");
+    let attempts = [
+        (namespaces, "permission to create namespaces and mounts"),
+        (
+            Cmd::new("perl").args(["-e", &script]),
+            "permission to use the bpf system call",
+        ),
+    ];
+    let mut refused = Vec::new();
+    for (attempt, need) in attempts {
+        // A program that is missing proves nothing.
+        if attempt.output().is_ok_and(|output| !output.success()) {
+            refused.push(need);
+        }
+    }
+    refused
 }
 
 fn missing(status: &str, uid_map: &str, filesystems: &str) -> Vec<&'static str> {
@@ -52,6 +101,18 @@ fn missing(status: &str, uid_map: &str, filesystems: &str) -> Vec<&'static str> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kernels_before_6_1_are_refused() {
+        let kernels = [
+            "5.15.0-91-generic\n",
+            "6.0.9",
+            "6.1.0-18-amd64\n",
+            "6.12.48+deb13",
+            "7.0-rc1",
+        ];
+        assert_eq!(kernels.map(is_supported), [false, false, true, true, true]);
+    }
 
     #[test]
     fn root_in_a_container_learns_what_it_lacks() {

@@ -19,7 +19,7 @@ use crate::privileges;
 
 /// Arguments of `cargo xtask`. The suites that CI does not run are the likeliest to fail, so they
 /// come first, the quick ones before the slow ones.
-const SUITES: [&str; 9] = [
+const SUITES: [&str; 10] = [
     "test search",
     "test proxies",
     "test upgrade",
@@ -28,6 +28,7 @@ const SUITES: [&str; 9] = [
     "test vm",
     "lint",
     "test",
+    "test gate",
     "test slow",
 ];
 

@@ -65,11 +65,12 @@ fn large_image_arrives_despite_a_full_disk_slow_links_and_killed_daemons() -> Re
 /// Pushes the image `big`, and returns the checksum of its large file.
 fn push(host: Host) -> Result<String> {
     let script = format!(
-        "set -e; cd {}; mkdir -p big/bin; cp /bin/busybox big/bin
+        "set -e; cd {}; mkdir -p big/bin; cp {} big/bin
          for name in sh sleep md5sum; do ln -s busybox big/bin/$name; done
          head -c {SIZE} /dev/urandom | tee big/bulk | md5sum
          tar -C big -c . | docker import - big >&2; rm -r big; orchctl image push big >&2",
-        host.state().display()
+        host.state().display(),
+        xtask_base::busybox::program().display()
     );
     let output = lab::shell(host, &script).limit(secs(900)).ok()?;
     Ok(output

@@ -30,6 +30,26 @@ fn empty_servers_become_a_cluster_whose_contexts_survive_a_manager() -> Result<(
     })
 }
 
+#[test]
+fn two_servers_become_a_cluster_that_the_laptop_deploys_to() -> Result<()> {
+    let options = Options {
+        kind: Kind::Full,
+        engines_only: true,
+        ..Options::daemons(2)
+    };
+    in_lab_with_faults(options, |stage| {
+        servers::set_up_laptop(stage.cluster.hosts())?;
+        stage.on_laptop("orchctl node add root@n1 root@n2", &["Nodes: 2"])?;
+        let deploy = format!(
+            "orchctl service create -q --name web --constraint node.hostname==n2 -p 8080:80 \
+               --hostname storefront --update-monitor 1s busybox:1.35 httpd -f -h /etc
+             curl -fsS http://{}:8080/hostname",
+            stage.host(1)?.address()
+        );
+        stage.on_laptop(&deploy, &["storefront"]).map(drop)
+    })
+}
+
 /// A command that adds (`I`) or deletes (`D`) a rule on n3 that closes a port.
 fn firewall(verb: char, protocol: &str, port: u16) -> String {
     format!("ssh root@n3 iptables -{verb} INPUT -p {protocol} --dport {port} -j DROP")

@@ -16,8 +16,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use crate::interrupt;
 use crate::wait::patient;
+use crate::{interrupt, search_path};
 
 /// Time limit of a command that sets no other one.
 const DEFAULT_LIMIT: Duration = Duration::from_secs(60);
@@ -64,8 +64,10 @@ impl Cmd {
     pub fn new(program: impl AsRef<OsStr>) -> Self {
         let program = program.as_ref();
         let name = Path::new(program).file_name().unwrap_or(program);
+        let mut inner = Command::new(program);
+        inner.env("PATH", search_path::value());
         Self {
-            inner: Command::new(program),
+            inner,
             line: name.to_string_lossy().into_owned(),
             limit: DEFAULT_LIMIT,
             uninterruptible: false,

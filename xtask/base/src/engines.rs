@@ -9,12 +9,14 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::cmd::Cmd;
+use crate::search_path;
 use crate::suite::Suite;
 
 /// All releases that the lab can run. The first one must be the newest, which is the default.
@@ -112,7 +114,7 @@ impl Engine {
     /// A value for the variable `PATH` that finds this engine's programs before the installed ones.
     pub fn path(self) -> String {
         let [programs, daemons] = self.folders();
-        let path = std::env::var("PATH").unwrap_or_default();
+        let path = search_path::value();
         format!("{}:{}:{path}", programs.display(), daemons.display())
     }
 
@@ -155,24 +157,33 @@ impl Engine {
         let lists = root.join("apt");
         let suite = Suite::fetch(self.suite, lists.clone())?;
         let packages = [&["docker.io", "containerd"], self.packages].concat();
-        let names = suite.unpack(&packages, root)?;
-        names.iter().for_each(|name| self.check(name));
+        suite.unpack(&packages, root)?;
         Ok(fs::remove_dir_all(lists)?)
     }
 
-    /// Prints a warning if the downloaded package contains another release of Docker Engine than
-    /// expected. This happens when Debian has updated the package.
-    fn check(self, package: &str) {
-        let version = package.strip_prefix("docker.io_");
-        if let Some(version) = version.filter(|version| !version.starts_with(self.release)) {
-            println!(
-                "setup: Debian {} has Docker Engine {version} by now, not {}: please change that \
-                 in {}",
-                self.suite,
-                self.release,
+    /// Checks that `dockerd` has this release, because Debian's testing suite moves on to newer
+    /// ones. Another release is an error if the user has asked for this one, and otherwise only
+    /// causes a warning, so that an older checkout still has a demo.
+    pub fn check_version(self, dockerd: Cmd) -> Result<()> {
+        let Self { release, suite, .. } = self;
+        let version = dockerd.arg("--version").ok().with_context(|| {
+            format!("the engine of Debian {suite} does not run here; try an older `--engine`")
+        })?;
+        if !self.matches(&version) {
+            let message = format!(
+                "Debian {suite} has supplied \"{}\" instead of Docker Engine {release}; update {}",
+                version.trim(),
                 file!()
             );
+            ensure!(CHOSEN.get() != Some(&self), message);
+            println!("warning: {message}");
         }
+        Ok(())
+    }
+
+    /// Whether the output of `dockerd --version` names this release.
+    fn matches(self, version: &str) -> bool {
+        version.starts_with(&format!("Docker version {}.", self.release))
     }
 }
 
@@ -214,6 +225,16 @@ impl ValueEnum for Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_release_than_the_chosen_one_is_refused() {
+        let engine = Engine::all()[0];
+        let check = |version| engine.check_version(Cmd::new("echo").arg(version));
+        choose(Some(engine));
+        check("Docker version 28.5.2+dfsg4, build 3ef3c07").unwrap();
+        let error = check("Docker version 29.1.3, build 28.0").unwrap_err();
+        assert!(error.to_string().contains("29.1.3"), "{error}");
+    }
 
     #[test]
     fn engine_release_20_10_is_accepted_but_its_abbreviation_20_is_refused() {

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
 
 pub mod arch;
+pub mod busybox;
 pub mod cmd;
 pub mod compose;
 pub mod ebpf;
@@ -14,6 +15,7 @@ pub mod package;
 pub mod phase;
 pub mod restic;
 pub mod rsync;
+pub mod search_path;
 pub mod setup;
 pub mod suite;
 pub mod wait;

@@ -15,13 +15,14 @@ mod target;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use crate::arch::Arch;
 use crate::cmd::Cmd;
 use crate::phase::{self, timed};
 use crate::wait::secs;
+use crate::workspace::Build;
 use crate::{ebpf, setup, workspace};
 
 /// The version of the workspace.
@@ -61,7 +62,7 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// The programs that the lab runs: debug builds, unless [`workspace::use_released`] was called.
+    /// The programs that the lab runs, see [`Build::chosen`].
     /// Builds nothing, and does not check that they exist.
     pub fn built_last() -> Self {
         let orchctl = workspace::binary("orchctl");
@@ -125,6 +126,47 @@ pub fn run(options: &Options) -> Result<()> {
     println!("{}", client.display());
     println!("{}\n{}", files[0].display(), files[1].display());
     Ok(())
+}
+
+/// Makes the lab run the programs of a Debian package, instead of those of the workspace.
+pub fn use_file(file: &Path) -> Result<()> {
+    let show = Cmd::new("dpkg-deb").args(["--show", "--showformat=${Package} for ${Architecture}"]);
+    let found = show.arg("--").arg(file).ok().with_context(|| {
+        let example = format!("orchd_{VERSION}_{}.deb", Arch::of_this_machine());
+        format!(
+            "cannot read {}: name a package such as {example}",
+            file.display()
+        )
+    })?;
+    let wanted = format!("orchd for {}", Arch::of_this_machine());
+    ensure!(
+        found == wanted,
+        "{} has {found}: name a package with {wanted}",
+        file.display()
+    );
+    let contents = fs::read(file)?;
+    Build::Package.choose();
+    let directory = workspace::binaries();
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
+    }
+    fs::create_dir_all(&directory)?;
+    fs::write(used_file(), contents)?;
+    Cmd::new("dpkg-deb")
+        .arg("-x")
+        .arg(used_file())
+        .arg(&directory)
+        .ok()?;
+    for (name, place) in contents::PROGRAMS {
+        fs::rename(directory.join(place).join(name), directory.join(name))
+            .with_context(|| format!("{} lacks {name}: name a newer package", file.display()))?;
+    }
+    Ok(())
+}
+
+/// A copy of the package of [`use_file`].
+pub fn used_file() -> PathBuf {
+    workspace::binary("orchd.deb")
 }
 
 /// Makes the Debian package with these programs, and writes it to `file`.

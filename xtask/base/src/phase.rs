@@ -1,19 +1,51 @@
-//! Measures the phases of a task, so that every run shows where its time goes.
+//! Announces and measures the phases of a task, so that every run shows where its time goes.
 
 use std::fs;
+use std::io::{self, IsTerminal as _};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 /// `/proc/stat` counts in hundredths of a second on all supported architectures (`USER_HZ`).
 const TICKS_PER_SECOND: u64 = 100;
 
+/// Users take a command that is silent for half a minute for one that hangs.
+const HEARTBEAT: Duration = Duration::from_secs(25);
+
 /// One line for each finished phase.
 static FINISHED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Runs `work` and records its time for [`print_summary`].
+/// Runs `work`, and prints a line at each [`HEARTBEAT`] until it ends.
+pub fn with_heartbeat<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    // Cargo's progress bar may be on the current line.
+    let erase = if io::stdout().is_terminal() {
+        "\r\x1b[K"
+    } else {
+        ""
+    };
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(HEARTBEAT) == Err(RecvTimeoutError::Timeout) {
+                let seconds = start.elapsed().as_secs();
+                println!(
+                    "{erase}    ... {name}: {}:{:02} so far",
+                    seconds / 60,
+                    seconds % 60
+                );
+            }
+        });
+        work()
+    })
+}
+
+/// Announces `work`, runs it [`with_heartbeat`] and records its time for [`print_summary`].
 pub fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
     let (start, before) = (Instant::now(), CpuTime::now());
-    let result = work();
+    println!("== {name}");
+    let result = with_heartbeat(name, work);
     let (elapsed, after) = (start.elapsed().as_secs(), CpuTime::now());
     let user = after.user.saturating_sub(before.user) / TICKS_PER_SECOND;
     let kernel = after.kernel.saturating_sub(before.kernel) / TICKS_PER_SECOND;

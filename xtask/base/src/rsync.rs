@@ -12,6 +12,5 @@ pub const ROOT: &str = "/var/cache/orchd-lab/rsync/bookworm";
 
 /// Downloads and unpacks it, unless that was done on this machine before.
 pub fn bring() -> Result<()> {
-    // Without the suite's name, apt would choose the newer version that is installed.
-    suite::unpack_once("bookworm", &["rsync/bookworm"], Path::new(ROOT))
+    suite::unpack_once("bookworm", &["rsync"], Path::new(ROOT))
 }

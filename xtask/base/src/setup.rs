@@ -2,10 +2,14 @@
 //!
 //! This works on Debian and Ubuntu. On other systems, it fails with the names of the missing
 //! packages. It is quick if nothing is missing.
+//!
+//! The demo and a plain `cargo xtask test` run on anybody's machine, so [`lab`] and [`unit_tests`]
+//! only unpack a package that has a server, a user or a boot script.
 
 mod apt;
 mod tools;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
@@ -13,15 +17,30 @@ use anyhow::{Context, Result, bail};
 use crate::arch::Arch;
 use crate::cmd::Cmd;
 use crate::engines::Engine;
-use crate::{compose, ntfy, rsync, suite};
+use crate::{busybox, compose, ntfy, rsync, search_path, suite};
 
 pub use tools::{LLVM_PREFIX, cargo_home, debian_rustc, find, nightly};
+
+/// What [`lab`] and [`unit_tests`] do to a machine, for the first lines of a command.
+pub const ANNOUNCEMENT: &str = "\
+    It installs iptables, iproute2, curl, openssl, Debian's keyring and a few libraries with apt,\n\
+    if they are missing. Docker Engine and its other tools are only unpacked, to\n\
+    /var/cache/orchd-lab. It installs no server, and does not change what starts at boot.";
 
 /// A program or file that must exist on this machine, and the Debian packages that contain it.
 struct Need {
     what: &'static str,
     present: fn(&str) -> bool,
     packages: &'static [&'static str],
+    /// Whether the packages are unpacked instead of installed.
+    is_unpacked: bool,
+}
+
+const fn unpacked(what: &'static str, packages: &'static [&'static str]) -> Need {
+    Need {
+        is_unpacked: true,
+        ..program(what, packages)
+    }
 }
 
 const fn program(what: &'static str, packages: &'static [&'static str]) -> Need {
@@ -29,6 +48,7 @@ const fn program(what: &'static str, packages: &'static [&'static str]) -> Need 
         what,
         present: |name| find(name).is_some(),
         packages,
+        is_unpacked: false,
     }
 }
 
@@ -37,25 +57,36 @@ const fn file(what: &'static str, packages: &'static [&'static str]) -> Need {
         what,
         present: |path| Path::new(path).exists(),
         packages,
+        is_unpacked: false,
     }
 }
 
 /// Needed by the lab: programs and files for Docker Engine, images and namespaces.
 const LAB: &[Need] = &[
-    program("runc", &["runc"]),
+    unpacked("runc", &["runc"]),
     program("iptables", &["iptables"]),
-    program("nft", &["nftables"]),
     file(suite::KEYRING, &["debian-archive-keyring"]),
     program("ip", &["iproute2"]),
-    program("ping", &["iputils-ping"]),
-    program("nsenter", &["util-linux"]),
-    program("ps", &["procps"]),
-    program("redis-cli", &["redis-tools"]),
-    file("/bin/busybox", &["busybox-static"]),
+    unpacked("ping", &["iputils-ping"]),
+    unpacked("ps", &["procps"]),
+    unpacked("redis-check-rdb", &["redis-tools"]),
+    unpacked("rsync", &["rsync"]),
+    program("curl", &["curl"]),
+];
+
+/// Needed by unit tests.
+const UNIT_TESTS: &[Need] = &[
+    unpacked("cfssl", &["golang-cfssl"]),
+    program("openssl", &["openssl"]),
+    unpacked("rsync", &["rsync"]),
+];
+
+/// Needed by tests: firewalls, disks and wrong clocks for the hosts.
+const FAULTS: &[Need] = &[
+    program("nft", &["nftables"]),
     program("mkfs.ext4", &["e2fsprogs"]),
     program("mkfs.xfs", &["xfsprogs"]),
     program("faketime", &["faketime"]),
-    program("curl", &["curl"]),
 ];
 
 /// Needed to make the file tree of the lab's full hosts.
@@ -86,12 +117,6 @@ const BROWSER: &[Need] = &[program(
     &["chromium-driver", "fonts-dejavu-core"],
 )];
 
-/// Needed by tests: certificate authorities outside of a swarm.
-const AUTHORITIES: &[Need] = &[
-    program("cfssl", &["golang-cfssl"]),
-    program("openssl", &["openssl"]),
-];
-
 /// Needed by tests: an ssh server, because readers of the guide use ssh to reach their hosts.
 const SSH: &[Need] = &[program("sshd", &["openssh-server"])];
 
@@ -104,7 +129,7 @@ const PROJECTS: &[Need] = &[
 /// Needed by tests: the programs that move volumes and back them up, and those that set and show
 /// their files' attributes.
 const VOLUMES: &[Need] = &[
-    program("rsync", &["rsync"]),
+    file("/usr/bin/rsync", &["rsync"]),
     program("restic", &["restic"]),
     program("getfattr", &["attr"]),
     program("setfacl", &["acl"]),
@@ -168,14 +193,15 @@ const BENCH: &[Need] = &[
     program("wg", &["wireguard-tools"]),
 ];
 
-/// Needed by `cargo xtask test proxies` and `cargo xtask bench http`.
-const PROXIES: &[Need] = &[
+/// Needed by scenarios with HTTPS: a CA with its relay, and a tool for Traefik's image.
+const HTTPS: &[Need] = &[
     program("pebble", &["pebble"]),
     program("node", &["nodejs"]),
-    program("wrk", &["wrk"]),
-    program("haproxy", &["haproxy"]),
     program("strip", &["binutils"]),
 ];
+
+/// Needed by `cargo xtask test proxies` and `cargo xtask bench http`.
+const PROXIES: &[Need] = &[program("wrk", &["wrk"]), program("haproxy", &["haproxy"])];
 
 /// Needed to boot other kernels in emulated machines.
 const VM: &[Need] = &[
@@ -209,29 +235,55 @@ const FOR_AMD64: &[Need] = &[
 /// Installs the programs that the lab and its scenarios need, and every release of Docker Engine
 /// that they use. Tools for BPF, full hosts and emulated machines are installed only when needed.
 pub fn run() -> Result<()> {
-    let tests = LAB.iter().chain(REGISTRY).chain(SDK).chain(BROWSER);
-    bring(
-        tests
-            .chain(ALERTS)
-            .chain(AUTHORITIES)
-            .chain(SSH)
-            .chain(PROJECTS)
-            .chain(VOLUMES)
-            .chain(NETWORK_DAEMONS)
-            .chain(COMPILERS),
-    )?;
-    compose::bring()?;
+    let needs = [
+        LAB,
+        COMPILERS,
+        UNIT_TESTS,
+        FAULTS,
+        REGISTRY,
+        SDK,
+        BROWSER,
+        ALERTS,
+        SSH,
+        PROJECTS,
+        VOLUMES,
+        NETWORK_DAEMONS,
+        HTTPS,
+    ];
+    bring_with_engines(&needs, Engine::all())?;
     rsync::bring()?;
-    ntfy::bring()?;
-    Engine::all().iter().try_for_each(|engine| engine.bring())
+    ntfy::bring()
 }
 
-/// Installs the programs that a lab needs, the chosen release of Docker Engine, and the C compiler
+/// Brings the programs that a lab needs, the chosen release of Docker Engine, and the C compiler
 /// for building the workspace. Leaves out programs that only tests need.
 pub fn lab() -> Result<()> {
-    bring(LAB.iter().chain(COMPILERS))?;
+    bring_with_engines(&[LAB, COMPILERS], &[Engine::chosen()?])
+}
+
+/// Brings what unit tests need, and with `has_lab` also what [`lab`] brings.
+pub fn unit_tests(has_lab: bool) -> Result<()> {
+    if !has_lab {
+        return bring(UNIT_TESTS.iter().chain(COMPILERS));
+    }
+    bring_with_engines(&[LAB, COMPILERS, UNIT_TESTS], &[Engine::chosen()?])?;
+    rsync::bring()
+}
+
+/// Installs the programs with which tests give hosts firewalls, disks and wrong clocks.
+pub fn faults() -> Result<()> {
+    bring(FAULTS)
+}
+
+fn bring_with_engines(needs: &[&'static [Need]], engines: &[Engine]) -> Result<()> {
+    bring(needs.iter().copied().flatten())?;
+    busybox::bring()?;
     compose::bring()?;
-    Engine::chosen()?.bring()
+    for engine in engines {
+        engine.bring()?;
+        engine.check_version(Cmd::new(engine.program("dockerd")))?;
+    }
+    Ok(())
 }
 
 /// Installs the programs that are needed to build the workspace.
@@ -281,13 +333,14 @@ pub fn bench() -> Result<()> {
 
 /// Installs the programs that scenarios with proxies need, except for Traefik.
 pub fn proxies() -> Result<()> {
-    bring(PROXIES)
+    bring(PROXIES.iter().chain(HTTPS))
 }
 
 /// Installs the programs that are needed to boot other kernels in emulated machines. Does not
 /// install those of [`run`], which are needed too.
 pub fn vm() -> Result<()> {
-    bring(VM)
+    bring(VM.iter().chain(LAB))?;
+    busybox::bring()
 }
 
 fn bring(needs: impl IntoIterator<Item = &'static Need>) -> Result<()> {
@@ -298,22 +351,31 @@ fn bring(needs: impl IntoIterator<Item = &'static Need>) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
-    let whats: Vec<&str> = missing.iter().map(|need| need.what).collect();
-    println!("setup: missing: {}", whats.join(", "));
-    let mut packages: Vec<&str> = missing
-        .iter()
-        .flat_map(|need| need.packages)
-        .copied()
-        .collect();
-    packages.sort_unstable();
-    packages.dedup();
+    let packages = |is_unpacked: bool| {
+        let needs = missing
+            .iter()
+            .filter(|need| need.is_unpacked == is_unpacked);
+        let unique = BTreeSet::from_iter(needs.flat_map(|need| need.packages).copied());
+        Vec::from_iter(unique)
+    };
+    let (installed, unpacked) = (packages(false), packages(true));
     if !apt::is_available() {
         bail!(
             "this is neither Debian nor Ubuntu: please install {} yourself (their Debian \
              packages: {}), then run this again",
-            whats.join(", "),
-            packages.join(" ")
+            Vec::from_iter(missing.iter().map(|need| need.what)).join(", "),
+            [installed, unpacked].concat().join(" ")
         );
     }
-    apt::install(&packages)
+    if !installed.is_empty() {
+        println!("setup: installing with apt: {}", installed.join(" "));
+    }
+    if !unpacked.is_empty() {
+        println!(
+            "setup: unpacking to {}, and installing only their libraries: {}",
+            search_path::UNPACKED,
+            unpacked.join(" ")
+        );
+    }
+    apt::bring(&installed, &unpacked)
 }

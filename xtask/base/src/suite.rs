@@ -28,8 +28,7 @@ impl Suite {
         for part in ["lists/partial", "archives/partial"] {
             fs::create_dir_all(folder.join(part))?;
         }
-        let source = format!("deb [signed-by={KEYRING}] {} {name} main\n", mirror());
-        fs::write(folder.join("sources.list"), source)?;
+        fs::write(folder.join("sources.list"), source(name) + "\n")?;
         let suite = Self { folder };
         suite.apt("apt-get", "update").ok()?;
         Ok(suite)
@@ -48,23 +47,16 @@ impl Suite {
     /// earlier calls have downloaded. Returns the names of all these package files.
     pub fn unpack(&self, packages: &[&str], root: &Path) -> Result<Vec<String>> {
         self.apt("apt-get", "download").args(packages).ok()?;
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
-            let file = entry?.path();
-            if file.extension().is_some_and(|extension| extension == "deb") {
-                let unpack = Cmd::new("dpkg").arg("-x").arg(&file).arg(root);
-                unpack.limit(secs(300)).ok()?;
-                let name = file.file_name().unwrap_or_default();
-                names.push(name.to_string_lossy().into_owned());
-            }
-        }
-        Ok(names)
+        unpack_files(&self.folder, root)
     }
 
     fn apt(&self, program: &str, verb: &str) -> Cmd {
         let set = |name: &str, file: &str| format!("-o{name}={}", self.folder.join(file).display());
         Cmd::new(program)
             .words("-q -oDir::Etc::SourceParts=/dev/null -oAPT::Sandbox::User=root")
+            // What this machine has installed or prefers must not decide the version.
+            .words("-oDir::State::status=/dev/null -oAPT::Default-Release=")
+            .words("-oDir::Etc::Preferences=/dev/null -oDir::Etc::PreferencesParts=/dev/null")
             .words("-oAcquire::Languages=none")
             .words("-oAcquire::IndexTargets::deb::DEP-11::DefaultEnabled=false")
             .arg(set("Dir::Etc::SourceList", "sources.list"))
@@ -74,6 +66,21 @@ impl Suite {
             .dir(&self.folder)
             .limit(secs(900))
     }
+}
+
+/// Unpacks the package files of a directory below `root`, and returns their names.
+pub(crate) fn unpack_files(directory: &Path, root: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let file = entry?.path();
+        if file.extension().is_some_and(|extension| extension == "deb") {
+            let unpack = Cmd::new("dpkg").arg("-x").arg(&file).arg(root);
+            unpack.limit(secs(300)).ok()?;
+            let name = file.file_name().unwrap_or_default();
+            names.push(name.to_string_lossy().into_owned());
+        }
+    }
+    Ok(names)
 }
 
 /// Unpacks packages of a release of Debian into the new directory `root`, unless that exists.
@@ -98,9 +105,15 @@ pub fn unpack_once(suite: &str, packages: &[&str], root: &Path) -> Result<()> {
     Ok(fs::rename(partial, root)?)
 }
 
+/// The line of `sources.list` for a release of Debian. It names the keys, because Ubuntu's apt does
+/// not trust them by itself.
+pub fn source(release: &str) -> String {
+    format!("deb [signed-by={KEYRING}] {} {release} main", mirror())
+}
+
 /// The URL of the first Debian mirror in this machine's `sources.list` or `debian.sources`. If
 /// these files name none, as on other distributions, returns the URL of Debian's own server.
-pub fn mirror() -> String {
+fn mirror() -> String {
     let files = [
         "/etc/apt/sources.list",
         "/etc/apt/sources.list.d/debian.sources",

@@ -3,11 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
+
+/// Arguments with which cargo builds the simulator. The simulator contains planted faults that its
+/// tests can switch on. No other program may contain these faults, so it is built separately. It is
+/// also optimised. Optimising all other programs would take minutes.
+pub const SIMULATOR: &str = "--package orch-sim --features planted --profile simulator";
 
 /// A test program. It contains the tests of one target of a Rust package.
 #[derive(Debug)]
@@ -64,33 +69,23 @@ impl Program {
     }
 }
 
-/// Builds test programs. `packages` and `words` are the arguments for cargo that select them.
-pub fn build(packages: &str, words: &[String]) -> Result<Vec<Program>> {
-    if words.is_empty() {
-        return Ok(Vec::new());
-    }
-    let cargo = workspace::cargo()
-        .words("test --no-run --quiet --message-format json-render-diagnostics")
-        .words(packages);
-    let cargo = words.iter().fold(cargo, |cargo, words| cargo.words(words));
+/// Builds the workspace's targets that these arguments for cargo select, and returns the tests.
+pub fn build(targets: &str) -> Result<Vec<Program>> {
+    collect(workspace::cargo().words("build --workspace").words(targets))
+}
+
+/// Builds the tests of the optimised simulator. Cargo becomes an argument of `starter`.
+pub fn build_simulator(starter: Cmd) -> Result<Vec<Program>> {
+    let cargo = workspace::cargo_under(starter).words("test --no-run --quiet");
+    collect(cargo.words(SIMULATOR).words("--test sim --test planted"))
+}
+
+fn collect(cargo: Cmd) -> Result<Vec<Program>> {
     let mut programs = Vec::new();
     let status = cargo
-        .limit(secs(3000))
+        .words("--message-format json-render-diagnostics")
+        .limit(secs(5400))
         .follow(|line| programs.extend(Program::of_message(line)))?;
     ensure!(status == 0, "the tests do not build");
     Ok(programs)
-}
-
-/// The names of all integration tests in the workspace, one for each target of cargo.
-pub fn integration_tests() -> Result<Vec<String>> {
-    let text = workspace::cargo()
-        .words("metadata --no-deps --format-version 1")
-        .ok()?;
-    let metadata: Value = serde_json::from_str(&text).context("cargo's metadata")?;
-    let packages = metadata["packages"].as_array().into_iter().flatten();
-    let targets = packages.flat_map(|package| package["targets"].as_array().into_iter().flatten());
-    let tests = targets.filter(|target| target["kind"][0] == "test");
-    Ok(tests
-        .filter_map(|target| Some(target["name"].as_str()?.to_owned()))
-        .collect())
 }

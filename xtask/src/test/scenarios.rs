@@ -34,7 +34,7 @@ const LONG: &[&str] = &[
     "compose::web_projects_answer_as_under_docker_compose",
     "compose::jobs_data_and_commands_behave_as_under_docker_compose",
     "compose::data::project_keeps_its_writes_and_outlives_the_node_that_built_it",
-    "engines::demo_except_for_its_last_two_steps_works_on_hosts_with_different_engine_releases",
+    "engines::first_steps_of_the_demo_work_on_hosts_with_different_engine_releases",
     "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
     "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
@@ -66,10 +66,6 @@ const ALONE: &[&str] = &[
     "hosts_go_from_the_fifth_release_to_the_current_build_and_back_under_load",
 ];
 
-/// Scenarios whose names begin with this text use full hosts, which boot Debian with systemd. So
-/// Debian's file tree is made before they run.
-const REAL_HOSTS: &str = "real_hosts::";
-
 /// Time limit of each scenario that `play_in_turn` runs: those with proxies or emulated machines.
 const IN_TURN: Duration = secs(3600);
 
@@ -93,16 +89,6 @@ pub fn play(
             .position(|long| long == name)
             .unwrap_or(LONG.len())
     });
-    // Images are made before the scenarios run. A scenario has no network from which it could
-    // download Debian packages.
-    lab::prepare_images()?;
-    lab::projects::prepare()?;
-    if names.iter().any(|name| name.starts_with(REAL_HOSTS)) {
-        lab::debian::prepare()?;
-    }
-    if lab::kept_logs().exists() {
-        fs::remove_dir_all(lab::kept_logs())?;
-    }
     let (alone, together) = names
         .into_iter()
         .partition(|name| ALONE.contains(&name.as_str()) || matches!(Tier::of(name), Tier::Heavy));
@@ -277,6 +263,7 @@ fn keep_logs(name: &str, place: &str) -> Result<()> {
 mod tests {
     use std::path::Path;
 
+    use super::super::tiers;
     use super::*;
     use xtask_base::workspace;
 
@@ -298,7 +285,7 @@ mod tests {
             let function = name.rsplit("::").next().unwrap_or_default();
             assert!(tests.contains(&format!("fn {function}(")), "{name}");
         }
-        for prefix in super::super::tiers::SMOKE {
+        for prefix in tiers::MAIN.iter().chain(tiers::FEATURES) {
             let (modules, function) = prefix.rsplit_once("::").unwrap();
             let path = workspace::root()
                 .join("tests/e2e")

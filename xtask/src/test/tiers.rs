@@ -1,7 +1,20 @@
 //! Which command runs which end-to-end scenario.
 
-/// The main scenario of each feature, by the beginning of its name.
-pub const SMOKE: &[&str] = &[
+/// The scenarios of orchd's main job, by the beginning of their names. They must need no more than
+/// the demo does.
+pub const MAIN: &[&str] = &[
+    "files::files_of_secrets",
+    "hosts::tasks_of_a_host_that_is_cut_off",
+    "logs::service_logs",
+    "managers::isolated_leader",
+    "matrix::",
+    "stacks::a_stack_is_deployed",
+    "story::",
+    "updates::",
+];
+
+/// One short scenario for each other feature.
+pub const FEATURES: &[&str] = &[
     "backup::swarm_that_lost",
     "bad_input::invalid_input",
     "balancing::",
@@ -9,20 +22,19 @@ pub const SMOKE: &[&str] = &[
     "compose::generated::first_",
     "draining::start_first_drain",
     "encryption::encrypted_network_leaks",
-    "files::files_of_secrets",
     "floating::connections_survive",
     "guide::guide_pages_work",
-    "hosts::tasks_of_a_host_that_is_cut_off",
+    "https::",
     "insight::orchctl_why",
     "locking::restarted_managers",
-    "logs::service_logs",
-    "managers::isolated_leader",
-    "matrix::",
     "metrics::",
     "modes::completed_job",
+    "notifications::",
     "observability::net_trace",
     "page::",
     "policy::",
+    "primary::",
+    "real_hosts::node_add::two_servers",
     "real_hosts::packages::",
     "registry::tags::",
     "remote::docker_cli",
@@ -32,19 +44,22 @@ pub const SMOKE: &[&str] = &[
     "service_options::endpoint_options",
     "service_options::hostname_has",
     "shells::",
-    "stacks::a_stack_is_deployed",
-    "stored_data::",
-    "story::",
+    "stored_data::manager_continues_with_data_of_the_fifth",
     "trust::docker_cli_rotates",
-    "updates::",
     "usage::",
+    "volumes::automatic::",
+    "volumes::backups::",
+    "volumes::moves::",
+    "waking::no_connection_fails",
 ];
 
 /// How often a scenario is run.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
-    /// By `cargo xtask test`.
-    Smoke,
+    /// By a plain `cargo xtask test`.
+    Main,
+    /// By `cargo xtask test gate`.
+    Feature,
     /// By the second job of CI. New scenarios are here by default.
     Slow,
     /// Before a release: the module `heavy`.
@@ -60,8 +75,10 @@ impl Tier {
             Self::Heavy
         } else if scenario.starts_with("compose::generated::further_") {
             Self::Parity
-        } else if SMOKE.iter().any(|prefix| scenario.starts_with(prefix)) {
-            Self::Smoke
+        } else if MAIN.iter().any(|prefix| scenario.starts_with(prefix)) {
+            Self::Main
+        } else if FEATURES.iter().any(|prefix| scenario.starts_with(prefix)) {
+            Self::Feature
         } else {
             Self::Slow
         }

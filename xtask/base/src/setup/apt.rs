@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::tools::find;
 use crate::cmd::Cmd;
 use crate::wait::secs;
+use crate::{search_path, suite};
 
 /// Path of a program that decides whether a package may start its services during installation.
 /// invoke-rc.d and deb-systemd-invoke run it to find out.
@@ -29,28 +30,65 @@ pub fn has_debian_bpf_toolchain() -> bool {
     says("ID=debian") && says("VERSION_ID=\"12\"")
 }
 
-/// Installs Debian packages without starting their services.
-pub fn install(packages: &[&str]) -> Result<()> {
+/// Installs the packages `installed` without starting their services, and unpacks `unpacked` to
+/// [`search_path::UNPACKED`]. Of the latter's dependencies, only the libraries are installed.
+pub fn bring(installed: &[&str], unpacked: &[&str]) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!(
             "not root: run as root, or first: apt-get install {}",
-            packages.join(" ")
+            [installed, unpacked].concat().join(" ")
         );
     }
     let _policy = NoServices::begin()?;
-    println!("setup: apt-get install {}", packages.join(" "));
     apt_get("update").ok()?;
     apt_get("install")
-        .args(["-y", "--no-install-recommends"])
-        .args(packages)
+        .words("-y --no-install-recommends --no-upgrade --no-remove")
+        .args(installed)
         .ok()?;
-    Ok(())
+    unpacked.iter().try_for_each(|package| unpack(package))
+}
+
+fn unpack(package: &str) -> Result<()> {
+    let root = Path::new(search_path::UNPACKED);
+    let download = root.with_extension("partial");
+    if download.exists() {
+        fs::remove_dir_all(&download)?;
+    }
+    fs::create_dir_all(&download)?;
+    let show = Cmd::new("apt-cache").args(["show", "--no-all-versions", package]);
+    let description = show.ok()?;
+    let libraries = libraries(&description);
+    if !libraries.is_empty() {
+        let satisfy = apt_get("satisfy").words("-y --no-install-recommends --no-remove");
+        satisfy.args(libraries).ok()?;
+    }
+    let fetch = apt_get("download").args(["-oAPT::Sandbox::User=root", package]);
+    fetch.dir(&download).ok()?;
+    let tree = download.join("tree");
+    suite::unpack_files(&download, &tree)?;
+    // Links appear whole, so an interruption leaves no truncated program.
+    let link = Cmd::new("cp").words("--archive --link --force --no-target-directory");
+    link.arg(tree).arg(root).ok()?;
+    Ok(fs::remove_dir_all(download)?)
+}
+
+/// The libraries on which a package depends, with their versions.
+fn libraries(description: &str) -> Vec<&str> {
+    let lists = description
+        .lines()
+        .filter_map(|line| line.strip_prefix("Depends: "));
+    let dependencies = lists.flat_map(|list| list.split(", "));
+    dependencies
+        .filter(|name| name.starts_with("lib"))
+        .collect()
 }
 
 fn apt_get(verb: &str) -> Cmd {
     Cmd::new("apt-get")
         .args(["-q", "-o", "DPkg::Lock::Timeout=300", verb])
         .env("DEBIAN_FRONTEND", "noninteractive")
+        // Ubuntu's needrestart would restart the services that use an updated library.
+        .env("NEEDRESTART_SUSPEND", "1")
         .limit(secs(1800))
 }
 

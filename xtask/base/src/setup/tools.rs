@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::cmd::Cmd;
 use crate::wait::secs;
-use crate::workspace;
+use crate::{search_path, workspace};
 
 const BPF_LINKER: &str = "0.13.0";
 
@@ -23,12 +23,11 @@ pub fn debian_rustc() -> Option<&'static Path> {
     (core.exists() && rustc.exists()).then_some(rustc)
 }
 
-/// Finds a program in the folders of the variable `PATH`, in the folder for programs that cargo
-/// installs, or in `/usr/sbin` and `/sbin`.
+/// Finds a program in the [`search_path`], or in the folder for programs that cargo installs.
 pub fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .chain([cargo_home().join("bin"), "/usr/sbin".into(), "/sbin".into()])
+    search_path::directories()
+        .into_iter()
+        .chain([cargo_home().join("bin")])
         .map(|folder| folder.join(program))
         .find(|file| file.is_file())
 }

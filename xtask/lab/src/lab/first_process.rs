@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use anyhow::{Result, bail};
+use xtask_base::search_path;
 use xtask_base::wait::{self, secs};
 
 use super::host::Host;
@@ -30,6 +31,8 @@ pub fn start(host: Host, script: &str, variables: &[(&str, String)], ready: &Pat
         .args(["--uts", "--pid", "--fork", "--kill-child"])
         .arg("sh")
         .arg(&file)
+        .env("PATH", search_path::value())
+        .env("UNPACKED", search_path::UNPACKED)
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)

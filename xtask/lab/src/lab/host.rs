@@ -147,11 +147,7 @@ impl Host {
     /// programs, then the search path of this process, then Debian's folders.
     pub fn search_path(self) -> String {
         let own = workspace::binaries();
-        let others = self.engine().path();
-        format!(
-            "{}:{others}:/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin",
-            own.display()
-        )
+        format!("{}:{}", own.display(), self.engine().path())
     }
 
     /// Waits until a daemon answers `/_ping` with status 200. Fails after 30 s (more on slow

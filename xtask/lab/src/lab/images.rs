@@ -127,8 +127,9 @@ fn skeleton(tree: &Path) -> Result<()> {
 }
 
 pub(super) fn busybox(tree: &Path) -> Result<()> {
-    fs::copy("/bin/busybox", tree.join("bin/busybox"))?;
-    for applet in Cmd::new("/bin/busybox").arg("--list").ok()?.lines() {
+    let program = xtask_base::busybox::program();
+    fs::copy(&program, tree.join("bin/busybox"))?;
+    for applet in Cmd::new(program).arg("--list").ok()?.lines() {
         if applet != "busybox" {
             symlink("busybox", tree.join("bin").join(applet))?;
         }
@@ -139,9 +140,7 @@ pub(super) fn busybox(tree: &Path) -> Result<()> {
 fn redis(tree: &Path) -> Result<()> {
     busybox(tree)?;
     // In Debian, redis-server and redis-check-rdb are the same program, which behaves according to
-    // its name. The lab copies redis-check-rdb and calls the copy redis-server, because the package
-    // with redis-check-rdb installs no service on this machine. The `ping` of iputils is copied,
-    // because that of busybox does not print ICMP errors.
+    // its name. The `ping` of iputils is copied, because that of busybox does not print ICMP errors.
     let programs = [
         ("redis-check-rdb", "redis-server"),
         ("redis-cli", "redis-cli"),

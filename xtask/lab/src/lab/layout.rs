@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use xtask_base::engines::Engine;
+use xtask_base::workspace::Build;
 
 use super::environment::Environment;
 
@@ -134,6 +135,9 @@ pub struct Description {
     /// If there are more hosts than releases, the list begins again.
     #[serde(default)]
     pub engines: Vec<Engine>,
+    /// Which programs the hosts run.
+    #[serde(default)]
+    pub build: Build,
 }
 
 impl Description {

@@ -30,6 +30,7 @@ pub mod proxies;
 pub mod servers;
 mod sweep;
 mod thin;
+pub mod ui;
 mod verdicts;
 pub mod volumes;
 pub mod vpn;
@@ -41,6 +42,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use xtask_base::cmd::Cmd;
 use xtask_base::engines::Engine;
+use xtask_base::workspace::Build;
 use xtask_base::{wait, workspace};
 
 pub use cluster::form as form_cluster;
@@ -137,9 +139,7 @@ impl Lab {
     pub fn up(options: Options) -> Result<Self> {
         check(options)?;
         let lock = Lock::take()?;
-        if Description::load().is_ok_and(|lab| lab.is_some_and(|lab| lab.kept)) {
-            bail!("a lab is up already; `cargo xtask lab down` ends it");
-        }
+        require_none_kept()?;
         let engines = match options.engines {
             [] => vec![Engine::chosen()?],
             engines => engines.to_vec(),
@@ -162,6 +162,7 @@ impl Lab {
             mtu: options.mtu,
             environment: options.environment,
             engines,
+            build: Build::chosen(),
         }
         .save()?;
         let hosts = (1..=options.nodes)
@@ -293,6 +294,21 @@ pub fn hosts() -> Result<Vec<Host>> {
     Ok((1..=lab.nodes)
         .map(|index| Host::new(index, lab.kind))
         .collect())
+}
+
+/// Fails if an earlier command has left a lab running.
+pub fn require_none_kept() -> Result<()> {
+    if Description::load().is_ok_and(|lab| lab.is_some_and(|lab| lab.kept)) {
+        bail!("a lab is up already; `cargo xtask lab down` ends it");
+    }
+    Ok(())
+}
+
+/// Makes this process use the programs of the running lab, if there is one.
+pub fn use_its_build() {
+    if let Ok(Some(lab)) = Description::load() {
+        lab.build.choose();
+    }
 }
 
 /// `lab down`: ends the lab that an earlier command has left running, or that has crashed. Fails if

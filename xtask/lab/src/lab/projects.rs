@@ -105,6 +105,12 @@ impl Project {
     }
 }
 
+/// Makes a value for `DOCKER_CONFIG` with which a shell on this machine finds Compose and buildx.
+pub fn docker_config() -> Result<String> {
+    enable_plugins(Path::new(super::RUN))?;
+    Ok(format!("{}/.docker", super::RUN))
+}
+
 /// Lets the `docker` of a user with this home directory find Compose and buildx.
 pub fn enable_plugins(home: &Path) -> Result<()> {
     fs::create_dir_all(home.join(".docker"))?;

@@ -1,7 +1,7 @@
 # The first process of a thin host: sets up the host's file tree, then waits until it is killed.
 # The kernel then ends all other processes of the host, and removes the mounts with the last one.
 # Variables: NODE, STATE (the host's folder), RESOLV_CONF, NODES (number of hosts), SUBNET (first
-# three bytes).
+# three bytes), UNPACKED (the files of packages that are not installed).
 set -eu
 hostname "$NODE"
 
@@ -30,6 +30,11 @@ printf %s "$RESOLV_CONF" >/etc/resolv.conf
         index=$((index + 1))
     done
 } >/etc/hosts
+
+# orchd runs rsync in a sandbox, which has only the system's directories. It finds this mount as /bin.
+if [ ! -e /usr/bin/rsync ] && [ -e "$UNPACKED/usr/bin/rsync" ]; then
+    mount -t overlay -o "lowerdir=/usr/bin:$UNPACKED/usr/bin" programs /usr/bin
+fi
 
 # The host has its own BPF file system, so that its pins are gone when it ends.
 mount -t bpf bpf /sys/fs/bpf

@@ -6,9 +6,12 @@ use super::stage::{Stage, contains, ensure};
 use crate::lab::projects::Project;
 use crate::lab::{CLIENT, host};
 
+/// The project: three web servers that count their visitors in Redis.
+pub const PROJECT: &str = "xtask/lab/example/counter";
+
 pub fn deploy(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
-    let project = Project::copy(n1, "xtask/lab/example/counter")?;
+    let project = Project::copy(n1, PROJECT)?;
     stage.typed(n1, &project, "cat compose.yaml")?;
     stage.typed(n1, &project, "orchctl compose up -d")?;
     stage.typed(n1, &project, "orchctl compose ps")?;
@@ -38,17 +41,22 @@ pub fn deploy(stage: &Stage) -> Result<()> {
         ensure(redis.len() == 1, "Redis was replaced"),
     )?;
     stage
-        .typed(
-            n1,
-            &project,
-            "orchctl compose down && orchctl image rm counter-web",
-        )
-        .map(drop)
+        .tell("`orchctl compose up` built three web servers, which count their visitors in Redis.");
+    remove(stage, &project)
 }
 
-fn visit(stage: &Stage, greeting: &str) -> Result<()> {
+pub fn remove(stage: &Stage, project: &Project) -> Result<()> {
+    let script = "orchctl compose down && orchctl image rm counter-web";
+    stage.typed(stage.host(1)?, project, script).map(drop)
+}
+
+pub fn visit(stage: &Stage, greeting: &str) -> Result<()> {
     let url = format!("http://{}:8000/cgi-bin/count", stage.host(3)?.address());
-    let request = || Ok(host::cmd_on(CLIENT, "curl")?.args(["-s", "-m", "5", &url]));
+    let request = || {
+        Ok(host::cmd_on(CLIENT, "curl")?
+            .words("-s --noproxy * -m 5")
+            .arg(&url))
+    };
     let claim = "a client gets the project's file and a count from Redis";
     let counted = |text: &str| ensure(text.trim().ends_with(|c: char| c.is_ascii_digit()), text);
     stage

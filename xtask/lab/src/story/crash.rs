@@ -65,10 +65,10 @@ pub fn kill_orchd(stage: &Stage) -> Result<()> {
 fn kill_one(stage: &Stage, client: &Client<'_>, host: Host) -> Result<()> {
     let name = host.name();
     client.goes_on("requests succeed before")?;
-    println!("  # cargo xtask lab kill {name} orchd");
+    stage.detail(format!("  # cargo xtask lab kill {name} orchd"));
     host.kill(Daemon::Orchd)?;
     client.goes_on(&format!("requests succeed while orchd on {name} is down"))?;
-    println!("  # cargo xtask lab start {name} orchd");
+    stage.detail(format!("  # cargo xtask lab start {name} orchd"));
     lab::start(host, Daemon::Orchd)?;
     let claim = "all nodes are ready again";
     stage.orchctl_until(stage.host(1)?, "node ls", claim, |list| {
@@ -115,6 +115,9 @@ impl Client<'_> {
         let claim = format!("of {} requests by {} none failed", ok + bad, task.name);
         self.stage
             .holds(&claim, ensure(bad == 0, format!("{bad} failed")))?;
+        self.stage.tell(&format!(
+            "All {ok} requests succeeded, because eBPF carries them and not the daemon."
+        ));
         let kept = self.run("grep -c PONG /tmp/kept; grep -v PONG /tmp/kept")?;
         let (answers, errors) = kept.split_once('\n').unwrap_or((&kept, ""));
         let claim = format!("one connection stayed open all the time, and got {answers} answers");

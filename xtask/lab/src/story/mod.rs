@@ -1,4 +1,4 @@
-//! The user's story in ten steps, for `cargo xtask demo` and the end-to-end tests.
+//! The user's story, for `cargo xtask demo` and the end-to-end tests.
 //!
 //! Each step runs commands that a user would type, and checks their output and effects. It
 //! continues with the cluster that the steps before it have left. [`stage`] runs and prints the
@@ -8,6 +8,7 @@
 pub mod cluster;
 mod compose;
 mod crash;
+mod daily;
 pub mod names;
 mod overlay;
 mod publish;
@@ -18,7 +19,7 @@ mod swarm;
 use std::ops::Range;
 
 use anyhow::{Context, Result};
-use xtask_base::interrupt;
+use xtask_base::{interrupt, phase};
 
 use crate::lab::Host;
 use stage::Stage;
@@ -31,7 +32,7 @@ pub struct Step {
 }
 
 /// The story, in order.
-pub const STEPS: [Step; 10] = [
+pub const STEPS: [Step; 13] = [
     Step {
         title: "Three hosts become one swarm",
         play: swarm::form,
@@ -69,24 +70,50 @@ pub const STEPS: [Step; 10] = [
         play: crash::kill_orchd,
     },
     Step {
+        title: "A node is lost while visitors keep coming",
+        play: daily::lose_node,
+    },
+    Step {
+        title: "A node is drained, and the database takes its volume along",
+        play: daily::drain,
+    },
+    Step {
+        title: "The project sleeps, and a visitor wakes it",
+        play: daily::sleep_and_wake,
+    },
+    Step {
         title: "Everything is removed, and nothing is left behind",
         play: swarm::dissolve,
     },
 ];
 
+/// The number of steps before the one that kills orchd.
+pub const BEFORE_CRASH: usize = 8;
+/// The number of steps before the one that disconnects a node.
+pub const BEFORE_NODE_FAILURE: usize = 9;
+
 /// Plays the steps with these indices in [`STEPS`], so `0..2` plays steps 1 and 2. Returns the
 /// error of the first step that fails. Step 1 needs hosts that are in no swarm.
 pub fn play(hosts: &[Host], steps: Range<usize>) -> Result<()> {
-    let stage = Stage::new(hosts);
+    play_on(|| Stage::new(hosts), steps)
+}
+
+/// Like [`play`], but prints the commands and checks only of a step that fails.
+pub fn play_quietly(hosts: &[Host], steps: Range<usize>) -> Result<()> {
+    play_on(|| Stage::quiet(hosts), steps)
+}
+
+fn play_on(new_stage: impl Fn() -> Stage, steps: Range<usize>) -> Result<()> {
     let chosen = (1..).zip(&STEPS).skip(steps.start).take(steps.len());
     for (number, step) in chosen {
-        println!("\nStep {number}: {}", step.title);
-        let played = interrupt::check().and_then(|()| (step.play)(&stage));
-        println!(
-            "{} step {number}: {}",
-            if played.is_ok() { "✓" } else { "✗" },
-            step.title
-        );
+        interrupt::check()?;
+        println!("{number:2}. {}", step.title);
+        let stage = new_stage();
+        let played = phase::with_heartbeat(&format!("step {number}"), || (step.play)(&stage));
+        interrupt::check()?;
+        if played.is_err() {
+            stage.print_withheld();
+        }
         played.with_context(|| format!("step {number} failed"))?;
     }
     Ok(())

@@ -98,6 +98,7 @@ pub fn publish(stage: &Stage) -> Result<()> {
             client_is(stage, &host.name(), &host.address(), address)?;
         }
     }
+    stage.tell("Through each of them, the server sees the client's own address.");
     Ok(())
 }
 

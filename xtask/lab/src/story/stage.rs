@@ -1,6 +1,7 @@
 //! Runs the commands of the user's story. Prints each command, its output, and whether the claims
 //! about the result are true.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -24,6 +25,8 @@ const SHORT_LINES: usize = 3;
 pub struct Stage {
     /// The lab's hosts and the state of their cluster.
     pub cluster: Cluster,
+    /// The commands and checks that a [quiet](Self::quiet) stage has not printed.
+    withheld: Option<Mutex<Vec<String>>>,
 }
 
 impl Stage {
@@ -32,6 +35,39 @@ impl Stage {
     pub fn new(hosts: &[Host]) -> Self {
         Self {
             cluster: Cluster::new(hosts),
+            withheld: None,
+        }
+    }
+
+    /// A stage that keeps its commands and checks for [`Self::print_withheld`].
+    pub fn quiet(hosts: &[Host]) -> Self {
+        Self {
+            withheld: Some(Mutex::default()),
+            ..Self::new(hosts)
+        }
+    }
+
+    /// Prints what a quiet stage has done, to explain a failure.
+    pub fn print_withheld(self) {
+        let lines = self.withheld.unwrap_or_default().into_inner();
+        for line in lines.unwrap_or_else(PoisonError::into_inner) {
+            println!("{line}");
+        }
+    }
+
+    /// Prints a sentence of the story, also on a quiet stage.
+    pub fn tell(&self, sentence: &str) {
+        println!("    {sentence}");
+    }
+
+    /// Prints a line about a command or a check, unless the stage is quiet.
+    pub fn detail(&self, line: String) {
+        match &self.withheld {
+            Some(lines) => lines
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(line),
+            None => println!("{line}"),
         }
     }
 
@@ -44,7 +80,7 @@ impl Stage {
     /// Runs `orchctl`, connected to a host's orchd, and returns its standard output. Fails if the
     /// command fails.
     pub fn orchctl(&self, host: Host, words: &str) -> Result<String> {
-        let output = show(&host.name(), lab::orchctl(host).words(words))?;
+        let output = self.show(&host.name(), lab::orchctl(host).words(words))?;
         if !output.success() {
             bail!("`orchctl {words}` failed: {}", output.shown());
         }
@@ -54,7 +90,7 @@ impl Stage {
     /// Runs an `orchctl` command that must be refused, and returns all of its output. Fails if the
     /// command succeeds.
     pub fn refused(&self, host: Host, words: &str) -> Result<String> {
-        let output = show(&host.name(), lab::orchctl(host).words(words))?;
+        let output = self.show(&host.name(), lab::orchctl(host).words(words))?;
         if output.success() {
             bail!("`orchctl {words}` should have been refused");
         }
@@ -65,14 +101,14 @@ impl Stage {
     /// the exit status is.
     pub fn on(&self, place: &str, words: &str) -> Result<Output> {
         let (program, args) = words.split_once(' ').unwrap_or((words, ""));
-        show(place, host::cmd_on(place, program)?.words(args))
+        self.show(place, host::cmd_on(place, program)?.words(args))
     }
 
     /// Runs a shell script in a project's directory, and returns all of its output. Fails if the
     /// script fails.
     pub fn typed(&self, host: Host, project: &Project, script: &str) -> Result<String> {
         let output = project.shell(script)?.output()?;
-        shown(&host.name(), script, &output);
+        self.shown(&host.name(), script, &output);
         ensure(
             output.success(),
             format!("`{script}` failed: {}", output.shown()),
@@ -86,7 +122,7 @@ impl Stage {
         let output = lab::servers::on_laptop("sh")
             .args(["-ec", script])
             .output()?;
-        shown(lab::CLIENT, script, &output);
+        self.shown(lab::CLIENT, script, &output);
         let text = output.shown();
         ensure(output.success(), format!("`{script}` failed: {text}"))?;
         contains(&text, wanted).map(|()| text)
@@ -95,7 +131,7 @@ impl Stage {
     /// Runs a command in a task's container. Prints and returns its output, whatever the exit
     /// status is.
     pub fn inside(&self, task: &Task, words: &str) -> Result<Output> {
-        show(&task.name, self.exec(task)?.words(words))
+        self.show(&task.name, self.exec(task)?.words(words))
     }
 
     /// Runs a shell script in a task's container without printing anything. Any exit status is
@@ -107,7 +143,7 @@ impl Stage {
     /// Runs `docker`, connected to a host's own Docker Engine and not to orchd. Prints and returns
     /// its output, whatever the exit status is.
     pub fn engine(&self, host: Host, args: &[&str]) -> Result<Output> {
-        show(&host.name(), lab::docker(host, Daemon::Engine).args(args))
+        self.show(&host.name(), lab::docker(host, Daemon::Engine).args(args))
     }
 
     /// Repeats a command until `check` accepts its output, and returns that output. Fails after
@@ -129,7 +165,7 @@ impl Stage {
             verdict
         });
         if let Some(output) = &last {
-            shown(place, &line, output);
+            self.shown(place, &line, output);
         }
         self.holds(claim, held)?;
         last.context("the command ran")
@@ -173,8 +209,8 @@ impl Stage {
     /// error is returned.
     pub fn holds<T>(&self, claim: &str, truth: Result<T>) -> Result<T> {
         match &truth {
-            Ok(_) => println!("  ✓ {claim}"),
-            Err(error) => println!("  ✗ {claim}: {error:#}"),
+            Ok(_) => self.detail(format!("  ✓ {claim}")),
+            Err(error) => self.detail(format!("  ✗ {claim}: {error:#}")),
         }
         truth.with_context(|| claim.to_owned())
     }
@@ -206,6 +242,28 @@ impl Stage {
         self.holds(&claim, tasks)
     }
 
+    fn show(&self, place: &str, cmd: Cmd) -> Result<Output> {
+        let line = cmd.line().to_owned();
+        let output = cmd.output()?;
+        self.shown(place, &line, &output);
+        Ok(output)
+    }
+
+    fn shown(&self, place: &str, line: &str, output: &Output) {
+        self.detail(format!("  {place}$ {line}"));
+        let text = output.shown();
+        let lines: Vec<&str> = text.lines().collect();
+        for line in lines.iter().take(SHOWN_LINES) {
+            self.detail(format!("    {line}"));
+        }
+        if lines.len() > SHOWN_LINES {
+            self.detail(format!(
+                "    ... ({} more lines)",
+                lines.len() - SHOWN_LINES
+            ));
+        }
+    }
+
     fn exec(&self, task: &Task) -> Result<Cmd> {
         let host = self.cluster.host_of(task)?;
         let docker = lab::docker(host, Daemon::Engine).args(["exec", &task.container]);
@@ -229,24 +287,5 @@ pub fn ensure(condition: bool, message: impl Into<String>) -> Result<()> {
         Ok(())
     } else {
         bail!(message.into())
-    }
-}
-
-fn show(place: &str, cmd: Cmd) -> Result<Output> {
-    let line = cmd.line().to_owned();
-    let output = cmd.output()?;
-    shown(place, &line, &output);
-    Ok(output)
-}
-
-fn shown(place: &str, line: &str, output: &Output) {
-    println!("  {place}$ {line}");
-    let text = output.shown();
-    let lines: Vec<&str> = text.lines().collect();
-    for line in lines.iter().take(SHOWN_LINES) {
-        println!("    {line}");
-    }
-    if lines.len() > SHOWN_LINES {
-        println!("    ... ({} more lines)", lines.len() - SHOWN_LINES);
     }
 }

@@ -1,5 +1,5 @@
-//! Steps 1 and 10 of the user's story: the swarm is made, and removed without leaving anything
-//! behind.
+//! The first and the last step of the user's story: the swarm is made, and removed without leaving
+//! anything behind.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,9 @@ use anyhow::{Context, Result, bail};
 use xtask_base::cmd::Output;
 use xtask_base::wait;
 
+use super::compose;
 use super::stage::{SOON, Stage, contains, ensure};
+use crate::lab::projects::Project;
 use crate::lab::{self, Daemon, Host};
 
 /// Step 1: makes a swarm of three hosts. Checks the commands for this, the join tokens and their
@@ -124,7 +126,7 @@ fn token_in(text: &str) -> Result<String> {
     Ok(token.to_owned())
 }
 
-/// Step 10: removes the services, the network and the swarm. Checks that no container, network,
+/// Step 13: removes the services, the network and the swarm. Checks that no container, network,
 /// network interface or BPF object of the story is left on the hosts.
 pub fn dissolve(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
@@ -135,6 +137,7 @@ pub fn dissolve(stage: &Stage) -> Result<()> {
         let claim = format!("{pins} BPF maps and links are pinned on {}", host.name());
         stage.holds(&claim, ensure(pins > 0, "there are none"))?;
     }
+    compose::remove(stage, &Project::copy(n1, compose::PROJECT)?)?;
     stage.orchctl(n1, "service rm redis redis1 redis2 plain")?;
     for host in [n1, n2, n3] {
         no_containers(stage, host)?;

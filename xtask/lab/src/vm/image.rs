@@ -130,7 +130,7 @@ fn begin(folder: &Path, main: &str, settings: &[(&str, &OsStr)]) -> Result<PathB
         .iter()
         .map(|(name, value)| format!("{name}={}\n", quote(&value.to_string_lossy())));
     fs::write(root.join("settings"), settings.collect::<String>())?;
-    copy(Path::new("/bin/busybox"), &root.join("bin/busybox"))?;
+    copy(&xtask_base::busybox::program(), &root.join("bin/busybox"))?;
     Ok(root)
 }
 

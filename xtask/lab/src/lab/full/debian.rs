@@ -8,7 +8,7 @@ use std::thread;
 
 use anyhow::{Context, Result, bail};
 use xtask_base::cmd::Cmd;
-use xtask_base::engines;
+use xtask_base::engines::{self, Engine};
 use xtask_base::setup;
 use xtask_base::suite;
 use xtask_base::wait::secs;
@@ -61,9 +61,14 @@ pub fn prepare() -> Result<()> {
     fs::create_dir_all(CACHE)?;
     let lock = fs::File::create(Path::new(CACHE).join("lock"))?;
     lock.lock()?;
-    if folder.exists() {
-        return Ok(());
+    if !folder.exists() {
+        create(&folder)?;
     }
+    let dockerd = Cmd::new("chroot").arg(folder).arg("dockerd");
+    Engine::all()[0].check_version(dockerd)
+}
+
+fn create(folder: &Path) -> Result<()> {
     setup::debian()?;
     println!("lab: making Debian {RELEASE} for the hosts (minutes, once on this machine)");
     let partial = folder.with_extension("partial");
@@ -71,7 +76,7 @@ pub fn prepare() -> Result<()> {
         fs::remove_dir_all(&partial)?;
     }
     make(&partial).context("cannot make the hosts' Debian")?;
-    fs::rename(&partial, &folder)?;
+    fs::rename(&partial, folder)?;
     Ok(())
 }
 
@@ -82,7 +87,7 @@ pub fn make_with(tree: &Path, packages: &str) -> Result<()> {
         .arg(format!("--include={packages}"))
         .arg(RELEASE)
         .arg(tree)
-        .arg(format!("deb {} {RELEASE} main", suite::mirror()))
+        .arg(suite::source(RELEASE))
         .ok()?;
     Ok(fs::remove_file(tree.with_extension("apt"))?)
 }
@@ -110,7 +115,6 @@ fn mmdebstrap(tree: &Path) -> Result<Cmd> {
 fn make(tree: &Path) -> Result<()> {
     let preferences = tree.with_extension("preferences");
     fs::write(&preferences, engine_first())?;
-    let mirror = suite::mirror();
     mmdebstrap(tree)?
         .arg(format!(
             "--setup-hook=cp {} \"$1\"/etc/apt/preferences.d/engine",
@@ -123,7 +127,7 @@ fn make(tree: &Path) -> Result<()> {
         .arg("--customize-hook=mkdir \"$1\"/dev/net && mknod \"$1\"/dev/net/tun c 10 200")
         .arg(RELEASE)
         .arg(tree)
-        .args([RELEASE, ENGINE_RELEASE].map(|release| format!("deb {mirror} {release} main")))
+        .args([RELEASE, ENGINE_RELEASE].map(suite::source))
         .ok()?;
     fs::remove_file(tree.with_extension("apt"))?;
     fs::remove_file(preferences)?;

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use xtask_base::cmd::Cmd;
 use xtask_base::package::{self, Programs, Size};
 use xtask_base::wait::secs;
-use xtask_base::workspace;
+use xtask_base::workspace::{self, Build};
 
 use super::first_process;
 use super::host::{Daemon, Host};
@@ -20,6 +20,9 @@ use super::layout::Description;
 /// Makes the two things that all full hosts share: the file tree with Debian, and orchd's package.
 pub fn prepare() -> Result<()> {
     debian::prepare()?;
+    if Build::chosen() == Build::Package {
+        return Ok(std::fs::copy(package::used_file(), package_file()).map(drop)?);
+    }
     package::deb(&Programs::built_last(), Size::Any, &package_file())
 }
 
@@ -62,7 +65,7 @@ pub fn boot(host: Host) -> Result<()> {
 /// A folder of this machine that hosts see under the same path. It contains the programs that tests
 /// run on hosts.
 fn shared() -> PathBuf {
-    workspace::target().join("debug")
+    workspace::binaries()
 }
 
 /// Installs orchd on a host from the lab's package, which also starts orchd. Waits until orchd

@@ -4,8 +4,8 @@
 fn main() {
     eprintln!(
         "\n`cargo test` runs the tests that need no privileges. Run the others as root:\n\
-         \n    cargo xtask test          also BPF, the full simulator and the main scenarios\
-         \n    cargo xtask test slow     the other scenarios of CI\
+         \n    cargo xtask test          also the packet tests and the main scenarios\
+         \n    cargo xtask test gate     what else CI runs\
          \n    cargo xtask test --help   lists all suites\n"
     );
 }
