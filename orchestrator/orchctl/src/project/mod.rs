@@ -51,7 +51,7 @@ pub use volumes::{ANONYMOUS, DIRECTORY, GENERATION, OVERLAID, is_anonymous_of};
 use directory::{Directory, Shipment};
 use mounts::Mount;
 
-/// Label of a service: the ID of its image in the engine that it was pushed from.
+/// Label of a service: the ID of its image's content in the engine that it was pushed from.
 pub const IMAGE_ID: &str = "com.docker.compose.image";
 /// Label of a service: when its pushed image was built.
 pub const IMAGE_CREATED: &str = "orchctl.compose.image-created";

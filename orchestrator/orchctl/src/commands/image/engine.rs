@@ -10,6 +10,7 @@ use orch_content::Digest;
 use orch_content::image::Platform;
 use serde::Deserialize;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use crate::client::{Client, Endpoint, Host, credentials, decode, environment, json_lines};
 use crate::progress::Display;
@@ -33,7 +34,8 @@ pub struct Engine {
 pub struct Image {
     /// The engine's ID for it.
     pub id: String,
-    /// `REPOSITORY@DIGEST` for each registry that it came from, or was pushed to.
+    /// `REPOSITORY@DIGEST` for each registry that it came from, or was pushed to. containerd's
+    /// store has one for every name.
     pub repo_digests: Vec<String>,
     created: String,
     os: String,
@@ -42,6 +44,16 @@ pub struct Image {
     root_fs: RootFs,
     config: Config,
     metadata: Metadata,
+    /// Only containerd's store has them, from API 1.48 on.
+    manifests: Vec<Manifest>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Manifest {
+    #[serde(rename = "ID")]
+    id: String,
+    kind: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -63,6 +75,36 @@ struct Metadata {
 }
 
 impl Image {
+    /// An ID that a cached build keeps. In containerd's store, the engine's ID also covers the
+    /// attestations, which are new each time.
+    pub fn content_id(&self) -> String {
+        let images = self
+            .manifests
+            .iter()
+            .filter(|manifest| manifest.kind == "image");
+        let mut ids = Vec::from_iter(images.map(|manifest| manifest.id.as_str()));
+        ids.sort_unstable();
+        match ids[..] {
+            [] => self.id.clone(),
+            [only] => only.to_owned(),
+            _ => Digest(Sha256::digest(ids.concat()).into()).to_string(),
+        }
+    }
+
+    /// Whether a recorded ID, which may be shortened, means this image. Up to version 0.5.0, it was
+    /// always the engine's ID.
+    pub fn has_id(&self, recorded: &str) -> bool {
+        let digits = recorded.trim_start_matches("sha256:");
+        let is_meant = |id: &str| id.trim_start_matches("sha256:").starts_with(digits);
+        !digits.is_empty() && (is_meant(&self.id) || is_meant(&self.content_id()))
+    }
+
+    /// Whether the engine has shown its configuration. Before 29.1.2, containerd's store does not
+    /// if it has one of the layers only in another compression.
+    pub fn is_described(&self) -> bool {
+        !self.architecture.is_empty()
+    }
+
     /// The digests of its uncompressed layers.
     pub fn layers(&self) -> &[Digest] {
         &self.root_fs.layers
@@ -75,8 +117,7 @@ impl Image {
 
     /// Whether it is for this platform. containerd's store may not say which one it is for.
     fn is_for(&self, platform: &Platform) -> bool {
-        self.architecture.is_empty()
-            || platform.matches(&format!("{}/{}", self.os, self.architecture))
+        !self.is_described() || platform.matches(&format!("{}/{}", self.os, self.architecture))
     }
 
     /// When it was built.
@@ -147,7 +188,7 @@ impl Engine {
     /// Inspects an image, if the engine has it.
     pub async fn image(&self, name: &str) -> Result<Option<Image>> {
         let path = format!("/images/{}/json", crate::client::segment(name));
-        match self.client.get(&path).json().await {
+        match self.client.get(&path).query("manifests", "1").json().await {
             Err(error) if error.is_not_found() => Ok(None),
             found => Ok(Some(found?)),
         }

@@ -197,7 +197,7 @@ impl<'a> Images<'a> {
             created: current.created.or_else(pushed_at),
             ..current.clone()
         };
-        is_outdated(&local.id, local.created_at(), &deployed)
+        is_outdated(local, &deployed)
     }
 
     fn is_build_asked(&self, service: &Service) -> bool {
@@ -274,7 +274,7 @@ impl<'a> Images<'a> {
                 |local: &Image| !self.built.contains(name) && self.is_outdated(local, current);
             let has_no_other = local
                 .as_ref()
-                .is_some_and(|local| local.id == current.source_id || is_superseded(local));
+                .is_some_and(|local| local.has_id(&current.source_id) || is_superseded(local));
             is_built
                 && self.stored(current).is_some_and(|stored| {
                     (has_no_other && fits(service, stored)) || self.wishes.build == Build::Nothing
@@ -334,7 +334,10 @@ impl<'a> Images<'a> {
         }
         if let Some((index, image)) = found.filter(|_| !must_pull) {
             return match self.in_registry(name, &image).await? {
-                Some(pinned) => Ok(Some(pinned)),
+                Some(pinned) => {
+                    warn_of_unknown_volumes(name, &image);
+                    Ok(Some(pinned))
+                }
                 // It gets no name, which would hide the registry's image.
                 None => self.push(index, &image, service, false).await,
             };
@@ -359,7 +362,7 @@ impl<'a> Images<'a> {
         let Some(local) = local.filter(|_| !current.source_id.is_empty()) else {
             return Ok(false);
         };
-        let is_newer = local.id != current.source_id && !self.is_outdated(local, current);
+        let is_newer = !local.has_id(&current.source_id) && !self.is_outdated(local, current);
         Ok(self.stored(current).is_none()
             || (is_newer && self.in_registry(name, local).await?.is_none()))
     }
@@ -380,6 +383,7 @@ impl<'a> Images<'a> {
             .image(name)
             .await?
             .context("it is gone after the pull")?;
+        warn_of_unknown_volumes(name, &image);
         by_digest(name, &image).context("the registry sent no digest")
     }
 
@@ -432,17 +436,32 @@ impl<'a> Images<'a> {
         let variant = (image, platform.as_ref());
         let id = image::push(self.client, engine, variant, (name, is_named)).await?;
         self.pushed.insert(id);
+        let mut volumes = image.volumes();
+        if !image.is_described() {
+            let artifacts = image::artifacts(self.client).await?;
+            let pushed = artifacts.into_iter().find(|artifact| artifact.id == id);
+            volumes = pushed.context("it is gone after the push")?.volumes;
+        }
         let repository = name.split('@').next().unwrap_or(name);
         let pinned = PinnedImage {
             reference: format!("{repository}@{id}"),
-            source_id: image.id.clone(),
+            source_id: image.content_id(),
             created: image.created_at(),
             earlier: Vec::new(),
-            volumes: image.volumes(),
+            volumes,
         };
         let key = (name.to_owned(), service.platform.clone());
         self.provided.insert(key, pinned.clone());
         Ok(Some(pinned))
+    }
+}
+
+fn warn_of_unknown_volumes(name: &str, image: &Image) {
+    if !image.is_described() {
+        output::diagnostic(&format!(
+            "Docker Engine does not show the volumes of {name}: its data is kept only in volumes \
+             that the Compose file declares"
+        ));
     }
 }
 

@@ -1,6 +1,5 @@
 //! The versions of an image, and which one is newer.
 
-use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::Artifact;
 
@@ -86,11 +85,13 @@ pub fn short_id(id: &str) -> String {
 
 /// Whether a local image that is not the `deployed` one was built or deployed before it. Builds
 /// that are reproducible all have the same time.
-pub fn is_outdated(id: &str, created: Option<Timestamp>, deployed: &PinnedImage) -> bool {
-    let is_older = created
+pub fn is_outdated(local: &Image, deployed: &PinnedImage) -> bool {
+    let is_older = local
+        .created_at()
         .zip(deployed.created)
         .is_some_and(|(local, deployed)| local < deployed);
-    id != deployed.source_id && (is_older || deployed.earlier.contains(&short_id(id)))
+    let was_deployed = deployed.earlier.iter().any(|id| local.has_id(id));
+    !local.has_id(&deployed.source_id) && (is_older || was_deployed)
 }
 
 /// `next`, with the images that it follows. If it is the `deployed` image, that stays as it is:
@@ -111,6 +112,9 @@ pub fn succeeding(deployed: Option<PinnedImage>, next: PinnedImage) -> PinnedIma
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
+    use serde_json::json;
+
     use super::*;
 
     fn image(id: &str, second: i64) -> PinnedImage {
@@ -123,9 +127,35 @@ mod tests {
     }
 
     #[test]
+    fn new_attestation_makes_no_new_version() {
+        let build = |id: &str, platforms: &[&str]| -> Image {
+            let mut manifests = vec![json!({"ID": format!("of-{id}"), "Kind": "attestation"})];
+            manifests.extend(
+                platforms
+                    .iter()
+                    .map(|id| json!({"ID": id, "Kind": "image"})),
+            );
+            serde_json::from_value(json!({"Id": id, "Manifests": manifests})).unwrap()
+        };
+        for platforms in [&["x"][..], &["x", "y"]] {
+            let first = PinnedImage {
+                source_id: build("1", platforms).content_id(),
+                ..image("a", 5)
+            };
+            let cached = build("2", platforms);
+            assert!(cached.has_id(&first.source_id) && cached.has_id("sha256:2"));
+            let second = succeeding(Some(first), image("b", 5));
+            assert!(is_outdated(&cached, &second));
+            assert!(!is_outdated(&build("3", &["x", "z"]), &second));
+        }
+    }
+
+    #[test]
     fn image_is_outdated_if_it_was_built_or_deployed_before_the_deployed_one() {
         let is_behind = |local: PinnedImage, deployed: &PinnedImage| {
-            is_outdated(&local.source_id, local.created, deployed)
+            let local =
+                json!({"Id": local.source_id, "Created": local.created.unwrap().to_string()});
+            is_outdated(&serde_json::from_value(local).unwrap(), deployed)
         };
         let second = succeeding(Some(image("a", 5)), image("b", 5));
         assert!(is_behind(image("a", 5), &second) && is_behind(image("old", 4), &second));
