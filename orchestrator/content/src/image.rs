@@ -13,7 +13,7 @@ use orch_units::{Blob, Digest};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{Store, digest_of, invalid};
+use crate::{Store, digest_of, invalid, isolation};
 
 /// Limit of a configuration, and of an archive's `manifest.json`.
 const MAX_JSON_BYTES: u64 = 8 << 20;
@@ -24,7 +24,7 @@ const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 
 /// `OS/ARCHITECTURE[/VARIANT]`: which image of a multi-platform one is meant.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Platform {
     os: String,
     architecture: String,
@@ -77,6 +77,46 @@ impl fmt::Display for Platform {
             Some(variant) => write!(f, "/{variant}"),
             None => Ok(()),
         }
+    }
+}
+
+/// The manifest of an image, or an index of manifests.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Manifest {
+    /// The configuration, unless this is an index.
+    pub config: Option<Descriptor>,
+    /// The layers as they are compressed, the lowest first.
+    pub layers: Vec<Descriptor>,
+    /// The entries of an index.
+    pub manifests: Vec<Descriptor>,
+}
+
+impl Manifest {
+    /// Parses it.
+    pub fn read(content: &mut dyn Read) -> io::Result<Self> {
+        Ok(serde_json::from_reader(BufReader::new(
+            content.take(MAX_JSON_BYTES),
+        ))?)
+    }
+}
+
+/// A reference to a blob in a [`Manifest`].
+#[derive(Debug, Deserialize)]
+pub struct Descriptor {
+    /// The blob's digest.
+    pub digest: Digest,
+    platform: Option<Platform>,
+}
+
+impl Descriptor {
+    /// Whether this entry of an index may be for a platform.
+    pub fn is_for(&self, wanted: &Platform) -> bool {
+        self.platform.as_ref().is_none_or(|own| {
+            let variants = own.variant.as_ref().zip(wanted.variant.as_ref());
+            wanted.matches(&format!("{}/{}", own.os, own.architecture))
+                && variants.is_none_or(|(own, wanted)| own == wanted)
+        })
     }
 }
 
@@ -158,11 +198,30 @@ pub fn ingest(
     let config = manifest[0]["Config"]
         .as_str()
         .and_then(|name| files.get(name));
-    config.copied().ok_or_else(|| invalid(INCOMPLETE))
+    original(store, *config.ok_or_else(|| invalid(INCOMPLETE))?)
+}
+
+/// The ID that a stored configuration had before its [`isolation`]. Stores that one too.
+pub fn original(store: &Store, id: Digest) -> io::Result<Digest> {
+    let config = Config::read(store, &id)?;
+    if !config.layers().first().is_some_and(isolation::is_added) {
+        return Ok(id);
+    }
+    let text = isolation::remove(&read_text(store, &id)?);
+    Ok(store.add(&mut text.as_bytes())?.digest)
+}
+
+/// Reads and verifies a configuration: once it is edited, nobody else can.
+fn read_text(store: &Store, id: &Digest) -> io::Result<String> {
+    let text = io::read_to_string(store.open(id)?.take(MAX_JSON_BYTES))?;
+    if digest_of(&mut text.as_bytes())?.digest != *id {
+        return Err(invalid(format!("the image configuration {id} is corrupt")));
+    }
+    Ok(text)
 }
 
 /// containerd's store exports layers as the registry or the builder compressed them.
-fn decompressed<'a>(file: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompressed<'a>(file: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut file = BufReader::new(file);
     let mut magic = Vec::new();
     file.by_ref().take(4).read_to_end(&mut magic)?;
@@ -222,17 +281,33 @@ impl<R: io::BufRead> Read for Zstd<R> {
     }
 }
 
-/// Writes an archive that both image stores load under `name`. It lacks the files of the first
-/// `omitted` layers, which the engine must already have.
-pub fn write_archive(
-    store: &Store,
-    (name, blobs): (&str, &[Blob]),
-    omitted: usize,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let (config, layers) = blobs
+/// An image for `docker load`.
+#[derive(Debug, Clone)]
+pub struct Archive {
+    /// The name that it gets.
+    pub name: String,
+    /// Its configuration and layers.
+    pub blobs: Vec<Blob>,
+    /// The number of leading layers whose files are left out. The engine must already have them.
+    pub omitted: usize,
+    /// Whether it gets the layer of [`isolation`].
+    pub is_isolated: bool,
+}
+
+/// Writes an archive that both image stores load.
+pub fn write_archive(store: &Store, image: &Archive, out: &mut dyn Write) -> io::Result<()> {
+    let (name, blobs) = (&image.name, &image.blobs);
+    let (original, stored) = blobs
         .split_first()
         .ok_or_else(|| invalid("the image is empty"))?;
+    let (mut text, mut added) = (read_text(store, &original.digest)?, None);
+    if image.is_isolated
+        && let Some(isolated) = isolation::add(&text)
+    {
+        (text, added) = (isolated, Some(isolation::layer()));
+    }
+    let config = &digest_of(&mut text.as_bytes())?;
+    let layers = Vec::from_iter(added.iter().chain(stored).copied());
     let path = |blob: &Blob| format!("blobs/sha256/{}", blob.digest.hex());
     let descriptor = |kind: &str, blob: &Blob| {
         let media_type = format!("application/vnd.oci.image.{kind}");
@@ -259,13 +334,18 @@ pub fn write_archive(
         header.set_gid(0);
         archive.append_data(&mut header, name, content)
     };
-    let files = layers.iter().skip(omitted).chain([config]);
-    for (name, blob) in BTreeMap::from_iter(files.map(|blob| (path(blob), blob))) {
+    append(&path(config), config.size, &mut text.as_bytes())?;
+    if let Some(layer) = added {
         append(
-            &name,
-            blob.size,
-            &mut BufReader::with_capacity(1 << 18, store.open(&blob.digest)?),
+            &path(&layer),
+            layer.size,
+            &mut io::Cursor::new(isolation::LAYER),
         )?;
+    }
+    let files = stored.iter().skip(image.omitted);
+    for (name, blob) in BTreeMap::from_iter(files.map(|blob| (path(blob), blob))) {
+        let mut file = BufReader::with_capacity(1 << 18, store.open(&blob.digest)?);
+        append(&name, blob.size, &mut file)?;
     }
     for (name, value) in [
         (path(&manifest_blob).as_str(), manifest),

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `store` | blobs on disk, verified by their digest |
 //! | [`image`] | the archives of `docker save` and `docker load` |
+//! | [`isolation`] | the layer that orchd adds to its images in containerd's store |
 //! | [`pack`], [`unpack`] | a directory as a blob, and its copy in a volume |
 //! | [`pipe`] | connects this blocking code to asynchronous streams |
 //! | `writers` | the files that processes have open for writing |
 
 pub mod image;
+pub mod isolation;
 pub mod pack;
 pub mod pipe;
 mod store;

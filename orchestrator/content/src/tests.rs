@@ -98,7 +98,13 @@ fn image_has_the_same_blobs_however_its_layers_are_compressed() {
         assert_eq!(blobs, [blob(config.as_bytes()), blob(&layer)]);
         let size = |omitted| {
             let mut archive = Vec::new();
-            image::write_archive(&store, ("a:1", &blobs), omitted, &mut archive).unwrap();
+            let image = image::Archive {
+                name: "a:1".to_owned(),
+                blobs: blobs.clone(),
+                omitted,
+                is_isolated: false,
+            };
+            image::write_archive(&store, &image, &mut archive).unwrap();
             archive.len()
         };
         assert!(size(0) > size(1) + layer.len());

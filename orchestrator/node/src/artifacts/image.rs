@@ -178,10 +178,15 @@ impl Artifacts {
         })
         .await?;
         progress(Cause::Fetching.with("loading image"));
-        let (store, image) = (self.store.clone(), (name.to_owned(), blobs.to_vec()));
-        let archive = pipe::produce(move |out| {
-            image::write_archive(&store, (&image.0, &image.1), omitted, out)
-        });
+        let uses_containerd = self.engine.uses_containerd_store().await;
+        let image = image::Archive {
+            name: name.to_owned(),
+            blobs: blobs.to_vec(),
+            omitted,
+            is_isolated: uses_containerd.map_err(io::Error::other)?,
+        };
+        let store = self.store.clone();
+        let archive = pipe::produce(move |out| image::write_archive(&store, &image, out));
         if let Err(error) = self.engine.load_image(archive).await {
             drop(self.engine.remove_image(name).await);
             return Err(io::Error::other(error));

@@ -8,9 +8,10 @@ use bollard::query_parameters::{ImportImageOptions, ListImagesOptions, RemoveIma
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
-use orch_content::{Blob, Digest, Store, image, pipe};
+use orch_content::{Blob, Digest, Store, image, isolation, pipe};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::containerd::{self, Containerd};
 use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError};
 
@@ -25,7 +26,7 @@ pub struct LocalImage {
     pub id: String,
     /// Its names.
     pub tags: Vec<String>,
-    /// The digests of its uncompressed layers, the lowest first.
+    /// The digests of its uncompressed layers, the lowest first, without that of [`isolation`].
     pub layers: Vec<Digest>,
 }
 
@@ -40,6 +41,7 @@ impl Engine {
                 layers: layers
                     .iter()
                     .map_while(|layer| layer.parse().ok())
+                    .skip_while(isolation::is_added)
                     .collect(),
             }
         }))
@@ -68,18 +70,43 @@ impl Engine {
 
     /// Whether the engine keeps its images in containerd's store.
     pub async fn uses_containerd_store(&self) -> Result<bool, EngineError> {
-        let info = self
-            .docker(CALL_TIMEOUT)?
-            .info()
-            .await
-            .map_err(self.error())?;
-        let mut status = info.driver_status.iter().flatten().flatten();
-        Ok(status.any(|word| word.starts_with("io.containerd.snapshotter")))
+        Ok(containerd::has_images(&self.system_info().await?))
     }
 
     /// Copies an image into `store`, and returns its blobs. Without a `platform`, the engine takes
     /// its own.
     pub async fn export_image(
+        &self,
+        reference: &str,
+        platform: Option<&image::Platform>,
+        store: &Store,
+    ) -> io::Result<Vec<Blob>> {
+        let error = match self.save_image(reference, platform, store).await {
+            Ok(blobs) => return Ok(blobs),
+            Err(error) => error,
+        };
+        if matches!(
+            error.kind(),
+            io::ErrorKind::StorageFull | io::ErrorKind::TimedOut
+        ) {
+            return Err(error);
+        }
+        // The engine cannot export a layer that containerd has only in another compression.
+        if let Ok(info) = self.system_info().await
+            && let Some(containerd) = Containerd::of(&info)
+            && let Ok(Some(image)) = self.inspect_image(reference).await
+            && let Ok(id) = image.id.parse()
+        {
+            let exporting = containerd.export(id, platform, store);
+            let exported = tokio::time::timeout(ARCHIVE_TIMEOUT, exporting).await?;
+            return exported.map_err(|cause| {
+                io::Error::new(error.kind(), format!("{error} (containerd: {cause})"))
+            });
+        }
+        Err(error)
+    }
+
+    async fn save_image(
         &self,
         reference: &str,
         platform: Option<&image::Platform>,

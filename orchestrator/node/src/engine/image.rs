@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use bollard::models::CreateImageInfo;
@@ -12,6 +13,8 @@ use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::{Cause, Problem};
 use orch_core::objects::{ImageRef, PullPolicy, RegistryCredentials};
 
+use super::containerd::Containerd;
+use super::image_inspection::ImageInspection;
 use super::{CALL_TIMEOUT, Engine, EngineError, PULL_TIMEOUT};
 
 /// How long a pull may be silent. The engine waits forever for a registry that stalls.
@@ -55,15 +58,17 @@ impl Engine {
     ) -> Result<String, EngineError> {
         let wanted = spec.pinned_image();
         let refreshes = spec.image_ref().is_mutable() && policy != PullPolicy::IfMissing;
-        let has_fallback = match self.origin(&wanted).await? {
-            Some(Origin::Registry) if refreshes => true,
-            Some(Origin::Registry | Origin::Host) => return Ok(wanted),
-            None => match self.origin(&spec.image).await? {
-                // It has another digest than the one that the update is to deploy.
-                Some(Origin::Registry) => policy != PullPolicy::Update,
-                Some(Origin::Host) => true,
-                None => false,
-            },
+        let repository = spec.image_ref().repository;
+        let has_fallback = if let Some(local) = self.inspect_image(&wanted).await? {
+            if !refreshes || self.origin(&local, repository).await? == Origin::Host {
+                return Ok(wanted);
+            }
+            true
+        } else if let Some(local) = self.inspect_image(&spec.image).await? {
+            // A pulled one has another digest than the one that the update is to deploy.
+            policy != PullPolicy::Update || self.origin(&local, repository).await? == Origin::Host
+        } else {
+            false
         };
         let timeouts = if has_fallback { OPTIONAL } else { REQUIRED };
         match self
@@ -84,17 +89,58 @@ impl Engine {
         }
     }
 
-    /// `None` if the engine does not have the image.
-    async fn origin(&self, reference: &str) -> Result<Option<Origin>, EngineError> {
-        let local = self.inspect_image(reference).await?;
-        let repository = ImageRef::parse(reference).repository;
-        Ok(local.map(|image| {
-            let mut digests = image.repo_digests.iter().flatten();
-            match digests.any(|known| ImageRef::parse(known).repository == repository) {
-                true => Origin::Registry,
-                false => Origin::Host,
+    async fn origin(
+        &self,
+        image: &ImageInspection,
+        repository: &str,
+    ) -> Result<Origin, EngineError> {
+        let digests = image.repo_digests.as_deref().unwrap_or_default();
+        let known = digests
+            .iter()
+            .find(|known| ImageRef::parse(known).repository == repository);
+        let is_pulled = match known {
+            // containerd's store lists an image's ID as a digest for each of its names.
+            Some(known) if known.ends_with(&image.id) => {
+                let asking = self.may_be_from(&image.id, repository);
+                let response = tokio::time::timeout(CALL_TIMEOUT, asking).await;
+                response.map_err(|_| self.unreachable("its containerd does not respond"))??
             }
-        }))
+            Some(_) => true,
+            None => false,
+        };
+        Ok(if is_pulled {
+            Origin::Registry
+        } else {
+            Origin::Host
+        })
+    }
+
+    /// Whether containerd has an image from this repository, or cannot be asked.
+    async fn may_be_from(&self, id: &str, repository: &str) -> Result<bool, EngineError> {
+        let last = || {
+            self.containerd
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let known = last().clone();
+        if let Some(containerd) = known
+            && let Ok(is_pulled) = containerd.is_from(id, repository).await
+        {
+            return Ok(is_pulled);
+        }
+        let Some(containerd) = Containerd::of(&self.system_info().await?) else {
+            return Ok(true);
+        };
+        match containerd.is_from(id, repository).await {
+            Ok(is_pulled) => {
+                *last() = Some(containerd);
+                Ok(is_pulled)
+            }
+            Err(error) => {
+                tracing::warn!(repository, %error, "assuming that the local image was pulled");
+                Ok(true)
+            }
+        }
     }
 
     /// Moves the local tag to an image that was pulled by digest, as a pull by tag would have.

@@ -7,7 +7,8 @@ use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use orch_core::objects::node::{HostIdentity, NodeDescription};
 use orch_core::objects::{GenericResource, GenericResources, Labels};
 
-use super::{CALL_TIMEOUT, Engine, EngineError};
+use super::containerd::Containerd;
+use super::{CALL_TIMEOUT, Engine, EngineError, PING_TIMEOUT};
 
 /// The default folder of containerd, which has images and the state of containers.
 const CONTAINERD: &str = "/var/lib/containerd";
@@ -21,20 +22,24 @@ impl Engine {
 
     /// Describes the host as far as the engine knows it.
     pub async fn describe(&self) -> Result<NodeDescription, EngineError> {
-        Ok(self.describe_with_folders().await?.0)
+        Ok(description(self.system_info().await?))
+    }
+
+    pub(super) async fn system_info(&self) -> Result<SystemInfo, EngineError> {
+        let info = self.docker(CALL_TIMEOUT)?.info().await;
+        info.map_err(self.error())
     }
 
     /// The same, and the folders in which the engine keeps images and containers.
     pub async fn describe_with_folders(
         &self,
     ) -> Result<(NodeDescription, Vec<PathBuf>), EngineError> {
-        let info = self
-            .docker(CALL_TIMEOUT)?
-            .info()
-            .await
-            .map_err(self.error())?;
-        let root = info.docker_root_dir.clone().into_iter();
-        let folders = root.chain([CONTAINERD.to_owned()]).map(PathBuf::from);
+        let info = self.system_info().await?;
+        let root = info.docker_root_dir.clone().map(PathBuf::from);
+        let store = store_directories(&info).await;
+        let folders = root
+            .into_iter()
+            .chain(store.unwrap_or_else(|| vec![CONTAINERD.into()]));
         Ok((description(info), folders.collect()))
     }
 
@@ -44,6 +49,13 @@ impl Engine {
         let root = info.map_err(self.error())?.docker_root_dir;
         Ok(root.map(PathBuf::from).filter(|root| root.is_absolute()))
     }
+}
+
+/// Where containerd's image store is, if the engine uses it. It does not follow `data-root`.
+async fn store_directories(info: &SystemInfo) -> Option<Vec<PathBuf>> {
+    let containerd = Containerd::of(info)?;
+    let found = tokio::time::timeout(PING_TIMEOUT, containerd.directories()).await;
+    found.ok()?.ok()
 }
 
 fn description(info: SystemInfo) -> NodeDescription {

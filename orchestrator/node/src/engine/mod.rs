@@ -5,6 +5,7 @@
 
 mod archive;
 mod container;
+mod containerd;
 mod error;
 mod events;
 mod fallen;
@@ -31,7 +32,7 @@ mod values;
 mod volume;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bollard::{API_DEFAULT_VERSION, Docker};
@@ -66,6 +67,8 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Debug, Clone)]
 pub struct Engine {
     socket: PathBuf,
+    /// The last one that responded. Asking the engine for it starts several processes.
+    containerd: Arc<Mutex<Option<containerd::Containerd>>>,
 }
 
 impl Engine {
@@ -73,6 +76,7 @@ impl Engine {
     pub fn new(socket: &Path) -> Self {
         Self {
             socket: socket.to_owned(),
+            containerd: Arc::default(),
         }
     }
 
