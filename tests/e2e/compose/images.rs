@@ -1,10 +1,11 @@
 //! Images travel between nodes: by content, layer by layer, and between both image stores.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::projects::Project;
-use orch_lab::lab::{self, Daemon, Host, IMAGES, Options};
+use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::engines::Engine;
 use xtask_base::wait::{self, secs};
@@ -23,17 +24,6 @@ fn transfers(host: Host) -> Result<Vec<u64>> {
         .collect()
 }
 
-fn use_containerd_store(host: Host) -> Result<()> {
-    host.end(Daemon::Engine, "TERM")?;
-    fs::create_dir_all(host.path("/etc/docker")?)?;
-    fs::write(
-        host.path("/etc/docker/daemon.json")?,
-        r#"{"features": {"containerd-snapshotter": true}}"#,
-    )?;
-    lab::start(host, Daemon::Engine)?;
-    IMAGES.iter().try_for_each(|image| image.import_into(host))
-}
-
 struct Scene<'a> {
     stage: &'a Stage,
     n1: Host,
@@ -50,7 +40,7 @@ fn pushed_image_reaches_both_stores_by_content_and_only_new_layers_travel() -> R
     };
     in_lab_with_faults(options, |stage| {
         let n1 = stage.host(1)?;
-        lab::on_all(&[n1, stage.host(2)?], use_containerd_store)?;
+        lab::switch_image_store(stage.host(3)?)?;
         let scene = Scene {
             stage,
             n1,
@@ -60,7 +50,14 @@ fn pushed_image_reaches_both_stores_by_content_and_only_new_layers_travel() -> R
         scene.unpushed_image()?;
         scene.wrong_architecture()?;
         scene.remove()?;
-        scene.low_disk()
+        scene.low_disk(
+            stage.host(3)?,
+            Path::new("/var/lib/containerd"),
+            &["app\n", "planted\n", "local\n"],
+        )?;
+        let n2 = stage.host(2)?;
+        let blobs = "engine/containerd/daemon/io.containerd.content.v1.content";
+        scene.low_disk(n2, &n2.state().join(blobs), &["redis\n", "local\n"])
     })
 }
 
@@ -176,11 +173,12 @@ impl Scene<'_> {
         )
     }
 
-    /// n3's engine has less than a tenth of its disk left.
-    fn low_disk(&self) -> Result<()> {
-        const FILL: &str =
-            "mkdir -p $0; mount -t tmpfs -o size=400m small $0; fallocate -l 370m $0/a";
-        let (n3, n4) = (self.stage.host(3)?, self.stage.host(4)?);
+    /// Moves a directory of a host's engine to a disk that has less than a tenth left.
+    fn low_disk(&self, host: Host, directory: &Path, kept: &[&str]) -> Result<()> {
+        const FILL: &str = "mkdir -p $0 /run/small; mount -t tmpfs -o size=400m small /run/small
+            cp -a $0/. /run/small; fallocate -l $((370 - $(du -sm $0 | cut -f1)))m /run/small/a
+            mount --bind /run/small $0";
+        let n4 = self.stage.host(4)?;
         let list = |host| {
             anyhow::Ok(
                 self.stage
@@ -188,16 +186,14 @@ impl Scene<'_> {
                     .stdout,
             )
         };
-        contains(&list(n3)?, &["orchd.internal/app"])?;
-        n3.cmd("sh")?
-            .args(["-ec", FILL, "/var/lib/containerd"])
-            .ok()?;
+        contains(&list(host)?, &["orchd.internal/app"])?;
+        host.cmd("sh")?.args(["-ec", FILL]).arg(directory).ok()?;
         let left = wait::until("unused images to be removed", SOON + secs(20), || {
-            let left = list(n3)?;
+            let left = list(host)?;
             ensure!(!left.contains("orchd.internal/app"), "{left}");
             Ok(left)
         })?;
-        contains(&left, &["app\n", "planted\n", "local\n"])?;
+        contains(&left, kept)?;
         contains(&list(n4)?, &["orchd.internal/app"])
     }
 }

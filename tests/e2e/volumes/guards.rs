@@ -1,7 +1,5 @@
 //! What keeps data from being deleted by a prune or half of a removal, and from having two writers.
 
-use std::fs;
-
 use anyhow::{Result, ensure};
 use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Host, IMAGES, Options};
@@ -145,12 +143,7 @@ fn task_that_the_engine_forgets_ends_before_its_successor_starts() -> Result<()>
              busybox:1.35 sh -c 'trap \"touch /data/signaled\" TERM
              while :; do hostname >>/data/writers; sleep 0.1; done'"
         ))?;
-        manager.end(Daemon::Engine, "TERM")?;
-        fs::create_dir_all(manager.path("/etc/docker")?)?;
-        let config = r#"{"features": {"containerd-snapshotter": true}}"#;
-        fs::write(manager.path("/etc/docker/daemon.json")?, config)?;
-        lab::start(manager, Daemon::Engine)?;
-        import_images(manager)?;
+        lab::switch_image_store(manager)?;
         let is_writing = "test $(grep -c $(hostname) /data/writers) -gt 10 && echo writing";
         operator.will_say(
             &format!("orchctl exec br_db.1 sh -c '{is_writing}'"),

@@ -10,10 +10,12 @@ use xtask_base::workspace;
 
 use super::host::{Daemon, Host};
 use super::layout::{CGROUP, Description, switch_address};
-use super::verdicts;
+use super::{images, verdicts};
 
 /// Length of orchd's tick. On slow machines, [`wait::patient`] makes it longer.
 const TICK: Duration = Duration::from_millis(50);
+/// A file in the directory of a host whose engine was switched to the classic image store.
+const CLASSIC_STORE: &str = "classic-store";
 
 /// Starts a daemon of a thin host and waits until the daemon answers requests.
 pub fn start(host: Host, daemon: Daemon) -> Result<()> {
@@ -59,6 +61,20 @@ pub fn start_with_variables(host: Host, variables: &[String], options: &[String]
     host.answers(Daemon::Orchd)
 }
 
+/// Restarts the newest engine on a thin host with the other image store, which gets the lab's
+/// images. It begins with containerd's store, as on new installations.
+pub fn switch_image_store(host: Host) -> Result<()> {
+    host.end(Daemon::Engine, "TERM")?;
+    let marker = host.state().join(CLASSIC_STORE);
+    if marker.exists() {
+        std::fs::remove_file(marker)?;
+    } else {
+        std::fs::write(marker, "")?;
+    }
+    start(host, Daemon::Engine)?;
+    images::import(host)
+}
+
 fn start_engine(host: Host) -> Result<()> {
     let dockerd = host.engine().program("dockerd");
     let socket = host.socket(Daemon::Engine);
@@ -78,6 +94,11 @@ fn start_engine(host: Host) -> Result<()> {
         "--exec-opt=native.cgroupdriver=cgroupfs".to_owned(),
         format!("--insecure-registry={}:5000", switch_address()),
     ];
+    if host.engine().is_newest() {
+        // The engine starts its own containerd, whose directory is below the data root.
+        let is_enabled = !host.state().join(CLASSIC_STORE).exists();
+        args.push(format!("--feature=containerd-snapshotter={is_enabled}"));
+    }
     if Description::load()?.is_some_and(|lab| lab.live_restore) {
         args.push("--live-restore".to_owned());
     }

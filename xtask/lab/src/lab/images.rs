@@ -3,11 +3,14 @@
 //! They are made here, because the lab has no registry from which engines could pull images.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use xtask_base::cmd::Cmd;
 use xtask_base::setup;
 use xtask_base::wait::secs;
@@ -89,8 +92,28 @@ impl Image {
             return Ok(());
         }
         let docker = super::docker(host, Daemon::Engine);
-        self.import(docker, &self.tar()).limit(secs(120)).ok()?;
+        self.import(docker, &self.gzip()?).limit(secs(120)).ok()?;
         Ok(())
+    }
+
+    /// The path of the tar file in gzip's format, but not compressed. containerd's store would
+    /// compress a plain one, which more than doubles the CPU time of an import.
+    pub fn gzip(&self) -> Result<PathBuf> {
+        let path = self.tar().with_extension("tgz");
+        let mut tar = File::open(self.tar())
+            .with_context(|| format!("the image {} was not prepared", self.name))?;
+        tar.lock()?;
+        let made = tar.metadata()?.modified()?;
+        let converted = path.metadata().and_then(|file| file.modified());
+        if converted.is_ok_and(|time| time >= made) {
+            return Ok(path);
+        }
+        let partial = path.with_extension("tgz.partial");
+        let mut encoder = GzEncoder::new(File::create(&partial)?, Compression::none());
+        io::copy(&mut tar, &mut encoder)?;
+        encoder.finish()?;
+        fs::rename(partial, &path)?;
+        Ok(path)
     }
 
     /// The path of the image's tar file. [`prepare`] makes the file.

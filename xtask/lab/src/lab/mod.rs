@@ -46,7 +46,7 @@ use xtask_base::workspace::Build;
 use xtask_base::{wait, workspace};
 
 pub use cluster::form as form_cluster;
-pub use daemons::{start_cold, start_with_variables};
+pub use daemons::{start_cold, start_with_variables, switch_image_store};
 use environment::Environment;
 pub use full::{debian, install_package};
 pub use host::{Daemon, Host};

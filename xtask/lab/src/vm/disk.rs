@@ -58,7 +58,7 @@ pub fn luggage(folder: &Path) -> Result<()> {
     let programs = Programs::for_users(Arch::of_this_machine())?;
     package::deb(&programs, Size::Any, &files.join("orchd.deb"))?;
     for image in &lab::IMAGES {
-        fs::copy(image.tar(), files.join(image.file))?;
+        fs::copy(image.gzip()?, files.join(image.file))?;
     }
     let disk = folder.join(LUGGAGE);
     format(&files, &disk, "1G")?;

@@ -265,6 +265,10 @@ fn files(number: u8, count: u8, key: &str) -> Vec<(&'static str, String)> {
                 "[Match]\nName=eth0\n\n[Network]\nAddress={own}/{PREFIX_LEN}\nGateway={gateway}\n"
             ),
         ),
+        (
+            "etc/docker/daemon.json",
+            r#"{"features": {"containerd-snapshotter": true}}"#.to_owned(),
+        ),
         ("root/.ssh/authorized_keys", key.to_owned()),
         // By default, systemd-networkd-wait-online gives up after two minutes. This file allows 15,
         // because an emulated machine may need more time to get online.

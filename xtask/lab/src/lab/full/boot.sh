@@ -25,7 +25,12 @@ fi
 root="$STATE/root"
 mkdir -p "$root" "$STATE/files" "$STATE/work" "$STATE/docker" "$STATE/containerd"
 mount -t overlay -o "lowerdir=$BASE,upperdir=$STATE/files,workdir=$STATE/work" "$NODE" "$root"
-[ ! -e "$STATE/docker.img" ] || mount -o loop,discard "$STATE/docker.img" "$STATE/docker"
+if [ -e "$STATE/docker.img" ]; then
+    mount -o loop,discard "$STATE/docker.img" "$STATE/docker"
+    # Images and the files of containers are in containerd's directory, and share the disk.
+    mkdir -p "$STATE/docker/image-store"
+    mount --bind "$STATE/docker/image-store" "$STATE/containerd"
+fi
 # Engines make overlays, which cannot be on another overlay.
 for engine in docker containerd; do
     mkdir -p "$root/var/lib/$engine"

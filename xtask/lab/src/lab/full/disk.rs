@@ -27,6 +27,7 @@ pub fn write(host: Host, lab: &Description) -> Result<()> {
     let number = host.number();
     let environment = lab.environment;
     let engine = json!({
+        "features": {"containerd-snapshotter": true},
         "insecure-registries": [format!("{}:5000", switch_address())],
         "live-restore": lab.live_restore,
     });
