@@ -1,10 +1,11 @@
 //! Tests of the lab itself, on which the other scenarios rely.
 
+use std::fs;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use orch_lab::lab::{self, CLIENT, Daemon, Options, host};
-use orch_lab::story::stage::Stage;
+use anyhow::{Context, Result, ensure};
+use orch_lab::lab::{self, CLIENT, Daemon, Kind, Options, host};
+use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
 use crate::harness::in_lab;
@@ -60,6 +61,31 @@ fn lab_host_is_unreachable_while_its_link_is_down(stage: &Stage) -> Result<()> {
         ensure!(stage.on("n1", &ping)?.success(), "no answer");
         Ok(())
     })
+}
+
+#[test]
+fn lab_fails_if_orchd_has_died_or_its_log_is_missing() -> Result<()> {
+    for kind in [Kind::Thin, Kind::Full] {
+        let options = Options {
+            kind,
+            ..Options::daemons(2)
+        };
+        let ended = in_lab(options, |stage| {
+            let n1 = stage.host(1)?;
+            for signal in ["KILL", "TERM", "ABRT"] {
+                n1.end(Daemon::Orchd, signal)?;
+                lab::start(n1, Daemon::Orchd)?;
+            }
+            wait::until("the abort to be logged", SOON, || {
+                contains(&fs::read_to_string(n1.log(Daemon::Orchd))?, &["ABRT"])
+            })?;
+            Ok(fs::remove_file(stage.host(2)?.log(Daemon::Orchd))?)
+        });
+        let failure = format!("{:#}", ended.err().context("the lab has passed")?);
+        contains(&failure, &["status=6/ABRT", "n2: its log is missing"])?;
+        ensure!(failure.matches("orchd on n").count() == 2, "{failure}");
+    }
+    Ok(())
 }
 
 #[test]

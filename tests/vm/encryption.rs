@@ -57,7 +57,7 @@ fn encrypted_network_works_after_the_clocks_of_both_hosts_were_set_back() -> Res
     for place in HOSTS {
         until(&machines, place, reaches)?;
     }
-    Ok(())
+    machines.check_logs(&[])
 }
 
 /// Two hosts with the module change their keys. Then n2 loses the module, and is removed at last.
@@ -96,7 +96,8 @@ fn encrypts(release: Release) -> Result<()> {
     run(&machines, "n1", &ping_secret("-c 1", &address(2)))?;
     let frames = capture.take()?;
     ensure!(frames.readable > 0, "{frames:?}");
-    Ok(())
+    // n2 has lost its WireGuard device.
+    machines.check_logs(&["this host cannot carry encrypted networks"])
 }
 
 /// A `ping` command whose packets are filled with [`SECRET`].

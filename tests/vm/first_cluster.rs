@@ -44,6 +44,7 @@ fn first_guide_page_works_before_and_after_a_reboot() -> Result<()> {
     let machines = Machines::boot(3, Release::Trixie)?;
     install(&machines)?;
     play(&machines, &page.steps[..end])?;
+    machines.check_logs(&[])?;
     step("all hosts reboot", || machines.reboot())?;
     step("udev and networkd accept the package's files", || {
         let journal = machines.shell("n1", "journalctl -b -p warning").ok()?;
@@ -53,7 +54,8 @@ fn first_guide_page_works_before_and_after_a_reboot() -> Result<()> {
     let asks = |step: &&Step| QUESTIONS.iter().any(|words| step.command.contains(words));
     play(&machines, page.steps[begin..end].iter().filter(asks))?;
     play(&machines, &page.steps[end..])?;
-    play(&machines, &page.steps[begin..])
+    play(&machines, &page.steps[begin..])?;
+    machines.check_logs(&[])
 }
 
 /// Runs commands of the guide's page `first-cluster.md`, and checks that their output has the lines

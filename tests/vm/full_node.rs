@@ -64,7 +64,7 @@ fn busy_and_thrashing_tasks_cause_no_election_and_helpers_get_no_priority() -> R
     );
     ensure!(of_engine > 0, "memory was not short");
     ensure!(of_orchd == 0, "orchd has lost pages");
-    Ok(())
+    machines.check_logs(&[])
 }
 
 fn wait_for_passes(machines: &Machines, count: usize) -> Result<()> {

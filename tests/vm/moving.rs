@@ -50,5 +50,5 @@ fn published_port_moves_from_docker_swarm_to_orchd_and_back_without_a_lost_reque
             "the service did not move: {running}"
         );
     }
-    Ok(())
+    machines.check_logs(&[])
 }

@@ -20,14 +20,16 @@ fn cluster_works_over_a_vlan_and_over_wireguard() -> Result<()> {
     vlan(&machines)?;
     serves(&machines, ["10.100.0.1", "10.100.0.2"])?;
     wireguard(&machines)?;
-    serves(&machines, ["10.99.0.1", "10.99.0.2"])
+    serves(&machines, ["10.99.0.1", "10.99.0.2"])?;
+    machines.check_logs(&[])
 }
 
 #[test]
 fn cluster_works_on_linux_6_1() -> Result<()> {
     let machines = Machines::boot(2, Release::Bookworm)?;
     install(&machines)?;
-    serves(&machines, [&address(1), &address(2)])
+    serves(&machines, [&address(1), &address(2)])?;
+    machines.check_logs(&[])
 }
 
 /// Gives both hosts an address in a VLAN on their link.

@@ -36,5 +36,6 @@ fn node_with_cgroup_v2_reports_its_tasks_its_limit_and_oom_kills() -> Result<()>
         "^[1-9] [^-]*$",
     )?;
     run("systemctl set-property --runtime system.slice MemoryMax=900M CPUQuota=90%")?;
-    shows("node usage", "/ 0.9 .*MiB / 900MiB")
+    shows("node usage", "/ 0.9 .*MiB / 900MiB")?;
+    machines.check_logs(&[])
 }

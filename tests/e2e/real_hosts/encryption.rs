@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::{Host, power, probe};
+use orch_lab::lab::{self, Host, power, probe};
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use super::OPTIONS;
+use super::{OPTIONS, USAGE_ERROR};
 use crate::encryption::capture::{Capture, SECRET};
 use crate::encryption::{NETWORK, device, talkers};
 
@@ -73,6 +73,8 @@ pub fn boot_without_orchd_leaks_nothing(stage: &Stage, host: Host, network: &str
     let unit = unit.replace("GATEWAY", gateway.trim());
     fs::write(host.path("/etc/systemd/system/sender.service")?, unit)?;
     host.cmd("systemctl")?.words("enable sender").ok()?;
+    lab::expect_error("unexpected argument '--wrong'")?;
+    lab::expect_exit(USAGE_ERROR)?;
     let options = fs::read(host.path(OPTIONS)?)?;
     fs::write(host.path(OPTIONS)?, "ORCHD_OPTS=--wrong\n")?;
     let capture = Capture::begin()?;

@@ -37,6 +37,8 @@ const PORT: u16 = 7000;
 const PUBLISHED: u16 = 8088;
 /// The file with the daemon's options.
 const OPTIONS: &str = "/etc/default/orchd";
+/// The exit status of a daemon with wrong options.
+const USAGE_ERROR: u8 = 2;
 
 #[test]
 fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -> Result<()> {

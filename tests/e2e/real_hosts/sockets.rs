@@ -27,6 +27,7 @@ pub fn viewer_socket_outlives_orchd(stage: &Stage) -> Result<()> {
          curl -sS --unix-socket docker.sock",
         pid.stdout.trim()
     );
+    n1.expect_kill()?;
     for action in ["restart orchd", "kill --signal KILL --kill-whom main orchd"] {
         n1.cmd("systemctl")?.words(action).ok()?;
         let ask = || {

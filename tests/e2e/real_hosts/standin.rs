@@ -11,8 +11,11 @@ use orch_lab::story::stage::{self, Stage, contains};
 use xtask_base::cmd::Output;
 use xtask_base::wait::{self, secs};
 
+use super::USAGE_ERROR;
 use crate::harness::in_lab_with_faults;
 
+/// The exit status that systemd reports for a missing program.
+const CANNOT_EXECUTE: u8 = 203;
 /// Time limit for a restart of an engine with its containers, or of a whole host. An engine that
 /// waits for orchd's driver does not start at all.
 const RESTART: Duration = secs(60);
@@ -142,6 +145,9 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
     in_lab_with_faults(options, |stage| {
         lab::expect_error("No space left on device")?;
         lab::expect_error("membership.json is damaged")?;
+        lab::expect_error("invalid value '10s' for '--tick")?;
+        lab::expect_exit(USAGE_ERROR)?;
+        lab::expect_exit(CANNOT_EXECUTE)?;
         let n1 = stage.host(1)?;
         for network in ["net0", "net1", "net2"] {
             let create = format!("network create --driver overlay --attachable {network}");
@@ -151,6 +157,7 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
             script(host, START)?;
             match host.number() {
                 2 => {
+                    host.expect_kill()?;
                     passes(stage, host, HANGS, restart)?;
                     passes(stage, host, FULL_DISK, restart)
                 }
@@ -227,6 +234,7 @@ fn restart(host: Host) -> Result<()> {
 
 /// Checks that systemd's watchdog ends an orchd that hangs, and that the next one answers.
 fn watchdog_restarts_orchd(stage: &Stage, host: Host) -> Result<()> {
+    host.expect_kill()?;
     script(host, HANGS_WITH_WATCHDOG)?;
     let ended = wait::until("the watchdog", secs(60), || {
         let log = script(host, "journalctl --boot --unit orchd --output cat")?;

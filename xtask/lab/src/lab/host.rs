@@ -5,6 +5,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
@@ -190,9 +191,33 @@ impl Host {
         let Some(pid) = self.pid(daemon) else {
             bail!("{} does not run on {}", daemon.name(), self.name());
         };
+        if daemon == Daemon::Orchd && signal == "KILL" {
+            self.expect_kill()?;
+        }
         let signal = format!("-{signal}");
         self.cmd("kill")?.args([&signal, &pid.to_string()]).ok()?;
         Ok(())
+    }
+
+    /// Allows that the host's orchd dies of SIGKILL once more. [`Self::kill`] and [`Self::signal`]
+    /// call this themselves.
+    pub fn expect_kill(self) -> Result<()> {
+        let mut options = fs::OpenOptions::new();
+        options.create(true).append(true);
+        Ok(options.open(self.expected_kills())?.write_all(b"KILL\n")?)
+    }
+
+    /// The file with a line for each call of [`Self::expect_kill`].
+    pub(super) fn expected_kills(self) -> PathBuf {
+        self.state().join("expected-kills")
+    }
+
+    /// Whether orchd was started here, by other evidence than its log. A purge removes that.
+    pub(super) fn has_run_orchd(self) -> bool {
+        match self.kind {
+            Kind::Thin => thin::pid_file(self, Daemon::Orchd).exists(),
+            Kind::Full => self.state().join("files/var/lib/orchd").exists(),
+        }
     }
 
     /// Whether a daemon is running.

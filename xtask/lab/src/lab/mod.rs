@@ -19,7 +19,7 @@ mod images;
 mod layout;
 pub mod links;
 mod lock;
-mod log;
+pub(crate) mod log;
 pub mod memory;
 pub mod place;
 pub mod power;
@@ -58,7 +58,7 @@ pub use layout::{
     switch_address, vpn_address,
 };
 use lock::Lock;
-pub use log::expect_error;
+pub use log::{expect_error, expect_exit};
 pub(crate) use sweep::mount_points;
 pub use sweep::{leftovers, remove_cgroup, sweep};
 
@@ -196,8 +196,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Ends the lab. Fails if orchd has logged an error that was not [expected](expect_error), or
-    /// if something cannot be removed.
+    /// Ends the lab. Fails if orchd has logged an error or an exit that was not
+    /// [expected](expect_error), or if something cannot be removed.
     pub fn down(mut self) -> Result<()> {
         // orchd test-loads its BPF programs and lists those that the kernel accepts in a file. This
         // caches the first host's file, so that orchd can skip the slow test in later labs. If

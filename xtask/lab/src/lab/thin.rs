@@ -11,9 +11,16 @@ use super::layout::{Description, switch_address};
 use super::{first_process, memory};
 
 /// Shell script that starts a daemon of a host. It writes the daemon's process number to a file,
-/// and the daemon's output to a log. It joins the host's cgroup, if there is one.
-const START: &str = r#"echo $$ >"$1"; log="$2"; [ ! -d "$3" ] || echo 0 >"$3/cgroup.procs"
-shift 3; exec "$@" >>"$log" 2>&1 </dev/null"#;
+/// and joins the host's cgroup, if there is one.
+const START: &str = r#"echo $$ >"$1"; [ ! -d "$2" ] || echo 0 >"$2/cgroup.procs"
+shift 2; exec "$@""#;
+/// Shell script that runs a command with its output in a log, and adds a failure in the words of
+/// systemd. As there, SIGTERM is not a failure.
+const SUPERVISE: &str = r#"exec >>"$1" 2>&1 </dev/null; shift; "$@"; status=$?
+if [ $status = 0 ] || [ $status = 143 ]; then exit; fi
+if [ $status -gt 128 ]; then end="killed, status=$((status - 128))/$(kill -l $status)"
+else end="exited, status=$status/FAILURE"; fi
+echo "Main process exited, code=$end""#;
 
 /// Boots a thin host without starting a daemon. The host's network must exist already.
 pub fn boot(host: Host, lab: &Description) -> Result<()> {
@@ -48,9 +55,10 @@ pub fn start(host: Host, daemon: Daemon, program: &str, args: &[String]) -> Resu
         bail!("{} runs on {} already", daemon.name(), host.name());
     }
     host.cmd("setsid")?
-        .args(["-f", "sh", "-c", START, "sh"])
-        .arg(pid_file(host, daemon))
+        .args(["-f", "sh", "-c", SUPERVISE, "sh"])
         .arg(host.log(daemon))
+        .args(["sh", "-c", START, "sh"])
+        .arg(pid_file(host, daemon))
         .arg(memory::of_daemons(host))
         .arg(program)
         .args(args)
@@ -72,6 +80,7 @@ pub fn pid(host: Host, daemon: Daemon) -> Option<u32> {
     (state != "Z").then_some(pid)
 }
 
-fn pid_file(host: Host, daemon: Daemon) -> PathBuf {
+/// The file with the process number of a daemon. It stays when the daemon ends.
+pub fn pid_file(host: Host, daemon: Daemon) -> PathBuf {
     host.run().join(format!("{}.pid", daemon.name()))
 }

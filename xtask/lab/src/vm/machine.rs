@@ -15,6 +15,7 @@ use xtask_base::workspace;
 use super::disk;
 use super::image;
 use super::kernel::{Kernel, Release};
+use crate::lab::log::{self, Expected};
 use crate::lab::{self, CLIENT, DEFAULT_MTU, PREFIX_LEN, SWITCH, address, host, links, netns};
 
 /// Time limit for steps that take seconds on a usual machine. Emulated processors are ten times
@@ -138,6 +139,18 @@ impl Machines {
                     Err(_) => bail!("the work on {place} panicked"),
                 });
             ended.collect::<Vec<_>>().into_iter().collect()
+        })
+    }
+
+    /// Fails if orchd has exited or logged an error on a machine since its boot, or has no log.
+    /// Allows the lines that contain one of `errors`. Every scenario ends with this.
+    pub fn check_logs(&self, errors: &[&str]) -> Result<()> {
+        const LOG: &str = "journalctl --sync && journalctl --boot --unit orchd --output cat";
+        self.on_all(|place| {
+            let log = self.shell(place, LOG).ok()?;
+            let found = log::unexpected(&log, &Expected { errors, kills: 0 });
+            ensure!(found.is_empty(), "orchd: {}", found.join("\n"));
+            Ok(())
         })
     }
 
