@@ -160,7 +160,7 @@ fn running(state: &State, operation: &Operation) -> orch::VolumeOperation {
         progress: progress.message,
         downtime_milliseconds: progress
             .downtime
-            .and_then(|of| of.as_millis().try_into().ok()),
+            .and_then(|downtime| downtime.as_millis().try_into().ok()),
     }
 }
 

@@ -18,6 +18,6 @@ mod together;
 
 pub use catalog::Catalog;
 pub use choice::{Chosen, NoChoice, Relation, Viewpoint};
-pub use retention::{Retention, Rules, kept_by, kept_in_order, recent_by_command};
+pub use retention::{Retention, Rules, kept_in_order, recent_by_command};
 pub use tags::{Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag};
 pub use together::choose_all;

@@ -18,15 +18,6 @@ pub type Rules = BTreeMap<String, u32>;
 const SPARED_COMMANDS: usize = 10;
 const COMMAND_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
-/// Like [`kept_in_order`], for snapshots whose order only their times tell.
-pub fn kept_by(rules: &Rules, times: &[Timestamp]) -> BTreeSet<usize> {
-    let mut order = Vec::from_iter(0..times.len());
-    order.sort_by_key(|index| times[*index]);
-    let sorted = Vec::from_iter(order.iter().map(|index| times[*index]));
-    let kept = kept_in_order(rules, &sorted).into_iter();
-    kept.map(|position| order[position]).collect()
-}
-
 /// The positions of the recent backups by command. Each snapshot is given, oldest first, as its
 /// time and whether a command has made it.
 pub fn recent_by_command(snapshots: &[(Timestamp, bool)], now: Timestamp) -> BTreeSet<usize> {

@@ -321,7 +321,7 @@ fn rules_keep_the_newest_snapshot_of_each_period() {
     for (rules, expected) in cases {
         let rules = Rules::from_iter(rules.iter().map(|(name, count)| (name.to_string(), *count)));
         assert_eq!(
-            Vec::from_iter(kept_by(&rules, &times)),
+            Vec::from_iter(kept_in_order(&rules, &times)),
             expected,
             "{rules:?}"
         );

@@ -32,9 +32,9 @@ pub(super) fn node_fault(
             && node.spec.availability != Availability::Active
             && Some(id) != operation.source.as_ref();
         let name = node.name();
-        let describe = || match node.unfit.as_ref().filter(|_| node.may_serve()) {
-            Some(unfit) => format!("node {name} is unfit: {}", unfit.cause),
-            None => format!("node {name} is down"),
+        let describe = || match &node.unfit {
+            Some(unfit) if node.may_serve() => format!("node {name} is unfit: {}", unfit.cause),
+            Some(_) | None => format!("node {name} is down"),
         };
         is_down
             .then(describe)
@@ -63,7 +63,7 @@ pub(super) fn task_fault(state: &State, operation: &Operation, group: &Group) ->
     }
     let name = target.name();
     let mut services = group.services(state).into_iter();
-    if let Some(service) = services.find(|of| !may_run_on(&of.spec.task.placement, target)) {
+    if let Some(service) = services.find(|user| !may_run_on(&user.spec.task.placement, target)) {
         let service = &service.spec.name;
         return Some(format!(
             "node {name} does not meet the constraints of {service}"

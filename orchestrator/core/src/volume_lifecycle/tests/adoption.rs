@@ -104,14 +104,21 @@ fn adopt_that_would_split_a_working_group_is_refused() {
     assert_eq!(bench.serving(&id).node, Some(bench.node(1)));
 }
 
-#[test]
-fn recover_adopts_only_the_copies_that_it_names() {
+/// Both volumes have moved to a node that is lost, and only `data` is back on its old copy. Also
+/// returns the old copies.
+fn split_group() -> (Bench, ServiceId, [CopyId; 2]) {
     let (mut bench, id) = Bench::tracking(with_volume(db("move"), "wal"));
     let before = current(&bench);
     bench.move_to("data", 1).unwrap();
     bench.copy_all();
     bench.lose(1);
     adopt(&mut bench, "data", Some(&before[0])).unwrap();
+    (bench, id, before)
+}
+
+#[test]
+fn recover_adopts_only_the_copies_that_it_names() {
+    let (mut bench, id, before) = split_group();
     assert_eq!(bench.owner("wal"), Some(bench.node(1)));
     adopt(&mut bench, "wal", Some(&before[1])).unwrap();
     bench.copy_all();
@@ -121,12 +128,7 @@ fn recover_adopts_only_the_copies_that_it_names() {
 
 #[test]
 fn hint_for_a_group_that_adopt_has_split_does_not_mix_times() {
-    let (mut bench, id) = Bench::tracking(with_volume(db("move"), "wal"));
-    let before = current(&bench);
-    bench.move_to("data", 1).unwrap();
-    bench.copy_all();
-    bench.lose(1);
-    adopt(&mut bench, "data", Some(&before[0])).unwrap();
+    let (mut bench, id, _) = split_group();
     bench.find(1, Finding::Reachable);
     bench.run_for(60);
     assert_says(&bench.pending_reason(&id), &["volume adopt wal --node n1"]);
